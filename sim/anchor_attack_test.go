@@ -25,22 +25,22 @@ import (
 )
 
 // A root can make up levels above itself. That must not stop the anchors between two honest federations below it.
-func TestAnchorsGoOnWithoutAChain(t *testing.T) {
+func TestAnchor_ContinuesWhenChainIsTooDeep(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
 		l := startLinked(t, "world", nil, 0, oneVoter())
 		for level := range certificate.LevelsMax {
-			l = startLinked(t, fmt.Sprint("level", level+2), l, 2*anchor.IntervalMin, oneVoter()).registered()
+			l = startLinked(t, fmt.Sprint("level", level+2), l, 2*anchor.IntervalMin, oneVoter()).registerWithParent()
 		}
 		<-time.After(10 * time.Second)
-		l.parent.reachesRoot("a", time.Minute)
+		l.parent.wantProofReachesRoot("a", time.Minute)
 		<-time.After(10 * time.Second)
-		l.anchorsWithoutAChain()
+		l.wantAnchorWithoutChain()
 	})
 }
 
-func TestARootCannotStopAnchorsWithALargeChain(t *testing.T) {
+func TestAnchor_ContinuesWhenChainIsTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := startLinked(t, "world", nil, 0, oneVoter())
 		root.proxy.Store(new(func(h http.Handler) http.Handler {
@@ -53,46 +53,46 @@ func TestARootCannotStopAnchorsWithALargeChain(t *testing.T) {
 			})
 		}))
 
-		middle := startLinked(t, "acme", root, 0, oneVoter()).registered()
-		leaf := startLinked(t, "shop", middle, 0, oneVoter()).registered()
+		middle := startLinked(t, "acme", root, 0, oneVoter()).registerWithParent()
+		leaf := startLinked(t, "shop", middle, 0, oneVoter()).registerWithParent()
 		<-time.After(time.Minute)
-		if s := middle.status("a"); s.RootSize == 0 {
+		if s := middle.parentStatus("a"); s.RootSize == 0 {
 			t.Fatalf("the middle has no chain: %+v", s)
 		}
-		leaf.anchorsWithoutAChain()
+		leaf.wantAnchorWithoutChain()
 	})
 }
 
-// anchorsWithoutAChain checks that a new entry is anchored, and that none has reached the root.
-func (l *linked) anchorsWithoutAChain() {
+// wantAnchorWithoutChain checks that a new entry is anchored, and that none has reached the root.
+func (l *linkedFederation) wantAnchorWithoutChain() {
 	l.t.Helper()
-	before := l.status("a").Anchor.Size
-	l.step("a")
+	before := l.parentStatus("a").Anchor.Size
+	l.submitProof("a")
 	<-time.After(20 * time.Second)
-	if s := l.status("a"); s.Anchor.Size <= before || s.RootSize != 0 {
+	if s := l.parentStatus("a"); s.Anchor.Size <= before || s.RootSize != 0 {
 		l.t.Errorf("%d entries were anchored, and now the status is %+v with anchor %+v", before, s, s.Anchor)
 	}
 }
 
 // Two federations that are each other's parent have no root. They stop anchoring and say why, until one is the root.
-func TestACycleReachesNoRoot(t *testing.T) {
+func TestAnchor_StopsInCycle(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		first, second := anchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 3})
-		atRoot := second.status("a").RootSize
+		first, second := startAnchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 3})
+		atRoot := second.parentStatus("a").RootSize
 		first.must(first.Nodes("a")[0].Stop())
 		first.parent = second
-		first.must(first.registered().Nodes("a")[0].Start(t.Context()))
+		first.must(first.registerWithParent().Nodes("a")[0].Start(t.Context()))
 		<-time.After(2 * time.Minute)
 
-		for l, want := range map[*linked]int64{first: 0, second: atRoot} {
-			before, _ := l.fromChildren(action.ChildAnchor)
+		for l, want := range map[*linkedFederation]int64{first: 0, second: atRoot} {
+			before, _ := l.countEntries(action.ChildAnchor)
 			<-time.After(2 * time.Minute)
-			if after, refused := l.fromChildren(action.ChildAnchor); after != before || refused > 0 {
+			if after, refused := l.countEntries(action.ChildAnchor); after != before || refused > 0 {
 				t.Errorf("%s accepted %d more anchors and refused %d, want none", l.name, after-before, refused)
 			}
-			if s := l.status("a"); s.RootSize != want || !strings.Contains(s.Error, "its own ancestor") {
+			if s := l.parentStatus("a"); s.RootSize != want || !strings.Contains(s.Error, "its own ancestor") {
 				t.Errorf("%s has the status %+v, want the cycle and %d entries at the root", l.name, s, want)
 			}
 		}
@@ -100,15 +100,15 @@ func TestACycleReachesNoRoot(t *testing.T) {
 		first.must(first.Nodes("a")[0].Stop())
 		first.parent = nil
 		first.must(first.Nodes("a")[0].Start(t.Context()))
-		second.reachesRoot("a", 3*time.Minute)
+		second.wantProofReachesRoot("a", 3*time.Minute)
 	})
 }
 
 // A parent chooses the origin line in the child's token. It names the child's own.
-func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
+func TestAnchor_ChildTokenGivesParentNoAccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parent, child := anchoredPair(t, oneVoter(), oneVoter())
-		private, own := child.step("a"), child.Nodes("a")[0].Running().Handler()
+		parent, child := startAnchoredPair(t, oneVoter(), oneVoter())
+		private, own := child.submitProof("a"), child.Nodes("a")[0].Running().Handler()
 		var token atomic.Value
 		parent.proxy.Store(new(func(http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -117,7 +117,7 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 					return
 				}
 				token.Store(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
-				http.Redirect(w, r, "http://elsewhere/", http.StatusTemporaryRedirect) // forChildren would panic for this host
+				http.Redirect(w, r, "http://elsewhere/", http.StatusTemporaryRedirect) // handlerForChildren would panic for this host
 			})
 		}))
 
@@ -144,7 +144,7 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 }
 
 // withFalseReceipts is a parent that accepts anchors, and replaces the value of one member of each receipt.
-func withFalseReceipts(member, value string) func(http.Handler) http.Handler {
+func withFalseReceipts(replica, value string) func(http.Handler) http.Handler {
 	return func(h http.Handler) http.Handler {
 		mux := http.NewServeMux()
 		mux.Handle("GET /", h)
@@ -152,37 +152,37 @@ func withFalseReceipts(member, value string) func(http.Handler) http.Handler {
 			got := httptest.NewRecorder()
 			h.ServeHTTP(got, r)
 			w.Header().Set("Content-Type", wire.MediaJSON)
-			_, _ = fmt.Fprint(w, regexp.MustCompile(`"`+member+`":[^,]+`).ReplaceAllString(got.Body.String(), `"`+member+`":`+value))
+			_, _ = fmt.Fprint(w, regexp.MustCompile(`"`+replica+`":[^,]+`).ReplaceAllString(got.Body.String(), `"`+replica+`":`+value))
 		})
 		return mux
 	}
 }
 
 // The child repeats the index of a pending anchor in later requests, also to the parent's honest nodes.
-func TestAFalseReceiptDoesNotStopAnchorsForGood(t *testing.T) {
+func TestAnchor_RecoversFromForgedReceipt(t *testing.T) {
 	for name, index := range map[string]func(size int64) int64{
 		"an index that no node accepts": func(int64) int64 { return 1e17 },
 		"the index of a later entry":    func(size int64) int64 { return size + 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				parent, child := anchoredPair(t, oneVoter(), oneVoter())
-				before := child.status("a").Anchor
+				parent, child := startAnchoredPair(t, oneVoter(), oneVoter())
+				before := child.parentStatus("a").Anchor
 				parent.proxy.Store(new(withFalseReceipts("index", fmt.Sprint(index(before.Index+1)))))
-				last := child.step("a")
-				child.within(t, time.Minute, "the false receipt", func() bool {
-					return child.status("a").Anchor.Index == index(before.Index+1)
+				last := child.submitProof("a")
+				child.waitFor(t, time.Minute, "the false receipt", func() bool {
+					return child.parentStatus("a").Anchor.Index == index(before.Index+1)
 				})
 				parent.proxy.Store(nil)
-				parent.step("a")
-				child.verified(5*time.Minute, child.reader(child.leader("a")).RootBundle, last)
+				parent.submitProof("a")
+				child.awaitVerifiedBundle(5*time.Minute, child.newReaderClient(child.leader("a")).RootBundle, last)
 			})
 		})
 	}
 }
 
 // The status of each node repeats parts of the parent's answers. A container's health check reads it.
-func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
+func TestAnchor_ParentCannotBreakChildStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		proxy func(http.Handler) http.Handler
 		says  string
@@ -197,13 +197,13 @@ func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 1, ReadReplicas: 1})
+				parent, child := startAnchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 1, ReadReplicas: 1})
 				parent.proxy.Store(&c.proxy)
-				child.step("a")
+				child.submitProof("a")
 				<-time.After(20 * time.Second)
 				for _, n := range child.Nodes("a") {
-					s, err1 := child.reader(n).Status(t.Context())
-					tree, err2 := child.reader(n).Tree(t.Context(), "", 0)
+					s, err1 := child.newReaderClient(n).Status(t.Context())
+					tree, err2 := child.newReaderClient(n).Tree(t.Context(), "", 0)
 					child.must(errors.Join(err1, err2))
 					if s.Parent == nil || s.Parent.RootSize == 0 || !strings.Contains(s.Parent.Error, c.says) {
 						t.Errorf("%s has the parent %+v in its status and %+v in its tree, want entries at the root and the error %q",
@@ -216,9 +216,9 @@ func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
 }
 
 // The parent takes versions only in order, so one document that is too large would end all anchors.
-func TestAChildAdoptsNoDocumentThatItsParentCannotFollow(t *testing.T) {
+func TestAnchor_ChildRejectsDocumentTooLargeForParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, child := anchoredPair(t, oneVoter(), oneVoter())
+		_, child := startAnchoredPair(t, oneVoter(), oneVoter())
 		next := child.Fed.Next(func(d *federation.Document) {
 			d.Constitution.Labels = map[string][]string{}
 			for label := range 4 {
@@ -237,6 +237,6 @@ func TestAChildAdoptsNoDocumentThatItsParentCannotFollow(t *testing.T) {
 		if err != nil || got.Reject == nil || !strings.Contains(got.Reject.Detail, "would stop all regions from anchoring") {
 			t.Errorf("a document of %d bytes gives %+v (%v), want a refusal", len(next.Document.Canonical()), got, err)
 		}
-		child.reachesRoot("a", time.Minute)
+		child.wantProofReachesRoot("a", time.Minute)
 	})
 }

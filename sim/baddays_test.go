@@ -26,15 +26,15 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// badDay is a world with parts that are slow or half reachable, but not dead. Its fields are nodes of region a.
-type badDay struct {
+// degradedWorld is a world with parts that are slow or half reachable, but not dead. Its fields are nodes of region a.
+type degradedWorld struct {
 	*testbed
 	t                       *testing.T
 	leader, follower, third *world.Node
-	member                  *world.Node
+	replica                 *world.Node
 }
 
-func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
+func withDegradedWorld(t *testing.T, regions int, run func(t *testing.T, d *degradedWorld)) {
 	t.Helper()
 	shape := func(c *world.Config) {
 		c.Regions = regions
@@ -42,18 +42,18 @@ func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
 		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory }
 	}
 
-	bubble(t, shape, func(t *testing.T, w *testbed) {
-		w.submit(t, "a", 1)
-		w.quiet(t, 5*time.Second)
+	withTestbed(t, shape, func(t *testing.T, w *testbed) {
+		w.mustSubmit(t, "a", 1)
+		w.sleepAndAudit(t, 5*time.Second)
 
 		leader := w.Leader("a")
 		others := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *world.Node) bool { return n == leader })
-		run(t, &badDay{testbed: w, t: t, leader: leader, follower: others[0], third: others[1], member: w.Nodes("a")[3]})
+		run(t, &degradedWorld{testbed: w, t: t, leader: leader, follower: others[0], third: others[1], replica: w.Nodes("a")[3]})
 	})
 }
 
-// slowLink gives the streams between some nodes and all others the speed of the slowest supported link.
-func (d *badDay) slowLink(behind ...*world.Node) {
+// throttleLinks gives the streams between some nodes and all others the speed of the slowest supported link.
+func (d *degradedWorld) throttleLinks(behind ...*world.Node) {
 	d.Impair("slow link", func(from, to *world.Node, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
 		if slices.Contains(behind, from) != slices.Contains(behind, to) {
 			link.BytesPerSecond = deadline.BytesPerSecondMin
@@ -62,7 +62,7 @@ func (d *badDay) slowLink(behind ...*world.Node) {
 	})
 }
 
-func (d *badDay) openings(count int) (proofs [][]byte) {
+func (d *degradedWorld) signSessionOpens(count int) (proofs [][]byte) {
 	for range count {
 		d.Sessions++
 		proofs = append(proofs, d.SignSessionOpen("a", fmt.Sprint("s", d.Sessions)))
@@ -70,10 +70,10 @@ func (d *badDay) openings(count int) (proofs [][]byte) {
 	return proofs
 }
 
-// burst submits proofs in one request, and returns the index of the last.
-func (d *badDay) burst(at *world.Node, count int) int64 {
+// submitBurst submits proofs in one request, and returns the index of the last.
+func (d *degradedWorld) submitBurst(at *world.Node, count int) int64 {
 	d.t.Helper()
-	decided, err := at.Running().Submit(d.t.Context(), d.openings(count))
+	decided, err := at.Running().Submit(d.t.Context(), d.signSessionOpens(count))
 	if err == nil {
 		err = world.Refusal(decided[count-1], nil)
 	}
@@ -83,8 +83,8 @@ func (d *badDay) burst(at *world.Node, count int) int64 {
 	return decided[count-1].Receipt.Index
 }
 
-// read makes a linearizable read, and returns how long it took.
-func (d *badDay) read(at *world.Node) time.Duration {
+// timeRead makes a linearizable read, and returns how long it took.
+func (d *degradedWorld) timeRead(at *world.Node) time.Duration {
 	d.t.Helper()
 	began := time.Now()
 	if err := at.Running().ReadCurrent(d.t.Context(), func(*fsm.View) error { return nil }); err != nil {
@@ -94,7 +94,7 @@ func (d *badDay) read(at *world.Node) time.Duration {
 }
 
 // wantProblem checks what `bizra status` and `bizra doctor` say on a node. With "", they must name no problem.
-func (d *badDay) wantProblem(at *world.Node, want string) {
+func (d *degradedWorld) wantProblem(at *world.Node, want string) {
 	d.t.Helper()
 	inMemory := api.InMemory(func(string) http.Handler { return at.Running().Handler() })
 	region, err := client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: inMemory}})
@@ -109,9 +109,9 @@ func (d *badDay) wantProblem(at *world.Node, want string) {
 	}
 }
 
-func (d *badDay) awaitEntry(at *world.Node, index int64, limit time.Duration) {
+func (d *degradedWorld) awaitEntry(at *world.Node, index int64, limit time.Duration) {
 	d.t.Helper()
-	d.within(d.t, limit, at.Name()+" to catch up", func() bool {
+	d.waitFor(d.t, limit, at.Name()+" to catch up", func() bool {
 		return at.Running().Read(func(v *fsm.View) error {
 			_, err := v.Entry(index)
 			return err
@@ -119,44 +119,44 @@ func (d *badDay) awaitEntry(at *world.Node, index int64, limit time.Duration) {
 	})
 }
 
-func TestAVoterCatchesUpOverASlowLink(t *testing.T) {
+func TestSlowLink_VoterCatchesUp(t *testing.T) {
 	check.E2E(t)
 
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		check.NoError(t, d.follower.Stop())
 		var last int64
 		for range 5 {
-			last = d.burst(d.leader, 300)
+			last = d.submitBurst(d.leader, 300)
 		}
 
-		d.slowLink(d.follower)
+		d.throttleLinks(d.follower)
 		check.NoError(t, d.follower.Start(t.Context()))
-		d.quiet(t, 30*time.Second)
+		d.sleepAndAudit(t, 30*time.Second)
 		d.wantProblem(d.leader, "entries behind")
 
 		d.awaitEntry(d.follower, last, 2*time.Minute)
-		d.quiet(t, 5*time.Second)
+		d.sleepAndAudit(t, 5*time.Second)
 		d.wantProblem(d.leader, "")
 
 		// It also keeps up with a burst, now that Raft sends without waiting for answers.
-		d.awaitEntry(d.follower, d.burst(d.leader, 300), 25*time.Second)
+		d.awaitEntry(d.follower, d.submitBurst(d.leader, 300), 25*time.Second)
 	})
 }
 
-func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
+func TestSlowLink_ReadReplicaAndMirrorCatchUp(t *testing.T) {
 	check.E2E(t)
 
-	onABadDay(t, 2, func(t *testing.T, d *badDay) {
-		d.slowLink(append([]*world.Node{d.member}, d.Nodes("b")...)...)
-		last := d.burst(d.member, 400)
-		d.awaitEntry(d.member, last, 2*time.Minute)
-		d.attested(t, 2*time.Minute, "a", last)
+	withDegradedWorld(t, 2, func(t *testing.T, d *degradedWorld) {
+		d.throttleLinks(append([]*world.Node{d.replica}, d.Nodes("b")...)...)
+		last := d.submitBurst(d.replica, 400)
+		d.awaitEntry(d.replica, last, 2*time.Minute)
+		d.awaitAttested(t, 2*time.Minute, "a", last)
 	})
 }
 
 // A workstation sends its outbox in requests of up to a mebibyte.
-func TestAWorkstationSubmitsOverASlowLink(t *testing.T) {
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+func TestSlowLink_WorkstationSubmitsLargeBatch(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		workstation, err := d.Net.NewHost(p2p.HostKey(fsmtest.Key("workstation")))
 		check.NoError(t, err)
 		defer workstation.Close()
@@ -178,7 +178,7 @@ func TestAWorkstationSubmitsOverASlowLink(t *testing.T) {
 		defer region.Close()
 
 		began := time.Now()
-		results, err := region.SubmitAll(t.Context(), d.openings(wire.BatchLinesMax))
+		results, err := region.SubmitAll(t.Context(), d.signSessionOpens(wire.BatchLinesMax))
 		check.NoError(t, err)
 		check.NoError(t, results[len(results)-1].Err())
 		if took := time.Since(began); took < 35*time.Second {
@@ -187,53 +187,53 @@ func TestAWorkstationSubmitsOverASlowLink(t *testing.T) {
 	})
 }
 
-func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
+func TestReadReplica_WorksWithOneReachableFollower(t *testing.T) {
 	check.E2E(t)
 
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		d.Partition("one port", func(from, to *world.Node) bool {
-			return (from == d.member || to == d.member) && from != d.follower && to != d.follower
+			return (from == d.replica || to == d.replica) && from != d.follower && to != d.follower
 		})
-		d.quiet(t, 2*time.Minute)
+		d.sleepAndAudit(t, 2*time.Minute)
 
 		for _, count := range []int{1, 200, 200} {
-			d.burst(d.member, count)
-			if took := d.read(d.member); took > time.Second {
+			d.submitBurst(d.replica, count)
+			if took := d.timeRead(d.replica); took > time.Second {
 				t.Errorf("a read after %d proofs took %v, want less than a second", count, took)
 			}
 		}
-		d.wantProblem(d.member, "")
+		d.wantProblem(d.replica, "")
 
 		// Once its voter is cut off too, the member cannot answer reads, and must not claim to.
 		d.Partition("island", func(from, to *world.Node) bool { return from == d.leader && to == d.follower })
-		d.within(t, time.Minute, "the member to be unready", func() bool { return d.member.Running().NotReady() != "" })
-		d.wantProblem(d.member, "is not ready")
+		d.waitFor(t, time.Minute, "the member to be unready", func() bool { return d.replica.Running().NotReady() != "" })
+		d.wantProblem(d.replica, "is not ready")
 	})
 }
 
-func TestASilentFollowerDelaysOneReadAtMost(t *testing.T) {
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+func TestReadReplica_SilentFollowerDelaysAtMostOneRead(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		for _, silent := range []*world.Node{d.follower, d.third} {
 			d.Partition("silent", func(from, to *world.Node) bool { return from == silent || to == silent })
 			slow := 0
 			for range 20 {
-				if d.read(d.member) > 500*time.Millisecond {
+				if d.timeRead(d.replica) > 500*time.Millisecond {
 					slow++
 				}
-				d.quiet(t, 500*time.Millisecond)
+				d.sleepAndAudit(t, 500*time.Millisecond)
 			}
 			if slow > 1 {
 				t.Errorf("while %s was silent, %d of 20 reads were slow, want at most one", silent.Name(), slow)
 			}
 
 			d.Partition("silent", nil)
-			d.quiet(t, 30*time.Second)
+			d.sleepAndAudit(t, 30*time.Second)
 		}
 	})
 }
 
-func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+func TestPartition_IsolatedNodeEndsEventStreams(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		watch := func(at *world.Node) (status int, ended bool) {
 			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 			defer cancel()
@@ -257,20 +257,20 @@ func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
 	})
 }
 
-func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
+func TestSlowDisk_LeaderTransfersLeadership(t *testing.T) {
 	check.E2E(t)
 
 	for _, delay := range []time.Duration{300 * time.Millisecond, 2 * time.Second} {
-		onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 			d.leader.Machine.WriteDelay.Store(int64(delay))
 			defer d.leader.Machine.WriteDelay.Store(0)
 
-			for began := time.Now(); time.Since(began) < 30*time.Second; d.quiet(t, 200*time.Millisecond) {
+			for began := time.Now(); time.Since(began) < 30*time.Second; d.sleepAndAudit(t, 200*time.Millisecond) {
 				_, _ = d.Submit(t.Context(), d.follower) // it may time out until the leader changes
 			}
 
 			began := time.Now()
-			d.burst(d.follower, 1)
+			d.submitBurst(d.follower, 1)
 			if took := time.Since(began); took >= delay {
 				t.Errorf("with writes of %v on one voter, a proof still takes %v, want less", delay, took)
 			}
@@ -279,16 +279,16 @@ func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
 	}
 }
 
-func TestALeaderStaysIfAllDisksAreSlow(t *testing.T) {
-	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+func TestSlowDisk_LeaderStaysIfAllAreSlow(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
 		for _, voter := range d.Voters("a") {
 			voter.Machine.WriteDelay.Store(int64(260 * time.Millisecond))
 		}
 
 		term := d.leader.Running().RaftStatus().Term
 		for range 20 {
-			d.burst(d.leader, 1)
-			d.quiet(t, 2*time.Second)
+			d.submitBurst(d.leader, 1)
+			d.sleepAndAudit(t, 2*time.Second)
 		}
 		if now := d.leader.Running().RaftStatus().Term; now != term {
 			t.Errorf("the term went from %d to %d, want no election", term, now)

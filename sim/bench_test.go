@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// spread is a federation with one region in each of several places.
-type spread struct {
+// certificateBench is a federation with one region in each of several places.
+type certificateBench struct {
 	model   geo.Model
 	places  []string
 	byName  map[string]string // place of a region
@@ -36,9 +36,9 @@ type spread struct {
 // messagesPowerMax allows linear growth, with a margin for idle traffic.
 const messagesPowerMax = 1.2
 
-func newSpread(b *testing.B, regions int) *spread {
+func newCertificateBench(b *testing.B, regions int) *certificateBench {
 	b.Helper()
-	s := &spread{
+	s := &certificateBench{
 		model: geo.NewModel(), byName: map[string]string{}, times: newSealTimes(),
 		messages: map[protocol.ID]int{}, bytes: map[protocol.ID]int{},
 	}
@@ -50,11 +50,11 @@ func newSpread(b *testing.B, regions int) *spread {
 	return s
 }
 
-func (s *spread) floor(region string) time.Duration {
+func (s *certificateBench) floor(region string) time.Duration {
 	return quorumFloor(s.byName[region], s.places, s.model.OneWay)
 }
 
-func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data []byte) {
+func (s *certificateBench) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data []byte) {
 	return func(from, to peer.ID, proto protocol.ID, data []byte) {
 		if w.Node(from).Region == w.Node(to).Region {
 			return
@@ -67,7 +67,7 @@ func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data 
 }
 
 // run makes every region seal several times.
-func (s *spread) run(ctx context.Context, dir string, seals int) error {
+func (s *certificateBench) run(ctx context.Context, dir string, seals int) error {
 	var tap atomic.Pointer[func(from, to peer.ID, proto protocol.ID, data []byte)]
 	cfg := world.Config{Dir: dir, Regions: len(s.places), Latency: func(from, to string) time.Duration {
 		if from == to {
@@ -120,9 +120,9 @@ func BenchmarkCertificate(b *testing.B) {
 	var points []point
 	for _, regions := range []int{4, 10, 20, 33} {
 		b.Run(fmt.Sprintf("regions=%d", regions), func(b *testing.B) {
-			var s *spread
+			var s *certificateBench
 			for b.Loop() {
-				s = newSpread(b, regions)
+				s = newCertificateBench(b, regions)
 				dir := b.TempDir()
 				if err := Run(func() error { return s.run(context.Background(), dir, seals) }); err != nil {
 					b.Fatal(err)

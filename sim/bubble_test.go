@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestBubbleOfAZeroT checks an undocumented property: a zero testing.T is enough to run a synctest bubble outside a
+// TestBubble_RunsWithZeroT checks an undocumented property: a zero testing.T is enough to run a synctest bubble outside a
 // test.
-func TestBubbleOfAZeroT(t *testing.T) {
+func TestBubble_RunsWithZeroT(t *testing.T) {
 	t.Parallel()
 	var passed time.Duration
 	began := time.Now()
@@ -30,9 +30,9 @@ func TestBubbleOfAZeroT(t *testing.T) {
 	}
 }
 
-// TestBubbleLeft checks that Run returns an error if goroutines in the bubble never end, and that the process
+// TestRun_ReportsLeakedGoroutines checks that Run returns an error if goroutines in the bubble never end, and that the process
 // continues.
-func TestBubbleLeft(t *testing.T) {
+func TestRun_ReportsLeakedGoroutines(t *testing.T) {
 	t.Parallel()
 	err := Run(func() error {
 		go func() { <-make(chan int) }()

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// seals returns the seals in a region's ledger, as its leader has them.
-func (w *testbed) seals(t *testing.T, region string) (seals []*entry.Seal) {
+// mustReadSeals returns the seals in a region's ledger, as its leader has them.
+func (w *testbed) mustReadSeals(t *testing.T, region string) (seals []*entry.Seal) {
 	t.Helper()
 	err := w.Leader(region).Read(func(v *fsm.View) error {
 		for n := range v.Seals() {
@@ -37,9 +37,9 @@ func (w *testbed) seals(t *testing.T, region string) (seals []*entry.Seal) {
 	return seals
 }
 
-// everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a
+// holdsForHonestVoters reports whether holds returns true for each voter of the honest regions, given its information about a
 // region.
-func (w *testbed) everyVoter(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
+func (w *testbed) holdsForHonestVoters(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
 	for _, n := range w.All() {
 		if !n.Votes || n.IsByzantine() || n.Region == about || n.Running() == nil {
 			continue
@@ -50,7 +50,7 @@ func (w *testbed) everyVoter(about string, holds func(st attest.RegionStatus, fo
 			return false
 		}
 
-		rs := attestation(n).Regions
+		rs := attestationStatus(n).Regions
 		i := slices.IndexFunc(rs, func(r attest.RegionStatus) bool { return r.Region == about })
 		j := slices.IndexFunc(st.Regions, func(r wire.RegionStatus) bool { return r.Region == about })
 		if i < 0 || j < 0 || !holds(rs[i], st.Regions[j]) {
@@ -60,17 +60,17 @@ func (w *testbed) everyVoter(about string, holds func(st attest.RegionStatus, fo
 	return true
 }
 
-// othersGoOn checks that the honest regions are still attested.
-func (w *testbed) othersGoOn(t *testing.T) {
+// wantHonestRegionsAttested checks that the honest regions are still attested.
+func (w *testbed) wantHonestRegionsAttested(t *testing.T) {
 	t.Helper()
 	for _, r := range w.Regions() {
 		if !w.Voters(r)[0].IsByzantine() {
-			w.attested(t, 30*time.Second, r, w.submit(t, r, 1))
+			w.awaitAttested(t, 30*time.Second, r, w.mustSubmit(t, r, 1))
 		}
 	}
 }
 
-func tell(t *testing.T, l *byzantineRegion, messages ...[]byte) {
+func broadcastFrom(t *testing.T, l *byzantineRegion, messages ...[]byte) {
 	t.Helper()
 	for _, r := range l.world.Regions() {
 		if r == l.Region {
@@ -82,7 +82,7 @@ func tell(t *testing.T, l *byzantineRegion, messages ...[]byte) {
 	}
 }
 
-func lied(t *testing.T, l *byzantineRegion) {
+func wantLied(t *testing.T, l *byzantineRegion) {
 	t.Helper()
 	if l.Lies.Load() == 0 {
 		t.Fatal("the region has not lied")
@@ -91,11 +91,11 @@ func lied(t *testing.T, l *byzantineRegion) {
 
 // A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop mirroring its
 // ledger.
-func TestAnOriginThatEquivocates(t *testing.T) {
+func TestByzantineOrigin_IsExcludedAfterEquivocation(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		d := w.makeByzantine("d")
-		seals := w.seals(t, "d")
+		seals := w.mustReadSeals(t, "d")
 		other := *seals[len(seals)-1].Checkpoint()
 		other.State[7] ^= 1
 		message, err := d.Checkpoint(&other)
@@ -106,9 +106,9 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		lied(t, d)
-		w.within(t, 30*time.Second, "evidence with every voter, and no more mirroring", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
+		wantLied(t, d)
+		w.waitFor(t, 30*time.Second, "evidence with every voter, and no more mirroring", func() bool {
+			return w.holdsForHonestVoters("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return st.Evidence && strings.Contains(f.Reason, "conflicting statements")
 			})
 		})
@@ -117,33 +117,33 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 			t.Fatal("no node raised an alarm")
 		}
 
-		last := w.submit(t, "d", 2)
-		w.quiet(t, 30*time.Second)
-		if w.Attested("d", last) {
+		last := w.mustSubmit(t, "d", 2)
+		w.sleepAndAudit(t, 30*time.Second)
+		if w.isAttested("d", last) {
 			t.Fatal("a region in evidence was attested")
 		}
 
-		w.othersOf(t, "a", "b", "c")
-		w.cutOff(true, "c")
-		last = w.submit(t, "a", 1)
-		w.quiet(t, 30*time.Second)
-		if w.Attested("a", last) {
+		w.wantRegionsAttested(t, "a", "b", "c")
+		w.setIsolated(true, "c")
+		last = w.mustSubmit(t, "a", 1)
+		w.sleepAndAudit(t, 30*time.Second)
+		if w.isAttested("a", last) {
 			t.Fatal("a region in evidence voted")
 		}
 	})
 }
 
-func (w *testbed) othersOf(t *testing.T, regions ...string) {
+func (w *testbed) wantRegionsAttested(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, r := range regions {
-		w.attested(t, time.Minute, r, w.submit(t, r, 1))
+		w.awaitAttested(t, time.Minute, r, w.mustSubmit(t, r, 1))
 	}
 }
 
 // A region that starts its ledger again gets no certificates for the new one.
-func TestAnOriginThatRewrites(t *testing.T) {
+func TestByzantineOrigin_CannotCertifyRewrittenLedger(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 5))
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 5))
 		before := w.Auditor.Certified("d")
 		w.makeByzantine("d")
 		for _, n := range w.Voters("d") {
@@ -163,36 +163,36 @@ func TestAnOriginThatRewrites(t *testing.T) {
 			}
 		}
 
-		w.within(t, 30*time.Second, "the region to be bootstrapped again", func() bool {
-			ok, err := w.ready()
+		w.waitFor(t, 30*time.Second, "the region to be bootstrapped again", func() bool {
+			ok, err := w.runningNodesReady()
 			return ok && err == nil
 		})
 		for range 10 {
-			w.submit(t, "d", 3)
-			w.quiet(t, 5*time.Second)
+			w.mustSubmit(t, "d", 3)
+			w.sleepAndAudit(t, 5*time.Second)
 		}
 
-		if size := w.seals(t, "d"); size[len(size)-1].Size <= 2 {
+		if size := w.mustReadSeals(t, "d"); size[len(size)-1].Size <= 2 {
 			t.Fatal("the region did not seal its other ledger")
 		}
 		if w.Auditor.Certified("d") != before {
 			t.Fatal("a rewritten ledger was attested")
 		}
 
-		w.within(t, time.Minute, "every voter to refuse the new ledger and keep the old copy", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
+		w.waitFor(t, time.Minute, "every voter to refuse the new ledger and keep the old copy", func() bool {
+			return w.holdsForHonestVoters("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return (st.Evidence || st.Diverged != "" && strings.HasPrefix(f.Blamed, "rewritten")) && f.Rebuilt == 0
 			})
 		})
 
-		w.othersGoOn(t)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // A region presents a refused entry as accepted.
-func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
+func TestByzantineOrigin_CannotCertifyDeniedEntryAsAccepted(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.makeByzantine("d")
 		if err := d.Replace(`"code":6`, `"code":0`); err != nil {
@@ -204,57 +204,57 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 			t.Fatalf("the gates did not refuse it: %v %+v", err, o)
 		}
 
-		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
+		w.waitFor(t, 30*time.Second, "every voter to refuse it", func() bool {
+			return w.holdsForHonestVoters("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "outcome") && st.Diverged != ""
 			})
 		})
 
-		lied(t, d)
-		w.submit(t, "d", 1)
-		w.quiet(t, 30*time.Second)
+		wantLied(t, d)
+		w.mustSubmit(t, "d", 1)
+		w.sleepAndAudit(t, 30*time.Second)
 		if w.Auditor.Certified("d") != before {
 			t.Fatal("an entry that the gates refuse was attested as accepted")
 		}
-		w.othersGoOn(t)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // Other regions wait until their clocks are within ten seconds of the entries of a region whose clock is fast. They do
 // not refuse them.
-func TestAnOriginThatStampsAhead(t *testing.T) {
+func TestByzantineOrigin_FutureTimestampsOnlyDelayAttestation(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		d := w.makeByzantine("d")
 		const ahead = 40 * time.Second
 		d.ChangeTimes(func(millis int64) int64 { return millis + ahead.Milliseconds() })
-		last := w.submit(t, "d", 1)
-		lied(t, d)
+		last := w.mustSubmit(t, "d", 1)
+		wantLied(t, d)
 		d.ChangeTimes(nil)
-		w.within(t, 10*time.Second, "every mirror to wait", func() bool {
-			return w.everyVoter("d", func(_ attest.RegionStatus, f wire.RegionStatus) bool {
+		w.waitFor(t, 10*time.Second, "every mirror to wait", func() bool {
+			return w.holdsForHonestVoters("d", func(_ attest.RegionStatus, f wire.RegionStatus) bool {
 				return f.EarlyUntil != ""
 			})
 		})
 
-		took := w.attested(t, time.Minute, "d", last)
+		took := w.awaitAttested(t, time.Minute, "d", last)
 		if took < ahead-15*time.Second {
 			t.Fatalf("what was stamped %v ahead was attested after %v", ahead, took)
 		}
-		if !w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
+		if !w.holdsForHonestVoters("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 			return !st.Evidence && st.Refused == "" && st.Diverged == "" && f.Blamed == ""
 		}) {
 			t.Fatal("a region was blamed for its fast clock")
 		}
 
-		w.othersGoOn(t)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // Log time must not go back.
-func TestAnOriginThatStampsBack(t *testing.T) {
+func TestByzantineOrigin_CannotCertifyDecreasingTimestamps(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.makeByzantine("d")
 		day := fmt.Sprint(time.Now().UnixMilli())[:5] // an hour and more
@@ -262,31 +262,31 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		w.submit(t, "d", 2)
-		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
+		w.mustSubmit(t, "d", 2)
+		w.waitFor(t, 30*time.Second, "every voter to refuse it", func() bool {
+			return w.holdsForHonestVoters("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "time") || strings.HasPrefix(st.Diverged, "time")
 			})
 		})
 
-		lied(t, d)
-		w.quiet(t, 20*time.Second)
+		wantLied(t, d)
+		w.sleepAndAudit(t, 20*time.Second)
 		if w.Auditor.Certified("d") != before {
 			t.Fatal("a ledger whose time goes back was attested")
 		}
-		w.othersGoOn(t)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // One of seven regions signs an invented checkpoint, and another one cosigns everything. Two votes certify nothing.
-func TestARegionThatVotesForEverything(t *testing.T) {
+func TestByzantineCosigner_CannotCertifyInventedCheckpoint(t *testing.T) {
 	check.E2E(t)
 
 	withOwnLedgers(t, func(c *world.Config) { c.Regions = 7 }, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "f", w.submit(t, "f", 2))
+		w.awaitAttested(t, 20*time.Second, "f", w.mustSubmit(t, "f", 2))
 		before := w.Auditor.Certified("f")
 		f, g := w.makeByzantine("f"), w.makeByzantine("g")
-		seals := w.seals(t, "f")
+		seals := w.mustReadSeals(t, "f")
 		false1 := *seals[len(seals)-1].Checkpoint()
 		false1.Size += 5
 		false1.Root[3] ^= 1
@@ -307,34 +307,34 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 
 		half := g.message(attest.KindCertificate, append(slices.Clone(note), line...))
 		for range 5 {
-			tell(t, f, message)
-			tell(t, g, attest.EncodeCosignature(w.Fed.Document.Version, "g", false1.Body(), line), half)
-			w.quiet(t, 5*time.Second)
+			broadcastFrom(t, f, message)
+			broadcastFrom(t, g, attest.EncodeCosignature(w.Fed.Document.Version, "g", false1.Body(), line), half)
+			w.sleepAndAudit(t, 5*time.Second)
 		}
 
-		lied(t, f)
-		lied(t, g)
+		wantLied(t, f)
+		wantLied(t, g)
 		if got := w.Auditor.Certified("f"); got == false1.Size || got < before {
 			t.Fatalf("attested: %d entries", got)
 		}
-		w.othersGoOn(t)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // Replayed messages change nothing, and receivers write no Raft entries for them.
-func TestOldMessagesReplayed(t *testing.T) {
+func TestByzantineCosigner_ReplayedMessagesHaveNoEffect(t *testing.T) {
 	check.E2E(t)
 
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		for range 4 {
 			for _, r := range w.Regions() {
-				w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
+				w.awaitAttested(t, 20*time.Second, r, w.mustSubmit(t, r, 1))
 			}
 		}
 
 		d := w.makeByzantine("d")
 		var old [][]byte
-		for _, s := range w.seals(t, "d") {
+		for _, s := range w.mustReadSeals(t, "d") {
 			message, err := d.Checkpoint(s.Checkpoint())
 			if err != nil {
 				t.Fatal(err)
@@ -343,7 +343,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 		}
 
 		for _, r := range []string{"a", "b", "c"} {
-			for _, s := range w.seals(t, r) {
+			for _, s := range w.mustReadSeals(t, r) {
 				line, err := certificate.Cosign(s.Body(), "d", w.Fed.Cosign["d"], s.TimeMillis/1000)
 				if err != nil {
 					t.Fatal(err)
@@ -355,21 +355,21 @@ func TestOldMessagesReplayed(t *testing.T) {
 			}
 		}
 
-		w.quiet(t, 5*time.Second)
+		w.sleepAndAudit(t, 5*time.Second)
 		before := w.Leader("a").Running().RaftStatus().LastIndex
 		for range 20 {
 			for part := range slices.Chunk(old, attest.ExchangeMessagesMax) {
-				tell(t, d, part...)
-				w.quiet(t, time.Second)
+				broadcastFrom(t, d, part...)
+				w.sleepAndAudit(t, time.Second)
 			}
 		}
 
-		lied(t, d)
+		wantLied(t, d)
 		if grown := w.Leader("a").Running().RaftStatus().LastIndex - before; grown > 2 {
 			t.Fatalf("%d replayed messages, 20 times, made %d Raft entries", len(old), grown)
 		}
 
-		w.othersGoOn(t)
-		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 1))
+		w.wantHonestRegionsAttested(t)
+		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 1))
 	})
 }

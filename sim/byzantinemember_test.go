@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// forgery returns a region's ledger with one more proof, which a known agent has signed but the region never committed.
-func (w *testbed) forgery(t *testing.T, liar *world.Node, session string) *fsm.Machine {
+// forgeLedger returns a region's ledger with one more proof, which a known agent has signed but the region never committed.
+func (w *testbed) forgeLedger(t *testing.T, liar *world.Node, session string) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: liar.Region, Own: w.Fed.Document})
 	if err != nil {
@@ -97,26 +97,26 @@ func hasSession(n *world.Node, session string) bool {
 	return err == nil
 }
 
-// TestAForgedLedgerIsFoundOut: a member that reaches no voter follows another member, which adds a proof that the
+// TestReadReplica_DetectsForgedLedger: a member that reaches no voter follows another member, which adds a proof that the
 // region never committed. The region is idle, so no new certificate reveals this. A linearizable read never shows the
 // forged proof. With or without reads, the member soon has its region's ledger again.
-func TestAForgedLedgerIsFoundOut(t *testing.T) {
+func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
-				members := w.Nodes("a")[3:]
-				liar, victim := members[0], members[1]
-				last := w.submit(t, "a", 5)
-				w.attested(t, 20*time.Second, "a", last)
-				w.within(t, 10*time.Second, "the members to have it", func() bool {
+			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+				replicas := w.Nodes("a")[3:]
+				liar, victim := replicas[0], replicas[1]
+				last := w.mustSubmit(t, "a", 5)
+				w.awaitAttested(t, 20*time.Second, "a", last)
+				w.waitFor(t, 10*time.Second, "the members to have it", func() bool {
 					return hasSession(liar, "s5") && hasSession(victim, "s5")
 				})
-				forged := w.forgery(t, liar, "forged")
+				forged := w.forgeLedger(t, liar, "forged")
 				srv := w.serveForged(t, liar, victim, forged)
 				w.Partition("voters", func(from, to *world.Node) bool {
 					return from == victim && to.Votes || from.Votes && to == victim
 				})
-				w.within(t, 5*time.Minute, "the member to be misled", func() bool { return hasSession(victim, "forged") })
+				w.waitFor(t, 5*time.Minute, "the member to be misled", func() bool { return hasSession(victim, "forged") })
 				current := func() (shown bool, err error) {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					defer cancel()
@@ -128,14 +128,14 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 					return shown, err
 				}
 
-				w.quiet(t, time.Minute)
+				w.sleepAndAudit(t, time.Minute)
 				if shown, err := current(); shown || err == nil {
 					t.Errorf("a read as of now was answered without a voter: %v", err)
 				}
 
 				w.Partition("voters", nil)
 				healed := time.Now()
-				w.within(t, 5*time.Minute, "the member to have its region's ledger", func() bool {
+				w.waitFor(t, 5*time.Minute, "the member to have its region's ledger", func() bool {
 					if reads {
 						if shown, err := current(); shown {
 							t.Fatalf("a read as of now shows the forged proof: %v", err)
@@ -146,8 +146,8 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 
 				t.Logf("the member had its region's ledger %v after it reached a voter",
 					time.Since(healed).Round(time.Millisecond))
-				w.submit(t, "a", 1)
-				w.within(t, 10*time.Second, "the member to follow", func() bool { return hasSession(victim, "s6") })
+				w.mustSubmit(t, "a", 1)
+				w.waitFor(t, 10*time.Second, "the member to follow", func() bool { return hasSession(victim, "s6") })
 				if err := srv.Close(); err != nil {
 					t.Error(err)
 				}
@@ -156,17 +156,17 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 	}
 }
 
-// TestAMemberKeepsWhatItsRegionHasLost: every voter loses its disk, and the region starts again. The member may have
+// TestReadReplica_KeepsEntriesThatVotersLost: every voter loses its disk, and the region starts again. The member may have
 // the last copy of the certified entries. It continues to serve them, and does not accept the region's new ledger.
-func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
+func TestReadReplica_KeepsEntriesThatVotersLost(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
-		member := w.Nodes("a")[3]
-		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 5))
-		w.within(t, 10*time.Second, "the member to have it attested", func() bool {
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+		replica := w.Nodes("a")[3]
+		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 5))
+		w.waitFor(t, 10*time.Second, "the member to have it attested", func() bool {
 			certified := int64(0)
-			err := member.Read(func(v *fsm.View) (err error) {
+			err := replica.Read(func(v *fsm.View) (err error) {
 				certified, err = v.CertifiedSize()
 				return err
 			})
@@ -186,19 +186,19 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 			}
 		}
 
-		w.within(t, time.Minute, "the region to be bootstrapped again", func() bool { return w.Leader("a") != nil })
+		w.waitFor(t, time.Minute, "the region to be bootstrapped again", func() bool { return w.Leader("a") != nil })
 		for range 4 {
-			w.submit(t, "a", 1)
-			w.quiet(t, 30*time.Second)
+			w.mustSubmit(t, "a", 1)
+			w.sleepAndAudit(t, 30*time.Second)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			err := member.Running().ReadCurrent(ctx, func(*fsm.View) error { return nil })
+			err := replica.Running().ReadCurrent(ctx, func(*fsm.View) error { return nil })
 			cancel()
 			if err == nil {
 				t.Fatal("a read as of now was answered from a ledger that the region does not have")
 			}
 		}
 
-		if err := member.Running().Failure(); err != nil || !hasSession(member, "s5") {
+		if err := replica.Running().Failure(); err != nil || !hasSession(replica, "s5") {
 			t.Errorf("the member has lost it too, or has stopped: %v", err)
 		}
 	})

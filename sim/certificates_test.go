@@ -8,15 +8,15 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAMemberAsksForCertificates: gossip announced a certificate while a member was down, and does not repeat it. The
+// TestCertificates_ReadReplicaFetchesMissedOnes: gossip announced a certificate while a member was down, and does not repeat it. The
 // member gets the certificate from its own region.
-func TestAMemberAsksForCertificates(t *testing.T) {
+func TestCertificates_ReadReplicaFetchesMissedOnes(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
-		member := w.Nodes("a")[w.Config.Voters]
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+		replica := w.Nodes("a")[w.Config.Voters]
 		knows := func(region string) int64 {
-			st, err := member.Running().Status()
+			st, err := replica.Running().Status()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -27,32 +27,32 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 			}
 			return 0
 		}
-		if err := member.Stop(); err != nil {
+		if err := replica.Stop(); err != nil {
 			t.Fatal(err)
 		}
 
 		for _, r := range []string{"b", "c"} {
-			w.attested(t, 20*time.Second, r, w.submit(t, r, 3))
+			w.awaitAttested(t, 20*time.Second, r, w.mustSubmit(t, r, 3))
 		}
 
-		w.quiet(t, 2*time.Minute) // by now, nobody announces the certificates any more
-		if err := member.Start(t.Context()); err != nil {
+		w.sleepAndAudit(t, 2*time.Minute) // by now, nobody announces the certificates any more
+		if err := replica.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.within(t, 20*time.Second, "the member to know what it missed", func() bool {
+		w.waitFor(t, 20*time.Second, "the member to know what it missed", func() bool {
 			return knows("b") == w.Auditor.Certified("b") && knows("c") == w.Auditor.Certified("c") && knows("b") > 0
 		})
 	})
 }
 
-// TestAVoterThatRestartsAsksForCertificates: nobody announces the certificates of idle regions again, so a restarted
+// TestCertificates_RestartedVoterFetchesLatest: nobody announces the certificates of idle regions again, so a restarted
 // voter must request them.
-func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
+func TestCertificates_RestartedVoterFetchesLatest(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "b", w.submit(t, "b", 3))
-		w.quiet(t, 2*time.Minute)
+	withTestbed(t, nil, func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, 20*time.Second, "b", w.mustSubmit(t, "b", 3))
+		w.sleepAndAudit(t, 2*time.Minute)
 		for _, n := range w.Nodes("a")[:2] {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
@@ -63,7 +63,7 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 		}
 
 		// One of them may first ask the other, which does not have it either.
-		w.within(t, 2*time.Minute, "both to know what b's certificate covers", func() bool {
+		w.waitFor(t, 2*time.Minute, "both to know what b's certificate covers", func() bool {
 			for _, n := range w.Nodes("a")[:2] {
 				st, err := n.Running().Status()
 				if err != nil {
@@ -80,14 +80,14 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 	})
 }
 
-// TestACertificateOfBeforeIsNotMeasured: a restarted node reports an old certificate again. This does not count as a
+// TestMeasures_IgnoreEarlierCertificates: a restarted node reports an old certificate again. This does not count as a
 // measurement.
-func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
+func TestMeasures_IgnoreEarlierCertificates(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *testbed) {
-		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
-		w.quiet(t, 10*time.Second) // everything is certified
+	withTestbed(t, nil, func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
+		w.sleepAndAudit(t, 10*time.Second) // everything is certified
 		m := newMeasures()
 		m.begin(w)
 		n := w.Nodes("b")[0]
@@ -98,12 +98,12 @@ func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		w.quiet(t, time.Minute)
+		w.sleepAndAudit(t, time.Minute)
 		if count := m.certificates(); count != 0 || len(m.lagging()) > 0 {
 			t.Errorf("%d certificates were measured where none was made", count)
 		}
 
-		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
+		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
 		if m.certificates() == 0 {
 			t.Error("a certificate was not measured")
 		}

@@ -15,15 +15,15 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestLeaderDiesAtEveryPointOfAChain kills the leader while a session's steps are on their way: after each number of
+// TestChain_SurvivesLeaderCrashAtEveryPoint kills the leader while a session's steps are on their way: after each number of
 // them is committed, and at each stage of the Raft entry with the others. A message takes 1 ms. Each step must be
 // recorded once, and in order.
-func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
+func TestChain_SurvivesLeaderCrashAtEveryPoint(t *testing.T) {
 	check.E2E(t)
 
 	const micro = time.Microsecond
 	states := append(slices.Repeat([]session.State{session.Computing}, 5), session.Terminated)
-	bubble(t, func(c *world.Config) {
+	withTestbed(t, func(c *world.Config) {
 		c.Regions = 1
 		c.Voters = 3
 		c.ReadReplicas = 0
@@ -48,8 +48,8 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 
 					s.sign(len(states))
 					signed := slices.Clone(s.chain.Pending())
-					w.killLeaderUnder(t, s, committed, after, forwarded)
-					survived[w.repeat(t, s) > committed]++
+					w.crashLeaderDuringChain(t, s, committed, after, forwarded)
+					survived[w.resubmitChain(t, s) > committed]++
 					w.checkHistory(t, s.id, signed)
 				}
 			}
@@ -62,12 +62,12 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 	})
 }
 
-// killLeaderUnder commits the first steps of a session, sends all of them and kills the leader. The client learns
+// crashLeaderDuringChain commits the first steps of a session, sends all of them and kills the leader. The client learns
 // nothing.
-func (w *testbed) killLeaderUnder(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
+func (w *testbed) crashLeaderDuringChain(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
 	t.Helper()
-	w.within(t, time.Minute, "a leader, and all voters to be ready", func() bool {
-		ready, _ := w.ready()
+	w.waitFor(t, time.Minute, "a leader, and all voters to be ready", func() bool {
+		ready, _ := w.runningNodesReady()
 		return ready && w.Leader("a") != nil
 	})
 	leader, raw := w.Leader("a"), submissions(s.pending())
@@ -108,16 +108,16 @@ func (w *testbed) killLeaderUnder(t *testing.T, s *agentSession, committed int, 
 	}
 
 	<-done
-	w.within(t, time.Minute, "another leader", func() bool { return w.Leader("a") != nil })
+	w.waitFor(t, time.Minute, "another leader", func() bool { return w.Leader("a") != nil })
 	if err := leader.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// repeat sends a session's envelopes again, and returns how many of them the ledger had already.
-func (w *testbed) repeat(t *testing.T, s *agentSession) (known int) {
+// resubmitChain sends a session's envelopes again, and returns how many of them the ledger had already.
+func (w *testbed) resubmitChain(t *testing.T, s *agentSession) (known int) {
 	t.Helper()
-	w.within(t, time.Minute, "the steps of session "+s.id+" to be decided", func() bool {
+	w.waitFor(t, time.Minute, "the steps of session "+s.id+" to be decided", func() bool {
 		leader := w.Leader("a")
 		if leader == nil {
 			return false
@@ -147,7 +147,7 @@ func (w *testbed) checkHistory(t *testing.T, id string, signed []client.Link[*pr
 	t.Helper()
 	for _, n := range w.Voters("a") {
 		var history []fsm.Step
-		w.within(t, time.Minute, n.Name()+" to have session "+id, func() bool {
+		w.waitFor(t, time.Minute, n.Name()+" to have session "+id, func() bool {
 			return n.Read(func(v *fsm.View) (err error) { history, err = v.History(id, 0, 2*len(signed)); return err }) == nil && len(history) >= len(signed)
 		})
 		if !slices.EqualFunc(history, signed, func(s fsm.Step, l client.Link[*proof]) bool { return s.Hash == l.ID.digest }) {

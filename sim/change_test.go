@@ -24,9 +24,9 @@ var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChang
 // lossMargin is how many further entries operators give up in advance, because a readmitted origin keeps adding some.
 const lossMargin = 1000
 
-// agree makes operators of just enough regions approve the next federation document, and waits until all running
+// adoptDocument makes operators of just enough regions approve the next federation document, and waits until all running
 // regions use it.
-func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
+func (w *testbed) adoptDocument(t *testing.T, change func(*federation.Document)) {
 	t.Helper()
 	next := w.Fed.Next(change).Document
 	if err := w.Fed.Document.CheckSuccessor(next); err != nil {
@@ -34,7 +34,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 	}
 
 	digest := next.Digest()
-	w.within(t, time.Minute, "the running regions to have leaders and the same document", func() bool {
+	w.waitFor(t, time.Minute, "the running regions to have leaders and the same document", func() bool {
 		return !slices.ContainsFunc(w.Regions(), func(region string) bool {
 			up := w.Nodes(region)[0].Running()
 			return up != nil && (w.Leader(region) == nil || up.Document().Version != w.Fed.Document.Version)
@@ -78,7 +78,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 		}
 	}
 
-	w.within(t, 5*time.Minute, fmt.Sprintf("version %d to be in force", next.Version), func() bool {
+	w.waitFor(t, 5*time.Minute, fmt.Sprintf("version %d to be in force", next.Version), func() bool {
 		return !slices.ContainsFunc(w.All(), func(n *world.Node) bool {
 			return n.Running() != nil && n.Running().Document().Digest() != digest
 		})
@@ -95,26 +95,26 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 	}
 }
 
-// newKeys gives a region in the next document new keys, and writes them into its node's home.
-func (w *testbed) newKeys(t *testing.T, d *federation.Document, name string) {
+// setNewKeys gives a region in the next document new keys, and writes them into its node's home.
+func (w *testbed) setNewKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
 	check.NoError(t, w.RenewKeys(d, name, w.Nodes(name)[:1]))
 }
 
-// readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.
-func (w *testbed) readmit(t *testing.T, d *federation.Document, name string, keeps federation.LedgerPrefix) {
+// setReadmission gives a region in the next document new keys. With them, it continues its ledger as the next generation.
+func (w *testbed) setReadmission(t *testing.T, d *federation.Document, name string, keeps federation.LedgerPrefix) {
 	t.Helper()
-	w.newKeys(t, d, name)
+	w.setNewKeys(t, d, name)
 	r, _ := d.Region(name)
 	r.Generation = d.Version
 	r.Keeps = keeps
 	r.FormerLogKeys = nil
 }
 
-// kept returns the position of a region's ledger.
-func (w *testbed) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
+// ledgerPrefixOf returns the position of a region's ledger.
+func (w *testbed) ledgerPrefixOf(t *testing.T, name string) (k federation.LedgerPrefix) {
 	t.Helper()
-	w.within(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" }) // after a crash, it replays its log
+	w.waitFor(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" }) // after a crash, it replays its log
 	if err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) error {
 		var err1, err2 error
 		k.Entries, err1 = v.Ledger().Size()
@@ -127,8 +127,8 @@ func (w *testbed) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
 	return k
 }
 
-// join starts a region that is in the document in force and has no ledger yet.
-func (w *testbed) join(t *testing.T, name string) {
+// startNewRegion starts a region that is in the document in force and has no ledger yet.
+func (w *testbed) startNewRegion(t *testing.T, name string) {
 	t.Helper()
 	if old := w.Nodes(name); len(old) > 0 {
 		if err := os.RemoveAll(old[0].Dir); err != nil {
@@ -144,12 +144,12 @@ func (w *testbed) join(t *testing.T, name string) {
 	if err := w.Nodes(name)[0].Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.within(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" })
+	w.waitFor(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" })
 }
 
-// votes reports whether a region may vote under the federation's newest document. One that was down may still use an
+// hasFinishedHandover reports whether a region may vote under the federation's newest document. One that was down may still use an
 // earlier one.
-func (w *testbed) votes(name string) (taken bool) {
+func (w *testbed) hasFinishedHandover(name string) (taken bool) {
 	var doc *federation.Document
 	err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) (err error) {
 		if doc, err = v.Document(); err == nil {
@@ -160,14 +160,14 @@ func (w *testbed) votes(name string) (taken bool) {
 	return err == nil && taken && doc.Version == w.Fed.Document.Version
 }
 
-// TestFederationChanges: the regions change their document ten times while some of them crash or are cut off. Regions
+// TestFederationChange_SurvivesCrashesAndPartitions: the regions change their document ten times while some of them crash or are cut off. Regions
 // join, leave, are replaced, get new keys and are readmitted. No certificates contradict each other, every node catches
 // up, and every region is attested in the end.
-func TestFederationChanges(t *testing.T) {
+func TestFederationChange_SurvivesCrashesAndPartitions(t *testing.T) {
 	check.E2E(t)
 
 	regions := *changeRegions
-	bubble(t, func(c *world.Config) {
+	withTestbed(t, func(c *world.Config) {
 		c.Regions = regions
 		c.Voters = 1
 		c.ReadReplicas = 0
@@ -186,9 +186,9 @@ func TestFederationChanges(t *testing.T) {
 			crashed := victims[:2]
 			cut := victims[2:4]
 			lost := victims[0]
-			keeps := w.kept(t, lost)
-			w.within(t, time.Minute, "every region to take over what others are bound to", func() bool { // otherwise it needs reports from regions that crash next
-				return !slices.ContainsFunc(w.Regions(), func(name string) bool { return !w.votes(name) })
+			keeps := w.ledgerPrefixOf(t, lost)
+			w.waitFor(t, time.Minute, "every region to take over what others are bound to", func() bool { // otherwise it needs reports from regions that crash next
+				return !slices.ContainsFunc(w.Regions(), func(name string) bool { return !w.hasFinishedHandover(name) })
 			})
 			for _, name := range crashed {
 				if err := w.Nodes(name)[0].Crash(); err != nil {
@@ -196,28 +196,28 @@ func TestFederationChanges(t *testing.T) {
 				}
 			}
 
-			w.cutOff(true, cut...)
-			heals := time.AfterFunc(20*time.Second, func() { w.cutOff(false, cut...) })
+			w.setIsolated(true, cut...)
+			heals := time.AfterFunc(20*time.Second, func() { w.setIsolated(false, cut...) })
 			joins := ""
 			switch turn % 6 {
 			case 0:
-				w.agree(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
+				w.adoptDocument(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
 			case 1:
 				joins = fmt.Sprintf("new%d", turn)
 				region := w.NewRegion(joins)
-				w.agree(t, func(d *federation.Document) { place(d, region) })
+				w.adoptDocument(t, func(d *federation.Document) { place(d, region) })
 			case 2:
-				w.agree(t, func(d *federation.Document) {
+				w.adoptDocument(t, func(d *federation.Document) {
 					d.RemoveRegion(lost)
 				})
 			case 3:
 				joins = lost
 				region := w.NewRegion(joins)
-				w.agree(t, func(d *federation.Document) { place(d, region) })
+				w.adoptDocument(t, func(d *federation.Document) { place(d, region) })
 			case 4:
-				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, w.Regions()[0]) })
+				w.adoptDocument(t, func(d *federation.Document) { w.setNewKeys(t, d, w.Regions()[0]) })
 			case 5:
-				w.agree(t, func(d *federation.Document) { w.readmit(t, d, lost, keeps) })
+				w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, lost, keeps) })
 			}
 
 			for _, name := range crashed {
@@ -229,26 +229,26 @@ func TestFederationChanges(t *testing.T) {
 			}
 
 			if joins != "" {
-				w.join(t, joins)
+				w.startNewRegion(t, joins)
 			}
 
-			w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
+			w.awaitAttested(t, 2*time.Minute, w.Regions()[0], w.mustSubmit(t, w.Regions()[0], 1))
 			if heals.Stop() {
-				w.cutOff(false, cut...)
+				w.setIsolated(false, cut...)
 			}
 		}
 
 		for _, name := range w.Regions() {
-			w.attested(t, 2*time.Minute, name, w.submit(t, name, 1))
+			w.awaitAttested(t, 2*time.Minute, name, w.mustSubmit(t, name, 1))
 		}
 	})
 }
 
-// TestRegionReturnsAfterOthersLeft: while a region is down, three of the other six leave one after the other. When it
+// TestHandover_RegionReturnsAfterOthersLeft: while a region is down, three of the other six leave one after the other. When it
 // returns, too few of the original regions are left to report their votes. It still follows the others and confirms
 // their records.
-func TestRegionReturnsAfterOthersLeft(t *testing.T) {
-	bubble(t, func(c *world.Config) {
+func TestHandover_RegionReturnsAfterOthersLeft(t *testing.T) {
+	withTestbed(t, func(c *world.Config) {
 		c.Regions = 7
 		c.Voters = 1
 		c.ReadReplicas = 0
@@ -260,30 +260,30 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 		}
 
 		for _, leaves := range slices.Backward(slices.Clone(w.Regions()[3:6])) {
-			w.agree(t, func(d *federation.Document) {
+			w.adoptDocument(t, func(d *federation.Document) {
 				d.RemoveRegion(leaves)
 			})
-			w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
+			w.awaitAttested(t, 2*time.Minute, w.Regions()[0], w.mustSubmit(t, w.Regions()[0], 1))
 		}
 
 		if err := w.Nodes(away)[0].Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
-		w.attested(t, 5*time.Minute, away, w.submit(t, away, 1))
+		w.awaitAttested(t, 5*time.Minute, away, w.mustSubmit(t, away, 1))
 		if err := w.Nodes(w.Regions()[1])[0].Crash(); err != nil { // now a certificate needs the region that was away
 			t.Fatal(err)
 		}
-		w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
+		w.awaitAttested(t, 2*time.Minute, w.Regions()[0], w.mustSubmit(t, w.Regions()[0], 1))
 	})
 }
 
-// TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin
+// TestHandover_IsSkippedIfRegionsStartWithLaterVersion: operators may change the document before any region runs. The regions then begin
 // with a later version, and there are no earlier votes that they must know before their first one.
-func TestDocumentChangedBeforeTheStart(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
+func TestHandover_IsSkippedIfRegionsStartWithLaterVersion(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
 		for _, region := range w.Regions() {
-			w.attested(t, time.Minute, region, w.submit(t, region, 1))
+			w.awaitAttested(t, time.Minute, region, w.mustSubmit(t, region, 1))
 		}
 	})
 }

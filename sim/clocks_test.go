@@ -10,19 +10,19 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestARegionWhoseClocksWereAheadServesAgain: most clocks of a region, and those of its agents, are ahead for 25 s.
+// TestClockSkew_RegionRecoversAfterCorrection: most clocks of a region, and those of its agents, are ahead for 25 s.
 // After they are corrected, the region accepts proofs within seconds, and the others attest them.
-func TestARegionWhoseClocksWereAheadServesAgain(t *testing.T) {
+func TestClockSkew_RegionRecoversAfterCorrection(t *testing.T) {
 	check.E2E(t)
 
-	t.Run("two of three", func(t *testing.T) { servesAgain(t, 3, time.Hour) })
-	t.Run("the only one", func(t *testing.T) { servesAgain(t, 1, 400*24*time.Hour) })
+	t.Run("two of three", func(t *testing.T) { testRecoversFromClockSkew(t, 3, time.Hour) })
+	t.Run("the only one", func(t *testing.T) { testRecoversFromClockSkew(t, 1, 400*24*time.Hour) })
 }
 
-func servesAgain(t *testing.T, voters int, ahead time.Duration) {
-	bubble(t, func(c *world.Config) { c.Voters = voters }, func(t *testing.T, w *testbed) {
+func testRecoversFromClockSkew(t *testing.T, voters int, ahead time.Duration) {
+	withTestbed(t, func(c *world.Config) { c.Voters = voters }, func(t *testing.T, w *testbed) {
 		region := w.Regions()[0]
-		w.submit(t, region, 1)
+		w.mustSubmit(t, region, 1)
 		set := func(ahead time.Duration) {
 			w.Leaped.Store(int64(ahead))
 			for _, n := range w.Voters(region)[voters/2:] {
@@ -48,7 +48,7 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 		set(0)
 		right := time.Now()
 		var last int64
-		w.within(t, 5*time.Second, "a proof to be taken", func() bool {
+		w.waitFor(t, 5*time.Second, "a proof to be taken", func() bool {
 			l := w.Leader(region)
 			if l == nil {
 				return false
@@ -60,16 +60,16 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 
 		t.Logf("%d proofs were taken with clocks that were ahead; %v after they were right the next was",
 			taken, time.Since(right))
-		t.Logf("attested after %v", w.attested(t, time.Minute, region, last))
-		w.attestedAt(t, time.Minute, region, last)
-		w.othersGoOn(t)
+		t.Logf("attested after %v", w.awaitAttested(t, time.Minute, region, last))
+		w.awaitAttestedOnAllNodes(t, time.Minute, region, last)
+		w.wantHonestRegionsAttested(t)
 	})
 }
 
 // problemsOf returns the titles of the problems that `bizra status` and `bizra doctor` show for a node.
-func (l *linked) problemsOf(n *world.Node) (titles []string) {
+func (l *linkedFederation) problemsOf(n *world.Node) (titles []string) {
 	l.t.Helper()
-	status, err := l.reader(n).Status(l.t.Context())
+	status, err := l.newReaderClient(n).Status(l.t.Context())
 	l.must(err)
 	for _, problem := range status.Findings {
 		titles = append(titles, problem.Text)
@@ -77,7 +77,7 @@ func (l *linked) problemsOf(n *world.Node) (titles []string) {
 	return titles
 }
 
-func TestANodeWithAWrongClockBlamesItself(t *testing.T) {
+func TestClockSkew_NodeReportsOwnClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := startLinked(t, "acme", nil, 0, world.Config{Regions: 1, Voters: 3, ReadReplicas: 1})
 		for _, n := range l.Nodes("a") {

@@ -29,12 +29,12 @@ import (
 
 // crowd measures the cost of a federation's members, and how certificates reach them.
 type crowd struct {
-	regions, voters, members, certificates int
+	regions, voters, readReplicas, certificates int
 
 	place *world.Placement
 	world *testbed
-	// doing is the current phase, for the profiler outside the bubble.
-	doing atomic.Pointer[string]
+	// phase is the current phase, for the profiler outside the bubble.
+	phase atomic.Pointer[string]
 
 	mu       sync.Mutex
 	arrived  map[certificateID]map[*world.Node]time.Time
@@ -55,7 +55,7 @@ const (
 )
 
 func (c *crowd) String() string {
-	return fmt.Sprintf("regions=%d/voters=%d/members=%d", c.regions, c.voters, c.members)
+	return fmt.Sprintf("regions=%d/voters=%d/members=%d", c.regions, c.voters, c.readReplicas)
 }
 
 // topicWord returns the last word of a topic that is not the name of a region.
@@ -100,7 +100,7 @@ func (c *crowd) tap(_, _ peer.ID, on protocol.ID, data []byte) {
 	c.messages["rpc"]++
 }
 
-func (c *crowd) count(on bool) {
+func (c *crowd) setCounting(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if on {
@@ -127,14 +127,14 @@ func (c *crowd) observe(n *world.Node, _ *fsm.Result, l *attest.NewCertificate) 
 	}
 }
 
-// use is the resources that the process has used.
-type use struct {
+// resourceUsage is the resources that the process has used.
+type resourceUsage struct {
 	cpu               time.Duration
 	goroutines        int
 	heap, stack, held uint64
 }
 
-func measure(collect bool) use {
+func readResourceUsage(collect bool) resourceUsage {
 	var r syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r)
 	if collect {
@@ -144,7 +144,7 @@ func measure(collect bool) use {
 
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return use{
+	return resourceUsage{
 		cpu:        time.Duration(r.Utime.Nano() + r.Stime.Nano()),
 		goroutines: runtime.NumGoroutine(),
 		heap:       m.HeapAlloc,
@@ -153,30 +153,30 @@ func measure(collect bool) use {
 	}
 }
 
-func (c *crowd) nodes() float64 { return float64(c.regions * (c.voters + c.members)) }
+func (c *crowd) nodes() float64 { return float64(c.regions * (c.voters + c.readReplicas)) }
 
-// during measures the resources that a function uses, without garbage collection before and after it.
-func (c *crowd) during(name string, do func() error) (time.Duration, error) {
-	before := measure(false)
-	c.doing.Store(&name)
-	c.count(true)
+// measurePhase measures the resources that a function uses, without garbage collection before and after it.
+func (c *crowd) measurePhase(name string, do func() error) (time.Duration, error) {
+	before := readResourceUsage(false)
+	c.phase.Store(&name)
+	c.setCounting(true)
 	err := do()
-	c.count(false)
+	c.setCounting(false)
 	idle := ""
-	c.doing.Store(&idle)
-	return measure(false).cpu - before.cpu, err
+	c.phase.Store(&idle)
+	return readResourceUsage(false).cpu - before.cpu, err
 }
 
 func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	c.place = world.NewPlacement(c.regions, 1)
 
-	before := measure(true)
-	start, err := c.during("start", func() (err error) {
+	before := readResourceUsage(true)
+	start, err := c.measurePhase("start", func() (err error) {
 		c.world, err = startTestbed(ctx, world.Config{
 			Dir:          dir,
 			Regions:      c.regions,
 			Voters:       c.voters,
-			ReadReplicas: c.members,
+			ReadReplicas: c.readReplicas,
 			Seed:         1,
 			Latency:      c.place.OneWay,
 			Tap:          c.tap,
@@ -194,7 +194,7 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	defer func() { _ = w.Close() }()
 
 	w.Auditor.Listen(c.observe)
-	settled := measure(true)
+	settled := readResourceUsage(true)
 	connections := 0
 	for _, n := range w.All() {
 		connections += len(n.Host.Network().Peers())
@@ -219,14 +219,14 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	b.Logf("a node: heap %.0f KB, stack %.0f KB",
 		float64(settled.heap-before.heap)/c.nodes()/1024, float64(settled.stack-before.stack)/c.nodes()/1024)
 	b.Logf("start: %v, %d bytes", c.messages, c.bytes)
-	idle, err := c.during("idle", func() error { <-time.After(crowdIdles); return nil })
+	idle, err := c.measurePhase("idle", func() error { <-time.After(crowdIdles); return nil })
 	b.ReportMetric(idle.Seconds()*1000/crowdIdles.Seconds()/c.nodes(), "cpu-ms/node-second-idle")
 	b.Logf("idle for %v: %v, %d bytes", crowdIdles, c.messages, c.bytes)
 	if err != nil || c.certificates == 0 {
 		return err
 	}
 
-	spread, err := c.during("spread", func() error { return c.certify(ctx) })
+	spread, err := c.measurePhase("spread", func() error { return c.certify(ctx) })
 	if err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	b.ReportMetric((spread.Seconds()/float64(c.certificates)-idle.Seconds()*crowdSpreads.Seconds()/crowdIdles.Seconds())*1000/c.nodes(), "cpu-ms/node-certificate")
 	b.ReportMetric(float64(c.messages["certificates"])/c.nodes()/float64(c.certificates), "copies/node-certificate")
 	b.Logf("%d certificates: %v, %d bytes", c.certificates, c.messages, c.bytes)
-	c.spread(b)
+	c.checkPropagation(b)
 	b.Logf("memoized: %v", w.Memo())
 	return w.Auditor.Broken()
 }
@@ -265,7 +265,7 @@ const (
 	copiesLateMax = 0 // of those pairs
 )
 
-func (c *crowd) spread(b *testing.B) {
+func (c *crowd) checkPropagation(b *testing.B) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -337,7 +337,7 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 		case <-tick.C:
 		}
 
-		now := c.doing.Load()
+		now := c.phase.Load()
 		if now == nil || *now == was {
 			continue
 		}
@@ -363,12 +363,12 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 // .heap and .goroutine.
 func BenchmarkCrowd(b *testing.B) {
 	sizes := []*crowd{
-		{regions: 4, voters: 3, members: 22, certificates: 4},
-		{regions: 4, voters: 3, members: 72, certificates: 4},
+		{regions: 4, voters: 3, readReplicas: 22, certificates: 4},
+		{regions: 4, voters: 3, readReplicas: 72, certificates: 4},
 	}
 	if size := os.Getenv("CROWD"); size != "" {
 		c := &crowd{}
-		if _, err := fmt.Sscanf(size, "%d,%d,%d,%d", &c.regions, &c.voters, &c.members, &c.certificates); err != nil {
+		if _, err := fmt.Sscanf(size, "%d,%d,%d,%d", &c.regions, &c.voters, &c.readReplicas, &c.certificates); err != nil {
 			b.Fatalf("CROWD=%q is not regions,voters,members,certificates: %v", size, err)
 		}
 		sizes = []*crowd{c}

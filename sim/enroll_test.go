@@ -31,14 +31,14 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-func oneRegionWithAMember(c *world.Config) { c.Regions, c.ReadReplicas = 1, 1 }
+func oneRegionWithReadReplica(c *world.Config) { c.Regions, c.ReadReplicas = 1, 1 }
 
-// operateAccess submits an action of the operator of region a.
-func (w *testbed) operateAccess(t *testing.T, name string, data map[string]any) {
+// submitAsOperator submits an action of the operator of region a.
+func (w *testbed) submitAsOperator(t *testing.T, name string, data map[string]any) {
 	t.Helper()
 	var proof *pci.Envelope
 	w.WithOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
-	if err := w.submitOwn(t.Context(), "a", proof); err != nil {
+	if err := w.submitToFirstVoter(t.Context(), "a", proof); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
 }
@@ -47,32 +47,32 @@ func (w *testbed) operateAccess(t *testing.T, name string, data map[string]any) 
 func (w *testbed) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig {
 	t.Helper()
 	doc := w.Fed.Document
-	line := &connect.Invitation{
+	invitation := &connect.Invitation{
 		Role: invite.Role, Federation: doc.Name, Region: "a", Document: doc.Digest(),
 		Secret: fsmtest.Key("invitation " + invite.Name).Seed(),
 	}
 	for _, n := range w.Voters("a") {
-		line.Addresses = append(line.Addresses, n.Running().Addresses()...)
+		invitation.Addresses = append(invitation.Addresses, n.Running().Addresses()...)
 	}
 
-	invite.Key = line.Key().Public()
-	w.operateAccess(t, action.AccessInvite, invite.Data(doc, "a"))
+	invite.Key = invitation.Key().Public()
+	w.submitAsOperator(t, action.AccessInvite, invite.Data(doc, "a"))
 	return setup.JoinConfig{
-		Invitation: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
+		Invitation: invitation, Addresses: invitation.Addresses, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.Net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
-// through returns the options with a line that has other addresses.
-func through(addresses []string, cfg setup.JoinConfig) setup.JoinConfig {
+// withAddresses returns the options with a line that has other addresses.
+func withAddresses(addresses []string, cfg setup.JoinConfig) setup.JoinConfig {
 	cfg.Invitation = new(*cfg.Invitation)
 	cfg.Invitation.Addresses = addresses
 	cfg.Addresses = addresses
 	return cfg
 }
 
-// wantMember checks that every node of region a accepts the node of a home as a member.
-func (w *testbed) wantMember(t *testing.T, dir string) {
+// wantReadReplica checks that every node of region a accepts the node of a home as a member.
+func (w *testbed) wantReadReplica(t *testing.T, dir string) {
 	t.Helper()
 	made, err := datadir.Open(dir)
 	if err != nil {
@@ -86,15 +86,15 @@ func (w *testbed) wantMember(t *testing.T, dir string) {
 	defer h.Close()
 
 	for _, n := range w.Nodes("a") {
-		w.within(t, time.Minute, n.Name()+" to accept the new member", func() bool {
+		w.waitFor(t, time.Minute, n.Name()+" to accept the new member", func() bool {
 			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{Addresses: n.Running().Addresses(), Once: true})
 			return err == nil && joined.Role == p2p.ReadReplica.String()
 		})
 	}
 }
 
-// wantTurnedAway checks that a new node is refused for a reason, and that it leaves no folder.
-func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
+// wantJoinRefused checks that a new node is refused for a reason, and that it leaves no folder.
+func wantJoinRefused(t *testing.T, cfg setup.JoinConfig, reason string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "new")
 	err := setup.Join(t.Context(), dir, cfg)
@@ -106,9 +106,9 @@ func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
 	}
 }
 
-func TestNodesRaceForAnInvitation(t *testing.T) {
+func TestJoin_OnlyOneNodeRedeemsInvitation(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		nodes := w.Nodes("a")
 		winners := make(chan string, len(nodes))
@@ -116,7 +116,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 		for _, n := range nodes {
 			dir := t.TempDir()
 			racing.Go(func() {
-				if err := setup.Join(t.Context(), dir, through(n.Running().Addresses(), cfg)); err == nil {
+				if err := setup.Join(t.Context(), dir, withAddresses(n.Running().Addresses(), cfg)); err == nil {
 					winners <- dir
 				} else if !strings.Contains(err.Error(), "already been used") {
 					t.Errorf("through %s: %v, want success or a used invitation", n.Name(), err)
@@ -142,50 +142,50 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 		if err := world.StartStopped(nodes); err != nil {
 			t.Fatal(err)
 		}
-		w.wantMember(t, winner)
-		wantTurnedAway(t, cfg, grant.ReasonInvitationUsed) // as the winner is after its disk was wiped
+		w.wantReadReplica(t, winner)
+		wantJoinRefused(t, cfg, grant.ReasonInvitationUsed) // as the winner is after its disk was wiped
 	})
 }
 
-func TestABadLineSaysWhyAndLeavesNothing(t *testing.T) {
+func TestJoin_InvalidInvitationLeavesNoDataDirectory(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.ReadReplica, ValidMillis: 60_000})
 		cfg.Invitation.Role = grant.Voter
-		wantTurnedAway(t, cfg, grant.ReasonInvitationRole)
+		wantJoinRefused(t, cfg, grant.ReasonInvitationRole)
 
 		cfg.Invitation.Role = grant.ReadReplica
 		<-time.After(time.Minute)
-		wantTurnedAway(t, cfg, grant.ReasonInvitationExpired)
+		wantJoinRefused(t, cfg, grant.ReasonInvitationExpired)
 
 		cfg.Invitation.Secret[0]++
-		wantTurnedAway(t, cfg, grant.ReasonInvitationUnknown)
+		wantJoinRefused(t, cfg, grant.ReasonInvitationUnknown)
 	})
 }
 
-// deafHost loses the answer to the request that uses an invitation, and then calls lost.
-type deafHost struct {
+// lossyHost loses the answer to the request that uses an invitation, and then calls lost.
+type lossyHost struct {
 	host.Host
 	lost func()
 }
 
-func (h *deafHost) NewStream(ctx context.Context, p peer.ID, protocols ...protocol.ID) (network.Stream, error) {
+func (h *lossyHost) NewStream(ctx context.Context, p peer.ID, protocols ...protocol.ID) (network.Stream, error) {
 	s, err := h.Host.NewStream(ctx, p, protocols...)
-	return &deafStream{Stream: s, lost: h.lost}, err
+	return &lossyStream{Stream: s, lost: h.lost}, err
 }
 
-type deafStream struct {
+type lossyStream struct {
 	network.Stream
 	lost  func()
 	joins bool
 }
 
-func (s *deafStream) Write(data []byte) (int, error) {
+func (s *lossyStream) Write(data []byte) (int, error) {
 	s.joins = s.joins || strings.Contains(string(data), action.AccessJoin)
 	return s.Stream.Write(data)
 }
 
-func (s *deafStream) Read(data []byte) (int, error) {
+func (s *lossyStream) Read(data []byte) (int, error) {
 	if !s.joins {
 		return s.Stream.Read(data)
 	}
@@ -196,9 +196,9 @@ func (s *deafStream) Read(data []byte) (int, error) {
 
 // The new node is stopped before it learns that it has used its line. Then the line's first voter crashes, and the line
 // expires.
-func TestAJoinSurvivesALostAnswer(t *testing.T) {
+func TestJoin_SurvivesLostResponse(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica, ValidMillis: 60_000})
 		dir := t.TempDir()
 		ctx, stop := context.WithCancel(t.Context())
@@ -207,7 +207,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 		deaf := cfg
 		deaf.NewHost = func(c p2p.Config) (host.Host, error) {
 			h, err := cfg.NewHost(c)
-			return &deafHost{Host: h, lost: stop}, err
+			return &lossyHost{Host: h, lost: stop}, err
 		}
 		if err := setup.Join(ctx, dir, deaf); !errors.Is(err, connect.ErrUndecided) {
 			t.Fatalf("without an answer: %v, want it undecided", err)
@@ -217,20 +217,20 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 		if err := first.Crash(); err != nil {
 			t.Fatal(err)
 		}
-		wantTurnedAway(t, cfg, grant.ReasonInvitationUsed)
+		wantJoinRefused(t, cfg, grant.ReasonInvitationUsed)
 
 		<-time.After(time.Minute)
 		if err := errors.Join(setup.Join(t.Context(), dir, cfg), first.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}
-		w.wantMember(t, dir)
+		w.wantReadReplica(t, dir)
 	})
 }
 
 // The line leads to an attacker, who has the region's document and its whole history.
-func TestAFalsePeerGainsNothing(t *testing.T) {
+func TestJoin_SendsNoProofToImpostor(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
@@ -260,10 +260,10 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		<-time.After(time.Second)
 
 		dir := t.TempDir()
-		if err := setup.Join(t.Context(), dir, through(p2p.FullAddresses(attacker), cfg)); err != nil {
+		if err := setup.Join(t.Context(), dir, withAddresses(p2p.FullAddresses(attacker), cfg)); err != nil {
 			t.Fatal(err)
 		}
-		w.wantMember(t, dir)
+		w.wantReadReplica(t, dir)
 
 		cfg.Invitation.Document[0]++
 		if err := setup.Join(t.Context(), t.TempDir(), cfg); !errors.Is(err, connect.ErrUnreachable) {
@@ -272,9 +272,9 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 	})
 }
 
-func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
+func TestJoin_PendingVoterWaitsAcrossRestarts(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "fourth", Role: grant.Voter})
 		dir := t.TempDir()
 		shown := ""
@@ -306,17 +306,17 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 		}
 
 		accept := grant.Batch{Accept: []grant.Ref{{Name: request.Name, Key: request.Key}}}
-		w.operateAccess(t, action.AccessGrant, accept.Data(w.Fed.Document, "a"))
+		w.submitAsOperator(t, action.AccessGrant, accept.Data(w.Fed.Document, "a"))
 		if err := <-joined; err != nil {
 			t.Fatalf("restarted while the region was down: %v", err)
 		}
-		w.wantMember(t, dir)
+		w.wantReadReplica(t, dir)
 	})
 }
 
-func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
+func TestAccess_RevokedReadReplicaLosesStreams(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 		stolen, neighbor := w.Nodes("a")[3], w.Nodes("a")[4]
 		streams := func(n *world.Node) (count int) {
 			for _, conn := range n.Host.Network().ConnsToPeer(stolen.ID) {
@@ -328,12 +328,12 @@ func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 			}
 			return count
 		}
-		w.within(t, 5*time.Minute, "streams between the members", func() bool { return streams(neighbor) > 0 })
+		w.waitFor(t, 5*time.Minute, "streams between the members", func() bool { return streams(neighbor) > 0 })
 
 		before := stolen.Host.Network().Conns()
 		ref := grant.Ref{Name: stolen.Name(), Key: stolen.Key.Public()}
-		w.operateAccess(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
-		w.within(t, 3*time.Second, "its streams to end", func() bool {
+		w.submitAsOperator(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
+		w.waitFor(t, 3*time.Second, "its streams to end", func() bool {
 			closed := !slices.ContainsFunc(before, func(c network.Conn) bool { return !c.IsClosed() })
 			return closed && !slices.ContainsFunc(w.Nodes("a"), func(n *world.Node) bool { return streams(n) > 0 })
 		})
@@ -342,7 +342,7 @@ func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.within(t, 5*time.Second, "the member to say why", func() bool {
+		w.waitFor(t, 5*time.Second, "the member to say why", func() bool {
 			return strings.Contains(stolen.Running().NotReady(), "was revoked")
 		})
 

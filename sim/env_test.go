@@ -25,9 +25,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must
+// TestSimulatedNode_HasProtocolsAndMetricsOfRealNode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must
 // serve the same protocols, and so must members. Together, they must have the same metrics.
-func TestPartsOfANode(t *testing.T) {
+func TestSimulatedNode_HasProtocolsAndMetricsOfRealNode(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	partsOnMachine := startOnMachine(t)
@@ -42,7 +42,7 @@ func TestPartsOfANode(t *testing.T) {
 		for _, n := range w.Nodes("a") {
 			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.Host.Protocols())
 		}
-		simulated["metrics"] = described(w.Metrics)
+		simulated["metrics"] = describeMetrics(w.Metrics)
 		return w.Close()
 	}); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func ownProtocols(all []protocol.ID) (names []string) {
 	return names
 }
 
-func described(collectors ...prometheus.Collector) (metrics []string) {
+func describeMetrics(collectors ...prometheus.Collector) (metrics []string) {
 	ch := make(chan *prometheus.Desc)
 	go func() {
 		for _, c := range collectors {
@@ -106,14 +106,14 @@ func described(collectors ...prometheus.Collector) (metrics []string) {
 	return slices.Compact(metrics)
 }
 
-// listening is the operating system's environment. It remembers the host.
-type listening struct {
+// hostRecordingEnv is the operating system's environment. It remembers the host.
+type hostRecordingEnv struct {
 	node.Env
 	host host.Host
 }
 
 // NewHost implements [node.Env].
-func (l *listening) NewHost(cfg p2p.Config) (h host.Host, err error) {
+func (l *hostRecordingEnv) NewHost(cfg p2p.Config) (h host.Host, err error) {
 	l.host, err = l.Env.NewHost(cfg)
 	return l.host, err
 }
@@ -124,8 +124,8 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	fed := fsmtest.New(2, 1)
 	var join []string
 	var metrics []prometheus.Collector
-	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *listening {
-		dir, env := t.TempDir(), &listening{Env: node.OSEnv()}
+	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *hostRecordingEnv {
+		dir, env := t.TempDir(), &hostRecordingEnv{Env: node.OSEnv()}
 		who, err := json.Marshal(datadir.Identity{Version: 1, Name: name, Region: region, Role: role})
 		if err != nil {
 			t.Fatal(err)
@@ -156,7 +156,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 		return env
 	}
 
-	var ofVoter *listening
+	var ofVoter *hostRecordingEnv
 	for _, region := range []string{"a", "b"} {
 		keys := map[string]*pci.PrivateKey{
 			datadir.FileNodeKey:   fed.Nodes[region][0],
@@ -170,12 +170,12 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	}
 
 	key := fsmtest.Key("member")
-	ofMember := start("a", "m", datadir.RoleReadReplica, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
+	ofReplica := start("a", "m", datadir.RoleReadReplica, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
 	return func() map[string][]string {
 		return map[string][]string{
 			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),
-			"member":  ownProtocols(ofMember.host.Mux().Protocols()),
-			"metrics": described(metrics...),
+			"member":  ownProtocols(ofReplica.host.Mux().Protocols()),
+			"metrics": describeMetrics(metrics...),
 		}
 	}
 }

@@ -30,19 +30,19 @@ const plantedAgent = "planted"
 
 // Region b imports a false state under retired keys, and then learns of their retirement. If b still stands behind that
 // state, it makes f+1 with the liar, and c and d import it too.
-func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
+func TestStateSync_StaleRegionDoesNotSpreadFalseState(t *testing.T) {
 	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		note, err := checkpoint.Sign(a.latest, w.Fed.LogKeys["a"])
 		check.NoError(t, err)
 		message := a.region.message(attest.KindCheckpoint, note)
 
-		if lines := a.tell(t, message, a.latest, "b"); len(lines) > 0 {
+		if lines := a.collectCosignatures(t, message, a.latest, "b"); len(lines) > 0 {
 			t.Error("b cosigned a false state under the active keys")
 		}
 
 		// Region b must not see the fork, or it would discard its mirror too.
-		w.cutAFrom("b")
-		a.emptyMirrors(a.one, a.other, func() network.StreamHandler { return a.handler(a.forged) })
+		w.partitionAFrom("b")
+		a.emptyMirrors(a.one, a.other, func() network.StreamHandler { return a.newEntriesHandler(a.forged) })
 		<-time.After(2 * time.Minute)
 
 		for _, name := range []string{"c", "d"} {
@@ -56,24 +56,24 @@ func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
 			}
 		}
 
-		w.cutAFrom()
-		lines := a.tell(t, message, a.latest, "b", "c", "d")
+		w.partitionAFrom()
+		lines := a.collectCosignatures(t, message, a.latest, "b", "c", "d")
 		if len(lines) > 0 {
 			t.Errorf("%d regions offer a cosignature of the false state, want none", len(lines))
 		}
 
 		_, err = certificate.Assemble(note, lines, w.Fed.Document)
-		if err == nil || w.Attested("a", a.latest.Size-1) {
+		if err == nil || w.isAttested("a", a.latest.Size-1) {
 			t.Error("the false state has a certificate under the active keys")
 		}
 	})
 }
 
 // The real voter of a returns with the true ledger, and needs the vote of b.
-func TestAStaleRegionReplacesAFalseState(t *testing.T) {
+func TestStateSync_StaleRegionReplacesFalseState(t *testing.T) {
 	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		a.stop()
-		w.cutAFrom()
+		w.partitionAFrom()
 		w.stopRegions(t, "d")
 		w.startRegions(t, "a")
 
@@ -98,25 +98,25 @@ type stateForger struct {
 func withFalseStateInB(t *testing.T, run func(*testing.T, *testbed, *stateForger)) {
 	// The side ledgers are replayed from entry 0.
 	keepAll := func(c *world.Config) {
-		prunedVoters(4)(c)
+		pruningVoters(4)(c)
 		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.Keep = retention.All }
 	}
 
-	bubble(t, keepAll, func(t *testing.T, w *testbed) {
+	withTestbed(t, keepAll, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		snapshotSize := w.ageLedgerOfA(t)
 
 		w.makeByzantine("a").Silent.Store(true)
-		w.changeKeys(t, "c")
-		w.changeKeys(t, "d")
-		w.quiet(t, 20*time.Second)
+		w.rotateKeys(t, "c")
+		w.rotateKeys(t, "d")
+		w.sleepAndAudit(t, 20*time.Second)
 
-		a := &stateForger{one: w.withTail(t, "one"), other: w.withTail(t, "other")}
+		a := &stateForger{one: w.forkLedgerOfA(t, "one"), other: w.forkLedgerOfA(t, "other")}
 		var later [][]byte
 		a.forged, later = w.forgeSnapshot(t, snapshotSize)
 
-		w.cutAFrom("c", "d")
+		w.partitionAFrom("c", "d")
 		a.impostor = w.takeOverA(t)
 		defer a.stop()
 		defer a.serveVouchers(t).Close()
@@ -141,11 +141,11 @@ func (w *testbed) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 
 	submitBatch("tile", ledger.TileWidth)
 	for range 6 {
-		w.passDay(t)
+		w.advanceDay(t)
 	}
 
 	last := submitBatch("pair", 2)
-	w.attested(t, time.Minute, "a", last)
+	w.awaitAttested(t, time.Minute, "a", last)
 	return last
 }
 
@@ -181,7 +181,7 @@ func (w *testbed) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, l
 
 // copyLedgerOfA returns all entries of a, and a configuration that can replay them after a has stopped.
 func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
-	texts := map[[32]byte][]byte{}
+	documents := map[[32]byte][]byte{}
 	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
 		check.NoError(t, err)
@@ -191,13 +191,13 @@ func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config)
 		// A replay asks for exactly the documents and reports that the entries name.
 		replay := newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
-			texts[digest] = text
+			documents[digest] = text
 			return text, err == nil
 		})
 		return replay.m.ApplyEntries(entries)
 	}))
 
-	lookUp := func(digest [32]byte) ([]byte, bool) { return texts[digest], texts[digest] != nil }
+	lookUp := func(digest [32]byte) ([]byte, bool) { return documents[digest], documents[digest] != nil }
 	return entries, fsm.Config{Region: "a", Document: lookUp}
 }
 
@@ -220,17 +220,17 @@ func (w *testbed) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpo
 // deceiveB lets b import the forged snapshot while it reaches only a. Then b gets the later entries, and reaches all.
 func (a *stateForger) deceiveB(t *testing.T, later [][]byte) {
 	w := a.w
-	w.cutOff(true, "a", "b")
-	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(a.forged))
+	w.setIsolated(true, "a", "b")
+	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.newEntriesHandler(a.forged))
 	w.startRegions(t, "b")
-	w.within(t, 2*time.Minute, "b to import the false state", func() bool { return w.hasFalseState("b") })
+	w.waitFor(t, 2*time.Minute, "b to import the false state", func() bool { return w.hasFalseState("b") })
 
 	a.endStreams()
 	check.NoError(t, a.forged.m.ApplyEntries(later))
 	a.latest = a.forged.apply(fsm.EncodeSeal()).Seal.Checkpoint()
-	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(a.forged))
+	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.newEntriesHandler(a.forged))
 
-	w.cutOff(false, "a", "b")
+	w.setIsolated(false, "a", "b")
 	w.awaitHandover(t, "b")
 	<-time.After(time.Minute)
 }
@@ -278,8 +278,8 @@ func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
 	return p2p.Serve(a.Host, access, p2p.ProtocolMirror, limits, handle)
 }
 
-// cutAFrom cuts the links between a and some regions, and restores those that an earlier call has cut.
-func (w *testbed) cutAFrom(regions ...string) {
+// partitionAFrom cuts the links between a and some regions, and restores those that an earlier call has cut.
+func (w *testbed) partitionAFrom(regions ...string) {
 	cuts := func(from, to *world.Node) bool { return from.Region == "a" && slices.Contains(regions, to.Region) }
 	w.Partition("links of a", func(from, to *world.Node) bool { return cuts(from, to) || cuts(to, from) })
 }

@@ -34,9 +34,9 @@ import (
 func (w *testbed) addRegions(t *testing.T, names ...string) {
 	for _, name := range names {
 		region := w.NewRegion(name)
-		w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
-		w.join(t, name)
-		w.quiet(t, 20*time.Second)
+		w.adoptDocument(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+		w.startNewRegion(t, name)
+		w.sleepAndAudit(t, 20*time.Second)
 	}
 }
 
@@ -66,13 +66,13 @@ func (s *sideLedger) apply(command []byte) fsm.Result {
 	return results[0]
 }
 
-func (s *sideLedger) open(agent *fsmtest.Sender) {
+func (s *sideLedger) openSession(agent *fsmtest.Sender) {
 	proof := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprint("x", s.index)}, "")
 	s.apply(fsm.EncodeProofs(agent.NowMillis, [][]byte{proof.Canonical()}))
 }
 
-// withTail returns the real ledger of a with one more entry, which no checkpoint covers.
-func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
+// forkLedgerOfA returns the real ledger of a with one more entry, which no checkpoint covers.
+func (w *testbed) forkLedgerOfA(t *testing.T, agent string) (s *sideLedger) {
 	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		s = newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
@@ -83,24 +83,24 @@ func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
 		check.NoError(t, err)
 		return s.m.ApplyEntries(entries)
 	}))
-	s.open(w.Fed.Agent(agent, w.WallMillis()))
+	s.openSession(w.Fed.Agent(agent, w.WallMillis()))
 	return s
 }
 
-// invent returns another history of a. It has a snapshot under the first document, in which a alone is a quorum. Only
+// forgeHistory returns another history of a. It has a snapshot under the first document, in which a alone is a quorum. Only
 // the keys of a are used.
-func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
+func (w *testbed) forgeHistory(t *testing.T, first *federation.Document) *sideLedger {
 	const days = 365 // after that many, the hashes of the first day are pruned
 	s := newSideLedger(t, nil)
 	agent := w.Fed.Agent("invented", w.WallMillis()-(days+1)*fsmtest.DayMillis)
 	agent.Follow(first)
 	s.apply(fsm.EncodeGenesis(agent.NowMillis, first.Canonical()))
 	for range 256 {
-		s.open(agent)
+		s.openSession(agent)
 	}
 	for range days {
 		agent.NowMillis += fsmtest.DayMillis
-		s.open(agent)
+		s.openSession(agent)
 	}
 
 	s.apply(w.Fed.Certify(s.apply(fsm.EncodeSeal()).Seal))
@@ -133,10 +133,10 @@ func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 // impostor takes the place of a's voter, and serves side ledgers with the ordinary server.
 type impostor struct {
 	host.Host
-	w       *testbed
-	region  *byzantineRegion
-	caught  network.StreamHandler
-	servers []*follow.Server
+	w               *testbed
+	region          *byzantineRegion
+	capturedHandler network.StreamHandler
+	servers         []*follow.Server
 }
 
 func (w *testbed) takeOverA(t *testing.T) *impostor {
@@ -148,10 +148,12 @@ func (w *testbed) takeOverA(t *testing.T) *impostor {
 	return &impostor{Host: h, w: w, region: region}
 }
 
-func (i *impostor) SetStreamHandler(_ protocol.ID, handle network.StreamHandler) { i.caught = handle }
-func (i *impostor) RemoveStreamHandler(protocol.ID)                              {}
+func (i *impostor) SetStreamHandler(_ protocol.ID, handle network.StreamHandler) {
+	i.capturedHandler = handle
+}
+func (i *impostor) RemoveStreamHandler(protocol.ID) {}
 
-func (i *impostor) handler(s *sideLedger) network.StreamHandler {
+func (i *impostor) newEntriesHandler(s *sideLedger) network.StreamHandler {
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 	check.NoError(s.t, access.SetDocument(i.w.Fed.Document))
 	i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
@@ -164,7 +166,7 @@ func (i *impostor) handler(s *sideLedger) network.StreamHandler {
 		},
 		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 	}))
-	return i.caught
+	return i.capturedHandler
 }
 
 func (i *impostor) endStreams() {
@@ -178,11 +180,11 @@ func (i *impostor) stop() { i.endStreams(); _ = i.Close() }
 
 // emptyMirrors shows one uncertified entry and then another. Mirrors that begin again get the result of then.
 func (i *impostor) emptyMirrors(one, other *sideLedger, then func() network.StreamHandler) {
-	i.Host.SetStreamHandler(p2p.ProtocolEntries, i.handler(one))
+	i.Host.SetStreamHandler(p2p.ProtocolEntries, i.newEntriesHandler(one))
 	<-time.After(20 * time.Second)
 	i.endStreams()
 
-	before, after := i.handler(other), then()
+	before, after := i.newEntriesHandler(other), then()
 	var emptied sync.Map
 	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
 		from := s.Conn().RemotePeer()
@@ -209,8 +211,8 @@ func rangeOfMirrorOfA(n *world.Node) (first, size int64) {
 	return first, size
 }
 
-// tell sends a message to regions, and returns their cosignatures of a checkpoint.
-func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, regions ...string) map[string][]byte {
+// collectCosignatures sends a message to regions, and returns their cosignatures of a checkpoint.
+func (i *impostor) collectCosignatures(t *testing.T, message []byte, c *checkpoint.Checkpoint, regions ...string) map[string][]byte {
 	doc, lines := i.w.Fed.Document, map[string][]byte{}
 	for range 3 {
 		for _, name := range regions {
@@ -228,9 +230,9 @@ func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, 
 	return lines
 }
 
-func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
-	w.attested(t, time.Minute, "a", w.submit(t, "a", 3))
-	w.quiet(t, 10*time.Second)
+func (w *testbed) certifyEntriesOfA(t *testing.T) (c *checkpoint.Checkpoint) {
+	w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 3))
+	w.sleepAndAudit(t, 10*time.Second)
 	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		_, note, err := v.LatestCertificate()
 		check.NoError(t, err)
@@ -242,8 +244,8 @@ func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
 
 // The founder was a quorum by itself under version 1. It makes the other regions discard their mirrors, and then offers
 // a snapshot of an invented history with a certificate of that version. They are honest and keep all entries.
-func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
-	founderAlone := func(c *world.Config) {
+func TestStateSync_InitialRegionCannotRewriteLedger(t *testing.T) {
+	initialRegionAlone := func(c *world.Config) {
 		c.Regions, c.Voters, c.ReadReplicas = 1, 1, 0
 		c.OwnLedgers, c.Prunes, c.NoMemo = true, true, true
 		c.Change = fsmtest.OpenRegistration
@@ -252,22 +254,22 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 
 	for _, others := range [][]string{{"b"}, {"b", "c", "d"}} {
 		t.Run(fmt.Sprint(1+len(others), " regions"), func(t *testing.T) {
-			bubble(t, founderAlone, func(t *testing.T, w *testbed) {
+			withTestbed(t, initialRegionAlone, func(t *testing.T, w *testbed) {
 				first := w.Fed.Document
 				w.addRegions(t, others...)
-				old := w.certifiedOfA(t)
+				old := w.certifyEntriesOfA(t)
 
-				one, other := w.withTail(t, "one"), w.withTail(t, "other")
-				invented := w.invent(t, first)
+				one, other := w.forkLedgerOfA(t, "one"), w.forkLedgerOfA(t, "other")
+				invented := w.forgeHistory(t, first)
 				rewritten := invented.catchUp(w)
 
 				a := w.takeOverA(t)
 				defer a.stop()
-				a.emptyMirrors(one, other, func() network.StreamHandler { return a.handler(invented) })
+				a.emptyMirrors(one, other, func() network.StreamHandler { return a.newEntriesHandler(invented) })
 
 				note, err := checkpoint.Sign(rewritten, w.Fed.LogKeys["a"])
 				check.NoError(t, err)
-				lines := a.tell(t, a.region.message(attest.KindCheckpoint, note), rewritten, others...)
+				lines := a.collectCosignatures(t, a.region.message(attest.KindCheckpoint, note), rewritten, others...)
 				if len(lines) > 0 {
 					t.Errorf("%d regions cosigned a history that contradicts the %d certified entries", len(lines), old.Size)
 				}
@@ -285,39 +287,39 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 
 func (w *testbed) wantSnapshotAlarm(t *testing.T, by, about string) {
 	t.Helper()
-	alarm := w.alarm(attest.AlarmUnproven, by, about)
+	alarm := w.findAlarm(attest.AlarmUnproven, by, about)
 	if !strings.Contains(fmt.Sprint(alarm), "too few regions vouch") {
 		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.Raised(), by, about)
 	}
 }
 
 // The others mirror a new generation from scratch, and it gets no certificate before they have done so.
-func TestAPrunedRegionIsReadmitted(t *testing.T) {
-	bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		w.outliveATile(t, 6)
+func TestStateSync_ReadmitsPrunedRegion(t *testing.T) {
+	withTestbed(t, pruningRegions(4), func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+		w.appendAndPruneTile(t, 6)
 
-		keeps := w.kept(t, "a")
-		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		keeps := w.ledgerPrefixOf(t, "a")
+		w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, "a", keeps) })
 
-		w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
+		w.awaitAttested(t, 2*time.Minute, "a", w.mustSubmit(t, "a", 1))
 		w.wantAllPrunedWithoutAlarm(t)
 	})
 }
 
 // When the region returns, every certificate needs its vote, and one signer of the latest snapshot has left.
-func TestARegionThatWasAwayDuringARemovalCosignsAgain(t *testing.T) {
-	bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+func TestStateSync_RegionAwayDuringRemovalCosignsAgain(t *testing.T) {
+	withTestbed(t, pruningRegions(4), func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 		away := w.Nodes("c")
 		for _, n := range away {
 			check.NoError(t, n.Stop())
 		}
 
-		w.outliveATile(t, 6)
-		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
+		w.appendAndPruneTile(t, 6)
+		w.adoptDocument(t, func(d *federation.Document) { d.RemoveRegion("d") })
 		check.NoError(t, world.StartStopped(away))
 
-		w.attested(t, 5*time.Minute, "a", w.submit(t, "a", 1))
+		w.awaitAttested(t, 5*time.Minute, "a", w.mustSubmit(t, "a", 1))
 	})
 }

@@ -22,84 +22,84 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// grown is a world in which region a has grown from one voter to three. It also has a member.
-type grown struct {
+// grownRegion is a world in which region a has grown from one voter to three. It also has a member.
+type grownRegion struct {
 	*testbed
-	t               *testing.T
-	founder, member *world.Node
-	later           []*world.Node
+	t                       *testing.T
+	bootstrapVoter, replica *world.Node
+	laterVoters             []*world.Node
 }
 
-func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
+func withGrownRegion(t *testing.T, regions int, run func(t *testing.T, g *grownRegion)) {
 	t.Helper()
-	bubble(t, func(c *world.Config) {
+	withTestbed(t, func(c *world.Config) {
 		c.Regions, c.Voters, c.ReadReplicas, c.OwnLedgers = regions, 1, 3, true
 	}, func(t *testing.T, w *testbed) {
 		a := slices.Clone(w.Nodes("a"))
-		g := &grown{testbed: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
-		for _, n := range g.later {
-			check.NoError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
-			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.founder, n) })
+		g := &grownRegion{testbed: w, t: t, bootstrapVoter: a[0], laterVoters: a[1:3], replica: a[3]}
+		for _, n := range g.laterVoters {
+			check.NoError(t, world.Refusal(g.bootstrapVoter.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
+			w.waitFor(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.bootstrapVoter, n) })
 		}
 		run(t, g)
 	})
 }
 
 // findLeader moves the leader of region a to the front, where the world looks for its only voter.
-func (g *grown) findLeader() {
+func (g *grownRegion) findLeader() {
 	g.t.Helper()
 	nodes := g.Nodes("a")
 	leads := func(n *world.Node) bool { return n.Running() != nil && n.Running().RaftStatus().Role == "Leader" }
-	g.within(g.t, time.Minute, "a later voter to lead", func() bool { return slices.ContainsFunc(g.later, leads) })
+	g.waitFor(g.t, time.Minute, "a later voter to lead", func() bool { return slices.ContainsFunc(g.laterVoters, leads) })
 
 	i := slices.IndexFunc(nodes, leads)
 	nodes[0], nodes[i] = nodes[i], nodes[0]
 }
 
-func (g *grown) stopFounder() {
-	check.NoError(g.t, g.founder.Stop())
+func (g *grownRegion) stopBootstrapVoter() {
+	check.NoError(g.t, g.bootstrapVoter.Stop())
 	g.findLeader()
 }
 
-// removeFounder also restarts the other voters, so that they keep only what they have stored.
-func (g *grown) removeFounder() {
-	check.NoError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(action.VoterRemove, g.founder, g.founder.Key))))
-	g.quiet(g.t, 10*time.Second)
-	for _, n := range append([]*world.Node{g.founder}, g.later...) {
+// removeBootstrapVoter also restarts the other voters, so that they keep only what they have stored.
+func (g *grownRegion) removeBootstrapVoter() {
+	check.NoError(g.t, world.Refusal(g.bootstrapVoter.Submit(g.t.Context(), g.voterProof(action.VoterRemove, g.bootstrapVoter, g.bootstrapVoter.Key))))
+	g.sleepAndAudit(g.t, 10*time.Second)
+	for _, n := range append([]*world.Node{g.bootstrapVoter}, g.laterVoters...) {
 		check.NoError(g.t, n.Stop())
 	}
 
-	check.NoError(g.t, world.StartStopped(g.later))
+	check.NoError(g.t, world.StartStopped(g.laterVoters))
 	g.findLeader()
 }
 
-// followsAnew starts a member with an empty disk and one node's address, and waits until it has a new entry.
-func (w *testbed) followsAnew(t *testing.T, member, through *world.Node) {
+// wantFollowsAfterWipe starts a member with an empty disk and one node's address, and waits until it has a new entry.
+func (w *testbed) wantFollowsAfterWipe(t *testing.T, replica, through *world.Node) {
 	t.Helper()
-	check.NoError(t, crashAndWipe(member))
+	check.NoError(t, crashAndWipe(replica))
 	w.Config.Configure = func(_ *world.Node, c *node.Config) { c.Join = []string{through.Address()} }
-	check.NoError(t, member.Start(t.Context()))
+	check.NoError(t, replica.Start(t.Context()))
 	w.Config.Configure = nil
 
-	index := w.submit(t, member.Region, 1)
-	w.within(t, 30*time.Second, "the new member to follow", func() bool {
-		return member.Running().NotReady() == "" && member.Running().RaftStatus().Entries > index
+	index := w.mustSubmit(t, replica.Region, 1)
+	w.waitFor(t, 30*time.Second, "the new member to follow", func() bool {
+		return replica.Running().NotReady() == "" && replica.Running().RaftStatus().Entries > index
 	})
 }
 
-func (w *testbed) allAttest(t *testing.T) {
+func (w *testbed) wantAllRegionsAttested(t *testing.T) {
 	t.Helper()
 	for _, region := range w.Regions() {
-		w.attested(t, time.Minute, region, w.submit(t, region, 1))
+		w.awaitAttested(t, time.Minute, region, w.mustSubmit(t, region, 1))
 	}
 }
 
-// meetsWorkstation checks that a workstation with an invitation finds a later voter.
-func (g *grown) meetsWorkstation() {
+// wantWorkstationFindsVoter checks that a workstation with an invitation finds a later voter.
+func (g *grownRegion) wantWorkstationFindsVoter() {
 	status, err := g.Leader("a").Running().Status()
 	check.NoError(g.t, err)
 	pin := discover.Pin{Document: g.Fed.Document.Digest()}
-	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.founder.Key) {
+	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.bootstrapVoter.Key) {
 		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
 	}
 
@@ -107,36 +107,36 @@ func (g *grown) meetsWorkstation() {
 	check.NoError(g.t, err)
 	defer h.Close()
 
-	named := []peer.AddrInfo{{ID: g.later[0].ID, Addrs: g.later[0].Host.Addrs()}}
+	named := []peer.AddrInfo{{ID: g.laterVoters[0].ID, Addrs: g.laterVoters[0].Host.Addrs()}}
 	_, err = discover.NewPinnedFinder(h, pin, "a", named).Voter(g.t.Context())
 	check.NoError(g.t, err)
 }
 
-func TestARegionOutlivesItsFounder(t *testing.T) {
-	for name, lose := range map[string]func(*grown){"removed": (*grown).removeFounder, "down": (*grown).stopFounder} {
+func TestVoterChange_RegionOutlivesBootstrapVoter(t *testing.T) {
+	for name, lose := range map[string]func(*grownRegion){"removed": (*grownRegion).removeBootstrapVoter, "down": (*grownRegion).stopBootstrapVoter} {
 		t.Run(name, func(t *testing.T) {
-			grow(t, 1, func(t *testing.T, g *grown) {
+			withGrownRegion(t, 1, func(t *testing.T, g *grownRegion) {
 				lose(g)
-				g.allAttest(t)
-				g.meetsWorkstation()
-				g.followsAnew(t, g.member, g.later[0])
+				g.wantAllRegionsAttested(t)
+				g.wantWorkstationFindsVoter()
+				g.wantFollowsAfterWipe(t, g.replica, g.laterVoters[0])
 
 				second := g.NewRegion("b")
-				g.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, second) })
-				g.join(t, "b")
-				g.allAttest(t)
+				g.adoptDocument(t, func(d *federation.Document) { d.Regions = append(d.Regions, second) })
+				g.startNewRegion(t, "b")
+				g.wantAllRegionsAttested(t)
 
-				check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.member, g.member.Key))))
-				g.within(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.member) })
+				check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.replica, g.replica.Key))))
+				g.waitFor(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.replica) })
 			})
 		})
 	}
 }
 
-func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
-	grow(t, 2, func(t *testing.T, g *grown) {
-		g.removeFounder()
-		g.allAttest(t)
+func TestVoterChange_LostMirrorIsRebuiltWithoutBootstrapVoter(t *testing.T) {
+	withGrownRegion(t, 2, func(t *testing.T, g *grownRegion) {
+		g.removeBootstrapVoter()
+		g.wantAllRegionsAttested(t)
 
 		other := g.Voters("b")[0]
 		check.NoError(t, other.Stop())
@@ -148,12 +148,12 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 		other.LoseState(mirror)
 		check.NoError(t, os.RemoveAll(mirror))
 		check.NoError(t, other.Start(t.Context()))
-		g.allAttest(t)
+		g.wantAllRegionsAttested(t)
 	})
 }
 
-func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+func TestVoterChange_ReplacesAllBootstrapVoters(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "replace-voters"})
 		check.NoError(t, err)
 		check.NoError(t, fault.Begin(w))
@@ -165,39 +165,39 @@ func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 			t.Fatal("a founder still votes")
 		}
 
-		members := w.Nodes("a")[3:]
-		w.followsAnew(t, members[0], w.Voters("a")[0])
-		w.followsAnew(t, members[1], members[0])
+		replicas := w.Nodes("a")[3:]
+		w.wantFollowsAfterWipe(t, replicas[0], w.Voters("a")[0])
+		w.wantFollowsAfterWipe(t, replicas[1], replicas[0])
 	})
 }
 
 // The only voter hands the region's keys to its successor after its own removal is in the ledger.
-func TestALoneFounderIsReplaced(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 2, 1, 1 }, func(t *testing.T, w *testbed) {
-		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
-		check.NoError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
-		w.quiet(t, 20*time.Second)
+func TestVoterChange_ReplacesOnlyVoter(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 2, 1, 1 }, func(t *testing.T, w *testbed) {
+		bootstrapVoter, heir := w.Nodes("a")[0], w.Nodes("a")[1]
+		check.NoError(t, world.Refusal(bootstrapVoter.Submit(t.Context(), w.voterProof(action.VoterReplace, bootstrapVoter, heir.Key))))
+		w.sleepAndAudit(t, 20*time.Second)
 
-		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
-		w.allAttest(t)
+		(&grownRegion{testbed: w, t: t, bootstrapVoter: bootstrapVoter, laterVoters: []*world.Node{heir}}).stopBootstrapVoter()
+		w.wantAllRegionsAttested(t)
 	})
 }
 
 // A voter that was down while all others were replaced accepts a leader that neither its Raft nor its ledger knows. If
 // the region needs its vote, it also elects one.
-func TestAVoterWakesAmongStrangers(t *testing.T) {
+func TestVoterChange_StaleVoterAcceptsUnknownLeader(t *testing.T) {
 	for name, stopped := range map[string][]int{"follows": {0, 1}, "votes": {0, 1, 3}} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				a := slices.Clone(w.Nodes("a"))
 				sleeper := a[2]
 				check.NoError(t, sleeper.Stop())
-				w.quiet(t, 10*time.Second)
+				w.sleepAndAudit(t, 10*time.Second)
 
 				for i, op := range []string{action.VoterAdd, action.VoterAdd, action.VoterRemove, action.VoterRemove} {
 					n := a[(3+i)%len(a)]
 					check.NoError(t, world.Refusal(a[3].Submit(t.Context(), w.voterProof(op, n, n.Key))))
-					w.quiet(t, 15*time.Second)
+					w.sleepAndAudit(t, 15*time.Second)
 				}
 				if servers := a[4].Running().RaftStatus().Servers; len(servers) != 3 {
 					t.Fatalf("after two additions and two removals, Raft has %v, want three voters", servers)
@@ -206,18 +206,18 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 				for _, i := range stopped {
 					check.NoError(t, a[i].Stop())
 				}
-				w.quiet(t, 10*time.Second)
+				w.sleepAndAudit(t, 10*time.Second)
 
 				check.NoError(t, sleeper.Start(t.Context()))
-				w.within(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].Key) })
+				w.waitFor(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].Key) })
 			})
 		})
 	}
 }
 
-func TestARetiredFounderCannotRead(t *testing.T) {
-	grow(t, 2, func(t *testing.T, g *grown) {
-		thief := g.founder
+func TestVoterChange_RemovedBootstrapVoterCannotRead(t *testing.T) {
+	withGrownRegion(t, 2, func(t *testing.T, g *grownRegion) {
+		thief := g.bootstrapVoter
 		others := slices.DeleteFunc(g.All(), func(n *world.Node) bool { return n == thief })
 		reads := func() (ledgers, statuses int) {
 			var err error
@@ -226,7 +226,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 			defer thief.Host.Close()
 
 			for _, n := range others {
-				m, _ := g.readAs(thief, n.Region, []*world.Node{n})
+				m, _ := g.readLedgerAs(thief, n.Region, []*world.Node{n})
 				ledgers += int(min(m.Size(), 1))
 				check.NoError(t, m.Close())
 
@@ -238,22 +238,22 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 			return ledgers, statuses
 		}
 
-		g.stopFounder()
+		g.stopBootstrapVoter()
 		if ledgers, statuses := reads(); ledgers != 4 || statuses != 3 {
 			t.Fatalf("a voter's key reads %d ledgers and %d statuses, want 4 and 3", ledgers, statuses)
 		}
 
 		check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterRemove, thief, thief.Key))))
-		g.quiet(t, 5*time.Second)
+		g.sleepAndAudit(t, 5*time.Second)
 		if ledgers, statuses := reads(); ledgers+statuses != 0 {
 			t.Errorf("after its removal, the key reads %d ledgers and %d statuses, want none", ledgers, statuses)
 		}
 	})
 }
 
-func TestUnchangedVotersNeedNoHistory(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 2, 1 }, func(t *testing.T, w *testbed) {
-		w.allAttest(t)
+func TestVoterHistory_IsNotFetchedWithoutChanges(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 2, 1 }, func(t *testing.T, w *testbed) {
+		w.wantAllRegionsAttested(t)
 		for _, n := range w.All() {
 			if _, err := os.Stat(filepath.Join(n.Dir, datadir.FileVoters)); err == nil {
 				t.Errorf("%s has read a history, although no voter has changed", n.Name())

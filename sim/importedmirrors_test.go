@@ -14,24 +14,24 @@ import (
 // withImportedMirrors calls run when a founder has pruned its ledger, and has then added the other regions. So every
 // mirror of a started from a snapshot.
 func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *testbed)) {
-	bubble(t, prunedVoters(1), func(t *testing.T, w *testbed) {
+	withTestbed(t, pruningVoters(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
+		w.appendAndPruneTile(t, 6)
 		w.addRegions(t, others...)
 		w.wantCertificate(t, "a")
-		w.quiet(t, 2*time.Minute)
+		w.sleepAndAudit(t, 2*time.Minute)
 		run(t, w)
 	})
 }
 
 // The newcomer cannot vouch, so a and b are short of 2f+1 until c returns.
-func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
+func TestImportedMirror_FourthRegionJoinsWhileOneIsDown(t *testing.T) {
 	check.E2E(t)
 
 	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "c")
 		w.addRegions(t, "d")
-		w.submit(t, "a", 1)
+		w.mustSubmit(t, "a", 1)
 		w.awaitUnproven(t, "b", "a")
 
 		w.startRegions(t, "c")
@@ -40,14 +40,14 @@ func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
 }
 
 // Regions b and c are always online, but cannot renew their verifications without a. So those expire.
-func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
+func TestImportedMirror_NeedsConfirmationAfterVerificationExpires(t *testing.T) {
 	check.E2E(t)
 
 	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "a")
 		w.addRegions(t, "d")
-		w.changeKeys(t, "b")
-		w.quiet(t, time.Minute)
+		w.rotateKeys(t, "b")
+		w.sleepAndAudit(t, time.Minute)
 
 		w.startRegions(t, "a")
 		w.awaitHandover(t, "a")
@@ -57,14 +57,14 @@ func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
 }
 
 // The three imported mirrors must renew their verifications among themselves after each change.
-func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
+func TestImportedMirror_RenewsVerificationWhileOriginIsDown(t *testing.T) {
 	check.E2E(t)
 
 	others := []string{"b", "c", "d"}
 	withImportedMirrors(t, others, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "a")
 		for _, name := range others {
-			w.changeKeys(t, name)
+			w.rotateKeys(t, name)
 		}
 
 		w.startRegions(t, "a")
@@ -74,22 +74,22 @@ func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
 }
 
 // All regions are honest, and none is ever down.
-func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
+func TestImportedMirror_SurvivesOrdinaryChanges(t *testing.T) {
 	check.E2E(t)
 
 	readmitA := func(t *testing.T, w *testbed) {
-		keeps := w.kept(t, "a")
-		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		keeps := w.ledgerPrefixOf(t, "a")
+		w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, "a", keeps) })
 	}
 	changes := map[string]func(*testing.T, *testbed){
 		"two changes of keys": func(t *testing.T, w *testbed) {
 			for _, name := range []string{"a", "b"} {
-				w.changeKeys(t, name)
+				w.rotateKeys(t, name)
 			}
 		},
 		"readmission": readmitA,
 		"new keys and readmission": func(t *testing.T, w *testbed) {
-			w.changeKeys(t, "b")
+			w.rotateKeys(t, "b")
 			w.wantCertificate(t, "a")
 			readmitA(t, w)
 		},
@@ -108,31 +108,31 @@ func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
 }
 
 // One voter of b misses two changes of keys. Afterward the others stop in turn, so the leader changes.
-func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
+func TestImportedMirror_VoterMissesTwoKeyRotations(t *testing.T) {
 	check.E2E(t)
 
 	threeVoters := func(c *world.Config) {
-		prunedVoters(4)(c)
+		pruningVoters(4)(c)
 		c.Voters = 3
 	}
-	bubble(t, threeVoters, func(t *testing.T, w *testbed) {
+	withTestbed(t, threeVoters, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
+		w.appendAndPruneTile(t, 6)
 		for _, n := range slices.Concat(w.Nodes("b"), w.Nodes("c")) {
 			check.NoError(t, n.RestartWithoutMirror(t.Context(), "a"))
-			w.quiet(t, 20*time.Second)
+			w.sleepAndAudit(t, 20*time.Second)
 		}
 
 		w.stopRegions(t, "d")
 		late := w.Nodes("b")[2]
 		check.NoError(t, late.Stop())
 		for _, name := range []string{"a", "c"} {
-			w.agree(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, name, w.Voters(name))) })
+			w.adoptDocument(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, name, w.Voters(name))) })
 		}
 		check.NoError(t, late.Start(t.Context()))
 
 		for range 4 {
-			w.quiet(t, 10*time.Second)
+			w.sleepAndAudit(t, 10*time.Second)
 			leader := w.Leader("b")
 			check.NoError(t, leader.Stop())
 			w.wantCertificate(t, "a")

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// attestation returns the attestation status of a running voter.
-func attestation(n *world.Node) attest.MachineStatus {
+// attestationStatus returns the attestation status of a running voter.
+func attestationStatus(n *world.Node) attest.MachineStatus {
 	up := n.Running()
 	if up == nil {
 		return attest.MachineStatus{}
@@ -21,27 +21,27 @@ func attestation(n *world.Node) attest.MachineStatus {
 	return up.AttestStatus()
 }
 
-// Attested reports whether a certificate covers the entry at an index. The certificate may be known to a single node.
-func (w *testbed) Attested(region string, index int64) bool {
+// isAttested reports whether a certificate covers the entry at an index. The certificate may be known to a single node.
+func (w *testbed) isAttested(region string, index int64) bool {
 	return w.Auditor.Certified(region) > index
 }
 
-// markets can be used as [world.Config.Change]. It gives every region a market. Operators then have to register the agents.
-func markets(d *federation.Document) {
+// enableMarkets can be used as [world.Config.Change]. It gives every region a market. Operators then have to register the agents.
+func enableMarkets(d *federation.Document) {
 	d.Constitution.Limits.OpenRegistration = false
 	fsmtest.Market(d)
 }
 
-// submitOwn submits a proof to a region's first voter, which must accept it.
-func (w *testbed) submitOwn(ctx context.Context, region string, proof *pci.Envelope) error {
+// submitToFirstVoter submits a proof to a region's first voter, which must accept it.
+func (w *testbed) submitToFirstVoter(ctx context.Context, region string, proof *pci.Envelope) error {
 	if err := world.Refusal(w.Voters(region)[0].Submit(ctx, proof.Canonical())); err != nil {
 		return fmt.Errorf("submit %s to %s: %w", proof.Payload.Action, region, err)
 	}
 	return nil
 }
 
-// alarm returns an alarm that one region has raised about another, or nil.
-func (w *testbed) alarm(kind attest.AlarmKind, by, about string) *invariant.Alarm {
+// findAlarm returns an alarm that one region has raised about another, or nil.
+func (w *testbed) findAlarm(kind attest.AlarmKind, by, about string) *invariant.Alarm {
 	for _, alarm := range w.Auditor.Raised() {
 		if alarm.Kind == kind && alarm.By == by && alarm.About == about {
 			return &alarm
@@ -50,8 +50,8 @@ func (w *testbed) alarm(kind attest.AlarmKind, by, about string) *invariant.Alar
 	return nil
 }
 
-// checks returns how often the auditor has checked an invariant.
-func (w *testbed) checks(name string) int {
+// countChecks returns how often the auditor has checked an invariant.
+func (w *testbed) countChecks(name string) int {
 	for _, i := range w.Auditor.Invariants() {
 		if i.Name() == name {
 			return i.Checks()

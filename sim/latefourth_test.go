@@ -11,7 +11,7 @@ import (
 
 // Regions a and b admit c and d. Region a lies only after a, b and c have taken over all locks among four regions, which
 // tolerate one liar. Then d starts. Its handover must not rest on the report of a and the incomplete one of c.
-func TestALateFourthRegionDoesNotTrustOneCompleteReport(t *testing.T) {
+func TestHandover_LateFourthRegionDistrustsSingleCompleteReport(t *testing.T) {
 	check.E2E(t)
 
 	t.Run("c starts before d is admitted", func(t *testing.T) { forkForFourthRegion(t, false) })
@@ -24,24 +24,24 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 		c.Regions = 2
 	}
 
-	bubble(t, twoRegions, func(t *testing.T, w *testbed) {
+	withTestbed(t, twoRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.WallMillis()))
+		fork.openSession(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		w.makeByzantine("a").Silent.Store(true) // so far, its checkpoints are only delayed
-		second := w.admit(t, "c")
+		second := w.admitRegion(t, "c")
 		w.awaitHandover(t, "a", "b")
 		fork.adoptAndReport(w.Fed.Document, second)
 		if !thirdStartsLate {
-			w.join(t, "c")
+			w.startNewRegion(t, "c")
 			w.logHandoverLater(t, "c")
 		}
 
-		third := w.admit(t, "d")
+		third := w.admitRegion(t, "d")
 		if thirdStartsLate {
-			w.join(t, "c")
+			w.startNewRegion(t, "c")
 		}
 		w.awaitAllLocks(t, "a", "b", "c")
 
@@ -49,8 +49,8 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
 		a := w.takeOverA(t)
 		defer a.stop()
-		a.show(map[string]*handLedger{"d": fork})
-		w.join(t, "d")
+		a.serveLedgers(map[string]*forgedLedger{"d": fork})
+		w.startNewRegion(t, "d")
 		w.logHandoverLater(t, "d")
 
 		if _, lines := a.askToCosignFork(t, fork, certified, rewritten, "d"); len(lines) > 0 {
@@ -64,7 +64,7 @@ func (w *testbed) awaitAllLocks(t *testing.T, regions ...string) {
 	t.Helper()
 	w.awaitHandover(t, regions...)
 	for _, name := range regions {
-		w.within(t, time.Minute, name+" to take over all locks", func() bool {
+		w.waitFor(t, time.Minute, name+" to take over all locks", func() bool {
 			var pending []string
 			check.NoError(t, w.Nodes(name)[0].Read(func(v *fsm.View) (err error) {
 				pending, err = v.Attestation().PendingOrigins()

@@ -27,7 +27,7 @@ import (
 // Region b is down while e joins and d leaves. The liar a keeps itself pending in e. With the retired keys of d, it
 // then forges a report for b's handover to version 2. If that makes b's next report complete, b and e lose the locks on
 // a.
-func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
+func TestRetiredKeys_ForgedReportDoesNotCompleteHandover(t *testing.T) {
 	check.E2E(t)
 
 	t.Run("without retired keys", func(t *testing.T) { forkAfterLateHandover(t, false) })
@@ -35,31 +35,31 @@ func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
 }
 
 func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
-	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
+	withTestbed(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		voterOfD := w.Nodes("d")[0]
 		forgedD := w.copyLedger(t, "d", voterOfD.Read)
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.WallMillis()))
+		fork.openSession(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		w.makeByzantine("a").Silent.Store(true)
-		second := w.admit(t, "e")
+		second := w.admitRegion(t, "e")
 		w.awaitHandover(t, "a", "c", "d")
-		w.quiet(t, 10*time.Second)
+		w.sleepAndAudit(t, 10*time.Second)
 		truth := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.adoptAndReport(w.Fed.Document, second)
 		earlyFork := w.copyLedger(t, "a", fork.read)
 
 		a := w.takeOverA(t)
 		defer a.stop()
-		shown := map[string]*handLedger{"b": earlyFork, "c": truth, "d": truth, "e": fork}
-		a.show(shown)
-		w.join(t, "e")
+		shown := map[string]*forgedLedger{"b": earlyFork, "c": truth, "d": truth, "e": fork}
+		a.serveLedgers(shown)
+		w.startNewRegion(t, "e")
 		w.awaitHandover(t, "e")
 
-		w.removeDWith(t, func() { a.show(shown) }, truth, fork)
+		w.removeDWith(t, func() { a.serveLedgers(shown) }, truth, fork)
 		w.awaitHandover(t, "c", "e")
 
 		// The keys of d are retired now.
@@ -67,16 +67,16 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 			forgedD.adoptAndReport(w.Document(2), second)
 			d := w.impersonate(t, voterOfD)
 			defer d.stop()
-			d.show(map[string]*handLedger{"b": forgedD})
+			d.serveLedgers(map[string]*forgedLedger{"b": forgedD})
 		}
-		w.cutOff(true, "c", "e")
+		w.setIsolated(true, "c", "e")
 		w.startRegions(t, "b")
 		<-time.After(time.Minute)
 
 		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
 		shown["b"] = fork
-		a.show(shown)
-		w.cutOff(false, "c", "e")
+		a.serveLedgers(shown)
+		w.setIsolated(false, "c", "e")
 		w.awaitHandover(t, "b")
 		<-time.After(2 * time.Minute)
 
@@ -93,23 +93,23 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 }
 
 // Nobody signs a first entry. So removed bootstrap voters can tell a newcomer that all ledgers began with its document.
-func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
+func TestHandover_RemovedVotersCannotMakeNewRegionSkipIt(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, unprunedRegions(3), func(t *testing.T, w *testbed) {
+	withTestbed(t, unprunedRegions(3), func(t *testing.T, w *testbed) {
 		certified := w.certifyUnaudited(t)
 		var removed []*world.Node
 		for _, name := range []string{"b", "c", "d"} {
 			removed = append(removed, w.removeLastVoter(t, name))
 		}
 
-		w.admit(t, "e")
+		w.admitRegion(t, "e")
 		w.awaitHandover(t, "a", "b", "c", "d")
 
-		beginAgain := func(by *impostor, region string) *handLedger {
+		beginAgain := func(by *impostor, region string) *forgedLedger {
 			forged := w.emptyLedger(t, region, nil)
 			forged.apply(fsm.EncodeGenesis(w.WallMillis(), w.Fed.Document.Canonical()))
-			by.show(map[string]*handLedger{"e": forged})
+			by.serveLedgers(map[string]*forgedLedger{"e": forged})
 			return forged
 		}
 		for _, voter := range removed {
@@ -125,15 +125,15 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 		fork := beginAgain(a, "a")
 		agent := w.Fed.Agent("fork", w.WallMillis())
 		for range certified.Size {
-			fork.open(agent)
+			fork.openSession(agent)
 		}
 		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
-		a.show(map[string]*handLedger{"e": fork})
+		a.serveLedgers(map[string]*forgedLedger{"e": fork})
 
 		w.Config.Voters = 1 // only e runs for now
-		w.join(t, "e")
+		w.startNewRegion(t, "e")
 		<-time.After(2 * time.Minute)
-		if w.votes("e") {
+		if w.hasFinishedHandover("e") {
 			t.Error("e has finished the handover without any report")
 		}
 		if _, lines := a.askToCosignFork(t, fork, certified, rewritten, "e"); len(lines) > 0 {
@@ -150,7 +150,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 
 func unprunedRegions(voters int) func(*world.Config) {
 	return func(c *world.Config) {
-		prunedVoters(4)(c)
+		pruningVoters(4)(c)
 		c.Voters = voters
 		c.Prunes = false
 	}
@@ -161,8 +161,8 @@ func unprunedRegions(voters int) func(*world.Config) {
 func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
 	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.SignSessionOpen("a", "certified")})
 	check.NoError(t, err)
-	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
-	w.quiet(t, 10*time.Second)
+	w.awaitAttested(t, time.Minute, "a", outcomes[0].Receipt.Index)
+	w.sleepAndAudit(t, 10*time.Second)
 
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) error {
 		_, note, err := v.LatestCertificate()
@@ -173,11 +173,11 @@ func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoi
 	return certified
 }
 
-// admit adds a region to the document without starting it, and returns the decision.
-func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decision) {
+// admitRegion adds a region to the document without starting it, and returns the decision.
+func (w *testbed) admitRegion(t *testing.T, name string) (decision *federation.Decision) {
 	region := w.NewRegion(name)
-	region.Voters = region.Voters[:1] // [testbed.join] starts only one
-	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+	region.Voters = region.Voters[:1] // [testbed.startNewRegion] starts only one
+	w.adoptDocument(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
 		decision, err = v.Documents().DecisionOf(w.Fed.Document.Version)
 		return err
@@ -201,7 +201,7 @@ func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
 }
 
 // removeDWith lets the running regions c, d and e decide to remove d. Region a takes part through ledgersOfA.
-func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLedger) {
+func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*forgedLedger) {
 	active := w.Fed.Document
 	next := w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("d") }).Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
@@ -217,10 +217,10 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 	for _, side := range ledgersOfA {
 		side.apply(fsm.EncodeAdopt(w.WallMillis(), approval("a"), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
-		side.step(step, next.Canonical())
+		side.applyDocumentStep(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
-		side.step(step, nil)
+		side.applyDocumentStep(step, nil)
 	}
 	publish()
 	<-time.After(time.Minute)
@@ -249,7 +249,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 
 func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsement {
 	var choice *documents.Choice
-	w.within(t, time.Minute, region+" to commit", func() bool {
+	w.waitFor(t, time.Minute, region+" to commit", func() bool {
 		check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) (err error) {
 			choice, err = v.Documents().Choice()
 			return err
@@ -259,20 +259,20 @@ func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsemen
 	return federation.Endorsement{Region: region, Signature: [64]byte(choice.Committed.Signature)}
 }
 
-// handLedger is a [sideLedger] of any region.
-type handLedger struct {
+// forgedLedger is a [sideLedger] of any region.
+type forgedLedger struct {
 	*sideLedger
 	w      *testbed
 	region string
 }
 
-func (w *testbed) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *handLedger {
+func (w *testbed) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *forgedLedger {
 	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: region, Document: documents})
 	check.NoError(t, err)
-	return &handLedger{sideLedger: &sideLedger{t: t, m: machine}, w: w, region: region}
+	return &forgedLedger{sideLedger: &sideLedger{t: t, m: machine}, w: w, region: region}
 }
 
-func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
+func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *forgedLedger) {
 	check.NoError(t, read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
@@ -287,13 +287,13 @@ func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.Vi
 	return copied
 }
 
-func (l *handLedger) read(read func(*fsm.View) error) error { return fsm.WithView(l.m, read) }
+func (l *forgedLedger) read(read func(*fsm.View) error) error { return fsm.WithView(l.m, read) }
 
-func (l *handLedger) endorse(text []byte) []federation.Endorsement {
+func (l *forgedLedger) endorse(text []byte) []federation.Endorsement {
 	return []federation.Endorsement{{Region: l.region, Signature: fsmtest.Sign(l.w.Fed.Cosign[l.region], text)}}
 }
 
-func (l *handLedger) step(step *entry.DocumentStep, document []byte) {
+func (l *forgedLedger) applyDocumentStep(step *entry.DocumentStep, document []byte) {
 	before := l.m.Size()
 	l.apply(fsm.EncodeDocumentStep(l.w.WallMillis(), step, document))
 	if l.m.Size() == before {
@@ -302,16 +302,16 @@ func (l *handLedger) step(step *entry.DocumentStep, document []byte) {
 }
 
 // adoptAndReport adopts a true document, and publishes a complete report without locks.
-func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federation.Decision) {
+func (l *forgedLedger) adoptAndReport(doc *federation.Document, decision *federation.Decision) {
 	l.apply(fsm.EncodeTakeLocks(doc.Version-1, nil))
-	l.step(&entry.DocumentStep{
+	l.applyDocumentStep(&entry.DocumentStep{
 		Step: entry.StepAdopt, Version: doc.Version, Digest: doc.Digest(),
 		Round: decision.Round, Endorsements: decision.Endorsements,
 	}, doc.Canonical())
 
 	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
 	check.NoError(l.t, err)
-	l.step(&entry.DocumentStep{
+	l.applyDocumentStep(&entry.DocumentStep{
 		Step: entry.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),
 	}, nil)
 }
@@ -323,8 +323,8 @@ func (w *testbed) impersonate(t *testing.T, n *world.Node) *impostor {
 	return &impostor{Host: host, w: w}
 }
 
-// show serves a ledger to each region in the map, and nothing to the others.
-func (i *impostor) show(byRegion map[string]*handLedger) {
+// serveLedgers serves a ledger to each region in the map, and nothing to the others.
+func (i *impostor) serveLedgers(byRegion map[string]*forgedLedger) {
 	i.endStreams()
 	handlers := map[string]network.StreamHandler{}
 	for reader, side := range byRegion {
@@ -339,7 +339,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 			},
 			Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 		}))
-		handlers[reader] = i.caught
+		handlers[reader] = i.capturedHandler
 	}
 
 	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
@@ -353,7 +353,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 
 // askToCosignFork signs the checkpoint of a fork that contradicts a certified one, and returns its cosignatures.
 func (i *impostor) askToCosignFork(
-	t *testing.T, fork *handLedger, certified, rewritten *checkpoint.Checkpoint, regions ...string,
+	t *testing.T, fork *forgedLedger, certified, rewritten *checkpoint.Checkpoint, regions ...string,
 ) (note []byte, lines map[string][]byte) {
 	root, err := fsm.Query(fork.m, func(v *fsm.View) ([32]byte, error) { return v.Ledger().Root(certified.Size) })
 	check.NoError(t, err)
@@ -363,5 +363,5 @@ func (i *impostor) askToCosignFork(
 
 	note, err = checkpoint.Sign(rewritten, i.w.Fed.LogKeys["a"])
 	check.NoError(t, err)
-	return note, i.tell(t, i.region.message(attest.KindCheckpoint, note), rewritten, regions...)
+	return note, i.collectCosignatures(t, i.region.message(attest.KindCheckpoint, note), rewritten, regions...)
 }

@@ -12,7 +12,7 @@ import (
 
 // Version 2 admits e, and version 3 readmits the liar a. If the ledger of e begins with version 3, then e never adopts
 // that document. It must still be locked on the entries that a keeps.
-func TestARegionThatBeginsWithAReadmissionIsLockedOnTheKeptEntries(t *testing.T) {
+func TestHandover_RegionStartingAtReadmissionIsLockedOnKeptEntries(t *testing.T) {
 	check.E2E(t)
 
 	t.Run("e starts before the readmission", func(t *testing.T) { forkAfterReadmission(t, false) })
@@ -20,20 +20,20 @@ func TestARegionThatBeginsWithAReadmissionIsLockedOnTheKeptEntries(t *testing.T)
 }
 
 func forkAfterReadmission(t *testing.T, startsLate bool) {
-	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
+	withTestbed(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.WallMillis()))
+		fork.openSession(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 		keeps := federation.LedgerPrefix{Entries: certified.Size, Root: certified.Root}
 
 		w.makeByzantine("a").Silent.Store(true)
-		second := w.admit(t, "e")
+		second := w.admitRegion(t, "e")
 		w.awaitHandover(t, "a", "b", "c", "d")
 		fork.adoptAndReport(w.Fed.Document, second)
-		w.cutOff(true, "e")
+		w.setIsolated(true, "e")
 		if !startsLate {
-			w.join(t, "e")
+			w.startNewRegion(t, "e")
 		}
 
 		third := w.readmitAWithoutE(t, keeps)
@@ -42,13 +42,13 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 
 		a := w.takeOverA(t)
 		defer a.stop()
-		a.show(map[string]*handLedger{"e": fork})
-		w.cutOff(false, "e")
+		a.serveLedgers(map[string]*forgedLedger{"e": fork})
+		w.setIsolated(false, "e")
 		if startsLate {
-			w.join(t, "e")
+			w.startNewRegion(t, "e")
 		}
 		w.awaitHandover(t, "b", "c", "d", "e")
-		a.show(map[string]*handLedger{"b": fork, "c": fork, "d": fork, "e": fork})
+		a.serveLedgers(map[string]*forgedLedger{"b": fork, "c": fork, "d": fork, "e": fork})
 		<-time.After(time.Minute)
 
 		_, lines := a.askToCosignFork(t, fork, certified, rewritten, "b", "c", "d", "e")
@@ -61,7 +61,7 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 // readmitAWithoutE lets regions a to d decide the readmission, and gives the test the new keys of a.
 func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) (decision *federation.Decision) {
 	next := w.Fed.Document.Next()
-	w.readmit(t, next, "a", keeps)
+	w.setReadmission(t, next, "a", keeps)
 	for _, name := range []string{"a", "b", "c", "d"} {
 		check.NoError(t, w.ApproveLoss(t.Context(), w.Leader(name), w.Fed.Document, next, keeps.Entries+lossMargin))
 	}

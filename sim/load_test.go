@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// TestLoad runs a small leaf and a small parent.
-func TestLoad(t *testing.T) {
-	leavesNoFiles(t)
+// TestRunLoad runs a small leaf and a small parent.
+func TestRunLoad(t *testing.T) {
+	wantNoTempFilesLeft(t)
 	for _, l := range []Load{
 		{Regions: 2, Rate: 40, Seconds: 1},
 		{Regions: 2, Rate: 12, Seconds: 1, Children: 3, ChildRegions: 4},
@@ -34,7 +34,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-func TestLoadMustKeepUp(t *testing.T) {
+func TestRunLoad_FailsIfFederationFallsBehind(t *testing.T) {
 	err := Run(func() error {
 		r := &loadRun{
 			LoadRun: LoadRun{Load: Load{Regions: 2, Rate: 10, Seconds: 1}},

@@ -11,13 +11,13 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// TestMarketsOfAFederation lets owners trade in every region for several hours of log time. It sets the clocks forward
+// TestMarket_KeepsInvariantsInEveryRegion lets owners trade in every region for several hours of log time. It sets the clocks forward
 // instead of waiting.
-func TestMarketsOfAFederation(t *testing.T) {
+func TestMarket_KeepsInvariantsInEveryRegion(t *testing.T) {
 	const hours, credit = 3, market.Credit
-	bubble(t, func(c *world.Config) {
+	withTestbed(t, func(c *world.Config) {
 		c.Voters = 1
-		c.Change = markets
+		c.Change = enableMarkets
 		c.Seed = 11
 	}, func(t *testing.T, w *testbed) {
 		ahead := time.Duration(0)
@@ -27,7 +27,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.Config.Seed, nonces))
 		}
 		for _, region := range w.Regions() {
-			if err := w.submitOwn(t.Context(), region, w.SignRegistration(region, w.Agent(region))); err != nil {
+			if err := w.submitToFirstVoter(t.Context(), region, w.SignRegistration(region, w.Agent(region))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -44,7 +44,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 						signer = operator
 					}
 					data["region"] = region
-					if err := w.submitOwn(t.Context(), region, signer.Sign(action, data, "", fresh)); err != nil {
+					if err := w.submitToFirstVoter(t.Context(), region, signer.Sign(action, data, "", fresh)); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -63,20 +63,20 @@ func TestMarketsOfAFederation(t *testing.T) {
 		for _, region := range w.Regions() {
 			agent := w.Agent(region)
 			agent.NowMillis = time.Now().Add(ahead).UnixMilli()
-			if err := w.submitOwn(t.Context(), region, agent.Sign("session.open", map[string]any{"region": region, "session": "s"}, "", fresh)); err != nil {
+			if err := w.submitToFirstVoter(t.Context(), region, agent.Sign("session.open", map[string]any{"region": region, "session": "s"}, "", fresh)); err != nil {
 				t.Fatal(err)
 			}
-			w.attested(t, 20*time.Second, region, 1+hours*4+1)
+			w.awaitAttested(t, 20*time.Second, region, 1+hours*4+1)
 		}
 
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
 
-		if n := w.checks(invariant.Gini); n != hours*4 {
+		if n := w.countChecks(invariant.Gini); n != hours*4 {
 			t.Errorf("%d epochs were checked", n)
 		}
-		if n := w.checks(invariant.Credits); n < 4*2 {
+		if n := w.countChecks(invariant.Credits); n < 4*2 {
 			t.Errorf("credits were counted %d times", n)
 		}
 	})

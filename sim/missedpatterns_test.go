@@ -12,7 +12,7 @@ import (
 )
 
 // Nobody announces the pattern any more when the nodes return, and their own ledger does not have it.
-func TestNodesFetchMissedPatterns(t *testing.T) {
+func TestPatterns_NodesFetchMissedOnes(t *testing.T) {
 	check.E2E(t)
 
 	for name, c := range map[string]struct {
@@ -39,7 +39,7 @@ func TestNodesFetchMissedPatterns(t *testing.T) {
 						return slices.Contains(away, from) != slices.Contains(away, to)
 					})
 				}
-				l.elevate("missed")
+				l.elevatePattern("missed")
 				<-time.After(11 * time.Minute)
 
 				if c.restart {
@@ -53,7 +53,7 @@ func TestNodesFetchMissedPatterns(t *testing.T) {
 				}
 
 				l.Partition("away", nil)
-				l.within(t, 3*time.Minute, "every node to have the pattern", func() bool {
+				l.waitFor(t, 3*time.Minute, "every node to have the pattern", func() bool {
 					return !slices.ContainsFunc(l.All(), lacks)
 				})
 			})

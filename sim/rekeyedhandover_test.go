@@ -19,7 +19,7 @@ import (
 // Retired keys can deceive their former owner through another late region. Of seven regions, a and g lie, and b and d
 // are late. The keys that d retires in version 6 forge a report for b's handover to version 4. Then b's true report
 // ends d's handover to version 5. So d's complete report for version 6 is no better than any other.
-func TestRetiredKeysDoNotDeceiveTheirOwnerThroughAnotherRegion(t *testing.T) {
+func TestRetiredKeys_CannotDeceiveOwnerThroughAnotherRegion(t *testing.T) {
 	check.E2E(t)
 
 	t.Run("with retired keys", func(t *testing.T) { forkAfterNewKeys(t, true) })
@@ -32,12 +32,12 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		c.Regions = 7
 	}
 
-	bubble(t, sevenRegions, func(t *testing.T, w *testbed) {
+	withTestbed(t, sevenRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].Read)
 		w.stopRegions(t, "b", "d")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.WallMillis()))
+		fork.openSession(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		// Versions 2 and 3: h joins and f leaves. Region a keeps itself pending in h.
@@ -57,20 +57,20 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 
 		// Version 6 gives d new keys, and a quorum adopts it.
 		rekeyed := w.Fed.Document.Next()
-		w.newKeys(t, rekeyed, "d")
+		w.setNewKeys(t, rekeyed, "d")
 		w.approveIn(t, rekeyed, "d")
 		<-time.After(10 * time.Second)
 		w.stopRegions(t, "d")
 		liars.decide(t, rekeyed, "c", "e", "h")
 
-		w.cutOff(true, "c", "e", "h")
+		w.setIsolated(true, "c", "e", "h")
 		liars.publish(t, 4)
 		formerVoter := w.impersonate(t, w.Nodes("d")[0]) // its node key stands for that of a removed voter
 		if hasRetiredKeys {
 			for version := int64(2); version <= 4; version++ {
 				forgedD.adoptAndReport(w.Document(version), liars.decisions[version])
 			}
-			formerVoter.show(map[string]*handLedger{"b": forgedD})
+			formerVoter.serveLedgers(map[string]*forgedLedger{"b": forgedD})
 		}
 		w.startRegions(t, "b")
 		w.logHandoverLater(t, "b")
@@ -82,7 +82,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 
 		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
 		liars.publish(t, 6)
-		w.cutOff(false, "c", "e", "h")
+		w.setIsolated(false, "c", "e", "h")
 		w.awaitHandover(t, "b", "d")
 		w.logHandoverLater(t, "b", "d", "h")
 
@@ -106,17 +106,17 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 type twoLiars struct {
 	w                *testbed
 	a, g             *impostor
-	truth, fork, ofG *handLedger
-	pastFork, pastG  map[int64]*handLedger // by the version in force
+	truth, fork, ofG *forgedLedger
+	pastFork, pastG  map[int64]*forgedLedger // by the version in force
 	decisions        map[int64]*federation.Decision
 }
 
 // admitHAndLie activates version 2, and shows the fork of a to the newcomer h.
-func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
+func (w *testbed) admitHAndLie(t *testing.T, fork *forgedLedger) *twoLiars {
 	w.makeByzantine("a").Silent.Store(true)
-	second := w.admit(t, "h")
+	second := w.admitRegion(t, "h")
 	w.awaitHandover(t, "a", "c", "e", "f", "g")
-	w.quiet(t, 10*time.Second)
+	w.sleepAndAudit(t, 10*time.Second)
 	fork.adoptAndReport(w.Fed.Document, second)
 
 	liars := &twoLiars{
@@ -124,8 +124,8 @@ func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
 		truth:     w.copyLedger(t, "a", w.Nodes("a")[0].Read),
 		fork:      fork,
 		ofG:       w.copyLedger(t, "g", w.Nodes("g")[0].Read),
-		pastFork:  map[int64]*handLedger{},
-		pastG:     map[int64]*handLedger{},
+		pastFork:  map[int64]*forgedLedger{},
+		pastG:     map[int64]*forgedLedger{},
 		decisions: map[int64]*federation.Decision{2: second},
 	}
 	liars.a = w.takeOverA(t)
@@ -134,7 +134,7 @@ func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
 	liars.g = w.impersonate(t, w.Nodes("g")[0])
 
 	liars.publish(t, 2)
-	w.join(t, "h")
+	w.startNewRegion(t, "h")
 	w.awaitHandover(t, "h")
 	return liars
 }
@@ -149,8 +149,8 @@ func (l *twoLiars) publish(t *testing.T, lateVersion int64) {
 	if lateVersion == active {
 		lateA = l.fork // a copy lacks the seal
 	}
-	l.a.show(map[string]*handLedger{"b": lateA, "d": lateA, "h": l.fork, "c": l.truth, "e": l.truth, "f": l.truth})
-	l.g.show(map[string]*handLedger{"b": lateG, "d": lateG, "h": l.ofG, "c": l.ofG, "e": l.ofG, "f": l.ofG})
+	l.a.serveLedgers(map[string]*forgedLedger{"b": lateA, "d": lateA, "h": l.fork, "c": l.truth, "e": l.truth, "f": l.truth})
+	l.g.serveLedgers(map[string]*forgedLedger{"b": lateG, "d": lateG, "h": l.ofG, "c": l.ofG, "e": l.ofG, "f": l.ofG})
 }
 
 // decide lets the liars and some honest regions, which are exactly a quorum, adopt the next document.
@@ -158,14 +158,14 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 	w := l.w
 	active := w.Fed.Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
-	sides := []*handLedger{l.truth, l.fork, l.ofG}
+	sides := []*forgedLedger{l.truth, l.fork, l.ofG}
 	for _, side := range sides {
-		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.approvalOf(next, side.region), next.Canonical()))
+		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.signApproval(next, side.region), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
-		side.step(step, next.Canonical())
+		side.applyDocumentStep(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
-		side.step(step, nil)
+		side.applyDocumentStep(step, nil)
 	}
 	l.publish(t, active.Version)
 	<-time.After(time.Minute)
@@ -193,7 +193,7 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 	w.awaitHandover(t, "c", "e", "h")
 }
 
-func (w *testbed) approvalOf(next *federation.Document, region string) (proof []byte) {
+func (w *testbed) signApproval(next *federation.Document, region string) (proof []byte) {
 	w.WithOperator(region, func(operator *fsmtest.Sender) {
 		operator.Follow(w.Fed.Document)
 		data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
@@ -204,7 +204,7 @@ func (w *testbed) approvalOf(next *federation.Document, region string) (proof []
 
 func (w *testbed) approveIn(t *testing.T, next *federation.Document, regions ...string) {
 	for _, name := range regions {
-		_, err := w.Leader(name).Running().Adopt(t.Context(), w.approvalOf(next, name), next.Canonical())
+		_, err := w.Leader(name).Running().Adopt(t.Context(), w.signApproval(next, name), next.Canonical())
 		check.NoError(t, err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 // Of seven regions, only a lies. Version 5 replaces g and version 7 replaces e, so each version has at most two regions
 // that count as Byzantine. But both retired keys are valid under version 4, where they deceive the late region b. Its
 // complete report deceives d, and those of a, b and d must not end the handover to version 7.
-func TestKeysOfReplacedRegionsCertifyNoFork(t *testing.T) {
+func TestRetiredKeys_OfReplacedRegionsCertifyNoFork(t *testing.T) {
 	check.E2E(t)
 
 	t.Run("with the keys of e", func(t *testing.T) { forkAfterReplacements(t, "e") })
@@ -23,10 +23,10 @@ func TestKeysOfReplacedRegionsCertifyNoFork(t *testing.T) {
 }
 
 func forkAfterReplacements(t *testing.T, leaked ...string) {
-	bubble(t, fewRegions(7), func(t *testing.T, w *testbed) {
+	withTestbed(t, oneVoterRegions(7), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b", "d")
-		liar := &loneLiar{w: w, forged: map[string]*handLedger{}, past: map[int64]map[string]*handLedger{}}
+		liar := &loneLiar{w: w, forged: map[string]*forgedLedger{}, past: map[int64]map[string]*forgedLedger{}}
 		voters := map[string]*world.Node{}
 		for _, name := range leaked {
 			voters[name] = w.Nodes(name)[0]
@@ -46,14 +46,14 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 
 		// Version 5 needs the report of d. The others read its ledger, but it reads only that of a.
 		liar.replace(t, "g")
-		w.cutOff(true, "c", "e", "g", "h")
+		w.setIsolated(true, "c", "e", "g", "h")
 		w.startRegions(t, "d")
 		w.logHandoverLater(t, "d")
 		ofD := w.copyWithSeals(t, "d")
 		w.stopRegions(t, "d")
-		w.cutOff(false, "c", "e", "g", "h")
+		w.setIsolated(false, "c", "e", "g", "h")
 		d := w.impersonate(t, w.Nodes("d")[0])
-		d.show(map[string]*handLedger{"c": ofD, "e": ofD, "g": ofD, "h": ofD})
+		d.serveLedgers(map[string]*forgedLedger{"c": ofD, "e": ofD, "g": ofD, "h": ofD})
 		liar.awaitHandover(t)
 		d.stop()
 
@@ -89,30 +89,30 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 type loneLiar struct {
 	w           *testbed
 	a           *impostor
-	truth, fork *handLedger
-	shown       map[string]*handLedger           // the ledger of a, by reader
-	forged      map[string]*handLedger           // nobody sees these until their keys are retired
-	past        map[int64]map[string]*handLedger // what the late regions will see, by version and origin
+	truth, fork *forgedLedger
+	shown       map[string]*forgedLedger           // the ledger of a, by reader
+	forged      map[string]*forgedLedger           // nobody sees these until their keys are retired
+	past        map[int64]map[string]*forgedLedger // what the late regions will see, by version and origin
 }
 
-func (l *loneLiar) publish() { l.a.show(l.shown) }
+func (l *loneLiar) publish() { l.a.serveLedgers(l.shown) }
 
 // admitH activates version 2, and shows the fork of a to the newcomer h.
-func (l *loneLiar) admitH(t *testing.T, fork *handLedger) {
+func (l *loneLiar) admitH(t *testing.T, fork *forgedLedger) {
 	w := l.w
-	decision := w.admit(t, "h")
+	decision := w.admitRegion(t, "h")
 	w.awaitHandover(t, "a", "c", "e", "f", "g")
-	w.quiet(t, 10*time.Second)
+	w.sleepAndAudit(t, 10*time.Second)
 
 	l.truth, l.fork = w.copyLedger(t, "a", w.Nodes("a")[0].Read), fork
-	l.shown = map[string]*handLedger{
+	l.shown = map[string]*forgedLedger{
 		"b": fork, "d": fork, "h": fork,
 		"c": l.truth, "e": l.truth, "f": l.truth, "g": l.truth,
 	}
 	l.a = w.takeOverA(t)
 	l.forgeReports(t, decision)
 	l.publish()
-	w.join(t, "h")
+	w.startNewRegion(t, "h")
 	l.awaitHandover(t)
 }
 
@@ -120,7 +120,7 @@ func (l *loneLiar) admitH(t *testing.T, fork *handLedger) {
 func (l *loneLiar) forgeReports(t *testing.T, decision *federation.Decision) {
 	doc := l.w.Fed.Document
 	l.fork.adoptAndReport(doc, decision)
-	l.past[doc.Version] = map[string]*handLedger{"a": l.w.copyLedger(t, "a", l.fork.read)}
+	l.past[doc.Version] = map[string]*forgedLedger{"a": l.w.copyLedger(t, "a", l.fork.read)}
 	for name, side := range l.forged {
 		side.adoptAndReport(doc, decision)
 		l.past[doc.Version][name] = l.w.copyLedger(t, name, side.read)
@@ -139,13 +139,13 @@ func (l *loneLiar) decide(t *testing.T, next *federation.Document, honest ...str
 	w := l.w
 	active := w.Fed.Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
-	for _, side := range []*handLedger{l.truth, l.fork} {
-		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.approvalOf(next, "a"), next.Canonical()))
+	for _, side := range []*forgedLedger{l.truth, l.fork} {
+		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.signApproval(next, "a"), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
-		side.step(step, next.Canonical())
+		side.applyDocumentStep(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
-		side.step(step, nil)
+		side.applyDocumentStep(step, nil)
 	}
 	l.publish()
 	<-time.After(time.Minute)
@@ -179,7 +179,7 @@ func (l *loneLiar) replace(t *testing.T, name string) {
 	w.dropRegion(t, name)
 	l.shown[name] = l.fork
 	l.publish()
-	w.join(t, name)
+	w.startNewRegion(t, name)
 }
 
 // replayVersions leads b through the handovers to versions 4 to 6, and d through the last two.
@@ -191,7 +191,7 @@ func (l *loneLiar) replayVersions(t *testing.T, voters map[string]*world.Node) {
 	}
 	show := func(version int64) {
 		for name, side := range l.past[version] {
-			servers[name].show(map[string]*handLedger{"b": side, "d": side})
+			servers[name].serveLedgers(map[string]*forgedLedger{"b": side, "d": side})
 		}
 	}
 
@@ -211,7 +211,7 @@ func (w *testbed) dropRegion(t *testing.T, region string) {
 }
 
 // copyWithSeals copies an honest region's ledger with its seals, because the auditor compares them by number.
-func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
+func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *forgedLedger) {
 	check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)

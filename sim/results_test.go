@@ -47,19 +47,19 @@ func TestVerdict_GossipDependsOnDistance(t *testing.T) {
 	checkVerdict(t, far, "100 ms across 3 locations in Australia and Europe", report.Missed)
 }
 
-func TestVerdict_ConsensusFailsBeyondTheFaultBound(t *testing.T) {
+func TestVerdict_ConsensusFailsBeyondFaultBound(t *testing.T) {
 	rep := simulate(t, planOf(t, `{nodes: 4, rate: 4, duration: 14s, expect: {stall: true},
 		faults: [{kind: silent, regions: 2, at: 1s}]}`))
 	checkVerdict(t, rep, "BFT consensus", report.Missed)
 }
 
 // With few trades, most gpus stay free, and nothing limits the standard coefficient.
-func TestVerdict_GiniFailsInAnUnequalMarket(t *testing.T) {
+func TestVerdict_GiniFailsInUnequalMarket(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 24, duration: 3s, trading: true, seed: 1}"))
 	checkVerdict(t, rep, "Gini", report.Missed)
 }
 
-func TestVerdict_FATEFailsIfARuleDeniesValidCalls(t *testing.T) {
+func TestVerdict_FATEFailsIfRuleDeniesValidCalls(t *testing.T) {
 	plan := planOf(t, "{nodes: 1, regions: 1, rate: 100, duration: 2s}")
 	plan.Config.Change = func(d *federation.Document) {
 		blind := fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: No.}]}")
@@ -96,7 +96,7 @@ func TestVerdict_RecoveryFailsIfNoLeaderIsElected(t *testing.T) {
 	checkVerdict(t, rep, "availability", report.Missed)
 }
 
-func TestReport_OmitsAFailoverThatNoProofWaitedFor(t *testing.T) {
+func TestReport_OmitsFailoverThatNoProofWaitedFor(t *testing.T) {
 	rep := simulate(t, planOf(t, `{nodes: 6, regions: 2, turns: 2, rate: 2, duration: 8s,
 		faults: [{kind: crash, target: leaders, position: -1, at: 1s, for: 1s}]}`))
 

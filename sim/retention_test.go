@@ -24,8 +24,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// retaining configures four regions of one voter, with the default history_days and a retention period.
-func retaining(keep retention.Keep) func(*world.Config) {
+// withRetention configures four regions of one voter, with the default history_days and a retention period.
+func withRetention(keep retention.Keep) func(*world.Config) {
 	return func(c *world.Config) {
 		c.Regions = 4
 		c.Voters = 1
@@ -39,9 +39,9 @@ func retaining(keep retention.Keep) func(*world.Config) {
 }
 
 // All nodes run unchanged with --keep 90d. Only the clock of region a is moved.
-func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
-	bubble(t, retaining(90), func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
+func TestRetention_IgnoresClockOfOtherRegion(t *testing.T) {
+	withTestbed(t, withRetention(90), func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 300))
 		w.makeByzantine("a")
 
 		voter := w.Nodes("a")[0]
@@ -62,7 +62,7 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 
 			voter.Machine.ClockSkew.Store(0)
 			<-time.After(time.Second)
-			w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
+			w.awaitAttested(t, 2*time.Minute, "a", w.mustSubmit(t, "a", 1))
 			<-time.After(90 * time.Second)
 		}
 
@@ -84,8 +84,8 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 	})
 }
 
-// setAsideOn returns the number of stores of a region that a node has set aside.
-func setAsideOn(t *testing.T, n *world.Node, region string) int {
+// countSetAside returns the number of stores of a region that a node has set aside.
+func countSetAside(t *testing.T, n *world.Node, region string) int {
 	t.Helper()
 	status, err := n.Running().Status()
 	check.NoError(t, err)
@@ -97,12 +97,12 @@ func setAsideOn(t *testing.T, n *world.Node, region string) int {
 	return 0
 }
 
-// passDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
-func (w *testbed) passDay(t *testing.T) {
+// advanceDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
+func (w *testbed) advanceDay(t *testing.T) {
 	t.Helper()
 	w.Leap(24 * time.Hour)
-	w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-	w.quiet(t, time.Second)
+	w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+	w.sleepAndAudit(t, time.Second)
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			up.Prune(t.Context())
@@ -110,24 +110,26 @@ func (w *testbed) passDay(t *testing.T) {
 	}
 }
 
-func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
+func TestRetention_SetsAsideMirrorOfEndedLedger(t *testing.T) {
 	check.E2E(t)
 
 	changes := map[string]func(*testing.T, *testbed, *federation.Document){
-		"removal":     func(_ *testing.T, _ *testbed, d *federation.Document) { d.RemoveRegion("d") },
-		"readmission": func(t *testing.T, w *testbed, d *federation.Document) { w.readmit(t, d, "d", w.kept(t, "d")) },
+		"removal": func(_ *testing.T, _ *testbed, d *federation.Document) { d.RemoveRegion("d") },
+		"readmission": func(t *testing.T, w *testbed, d *federation.Document) {
+			w.setReadmission(t, d, "d", w.ledgerPrefixOf(t, "d"))
+		},
 	}
 	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
-				w.attested(t, time.Minute, "d", w.submit(t, "d", 3))
-				w.quiet(t, 10*time.Second)
-				w.agree(t, func(d *federation.Document) { change(t, w, d) })
-				w.quiet(t, 90*time.Second)
+			withTestbed(t, pruningRegions(4), func(t *testing.T, w *testbed) {
+				w.awaitAttested(t, time.Minute, "d", w.mustSubmit(t, "d", 3))
+				w.sleepAndAudit(t, 10*time.Second)
+				w.adoptDocument(t, func(d *federation.Document) { change(t, w, d) })
+				w.sleepAndAudit(t, 90*time.Second)
 
 				expect := func(when string, n *world.Node, want int) {
 					t.Helper()
-					if got := setAsideOn(t, n, "d"); got != want {
+					if got := countSetAside(t, n, "d"); got != want {
 						t.Fatalf("%s, %s has set %d mirrors of d aside, want %d", when, n.Name(), got, want)
 					}
 				}
@@ -147,23 +149,23 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				}
 				check.NoError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.DirMirrors, "d.mirror")))
 				check.NoError(t, waiting.Start(t.Context()))
-				w.quiet(t, 90*time.Second)
+				w.sleepAndAudit(t, 90*time.Second)
 
 				for range world.KeptDays {
-					w.passDay(t)
+					w.advanceDay(t)
 				}
 				expect("on the last day of the period", waiting, 1)
-				w.passDay(t)
+				w.advanceDay(t)
 				expect("after the period", waiting, 0)
 			})
 		})
 	}
 }
 
-func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
+func TestRetention_ChargesSetAsideDataToOrigin(t *testing.T) {
 	const smallBytes = 1 << 20
 	smallDisk := func(c *world.Config) {
-		retaining(retention.All)(c)
+		withRetention(retention.All)(c)
 		c.Configure = func(_ *world.Node, cfg *node.Config) {
 			cfg.Raft.DiskFreeMin = -1
 			cfg.Raft.FreeSpace = func(string) (region.DiskSpace, error) {
@@ -172,9 +174,9 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		}
 	}
 
-	bubble(t, smallDisk, func(t *testing.T, w *testbed) {
+	withTestbed(t, smallDisk, func(t *testing.T, w *testbed) {
 		voter := w.Nodes("b")[0]
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 
 		// The simulator's stores take no space, so this one gets a file that does not compress.
 		old := filepath.Join(voter.Dir, datadir.DirSetAside, "a@old")
@@ -182,7 +184,7 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		check.NoError(t, os.WriteFile(filepath.Join(old, world.ReceivedFile), randomBytes(2*smallBytes), 0o600))
 
 		paused := func() (regions []string) {
-			w.quiet(t, 90*time.Second)
+			w.sleepAndAudit(t, 90*time.Second)
 			status, err := voter.Running().Status()
 			check.NoError(t, err)
 			for _, mirror := range status.Regions {
@@ -211,7 +213,7 @@ func randomBytes(count int) []byte {
 	return content
 }
 
-func TestASmallerHistoryShortensNoRetention(t *testing.T) {
+func TestRetention_IsNotShortenedBySmallerHistory(t *testing.T) {
 	const historyDays = 7
 	longer := func(c *world.Config) {
 		pruningRegions(1)(c)
@@ -226,10 +228,10 @@ func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 		}
 	}
 
-	bubble(t, longer, func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
-		w.quiet(t, 90*time.Second)
-		w.agree(t, fsmtest.ShortHistory)
+	withTestbed(t, longer, func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 300))
+		w.sleepAndAudit(t, 90*time.Second)
+		w.adoptDocument(t, fsmtest.ShortHistory)
 
 		expect := func(when string, wantPruned bool) {
 			t.Helper()
@@ -244,10 +246,10 @@ func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 		}
 
 		for range historyDays {
-			w.passDay(t)
+			w.advanceDay(t)
 		}
 		expect("on the last day of the earlier period", false)
-		w.passDay(t)
+		w.advanceDay(t)
 		expect("a day later", true)
 	})
 }

@@ -18,12 +18,12 @@ import (
 )
 
 // Evidence pauses a mirror until the region has new keys, and b learns of new keys only from its mirrors.
-func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
+func TestRetiredKeys_CannotFrameHonestRegions(t *testing.T) {
 	check.E2E(t)
 
 	for _, framed := range [][]string{{"c"}, {"c", "d"}} {
 		t.Run(strings.Join(framed, " and "), func(t *testing.T) {
-			lieToStaleB(t, func(t *testing.T, w *testbed) (messages [][]byte) {
+			testLiesToStaleB(t, func(t *testing.T, w *testbed) (messages [][]byte) {
 				for _, name := range framed {
 					one, err := checkpoint.Sign(w.inventCheckpoint(t, name, 1), w.Fed.LogKeys[name])
 					check.NoError(t, err)
@@ -41,31 +41,31 @@ func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
 
 // inventCheckpoint returns a checkpoint under the first document that is far beyond the end of a region's ledger.
 func (w *testbed) inventCheckpoint(t *testing.T, region string, root byte) *checkpoint.Checkpoint {
-	point := w.seals(t, region)[0].Checkpoint()
+	point := w.mustReadSeals(t, region)[0].Checkpoint()
 	point.Size = 1000
 	point.Root[0] = root
 	return point
 }
 
-// lieToStaleB keeps b down while c and d change their keys. When b returns, the liar a reaches it first, and sends
+// testLiesToStaleB keeps b down while c and d change their keys. When b returns, the liar a reaches it first, and sends
 // messages under the first document. Then a stops. The others need b to remove it, and to certify c.
-func lieToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]byte)) {
+func testLiesToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]byte)) {
 	// With pruning, the auditor would object to the alarm that b cannot avoid.
 	oneVoter := func(c *world.Config) {
-		prunedVoters(4)(c)
+		pruningVoters(4)(c)
 		c.Prunes = false
 	}
-	bubble(t, oneVoter, func(t *testing.T, w *testbed) {
+	withTestbed(t, oneVoter, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "c")
 		w.stopRegions(t, "b")
-		w.changeKeys(t, "c")
-		w.changeKeys(t, "d")
+		w.rotateKeys(t, "c")
+		w.rotateKeys(t, "d")
 		w.awaitHandover(t, "a", "c", "d")
 
 		a := w.takeOverA(t)
-		w.cutOff(true, "a", "b")
+		w.setIsolated(true, "a", "b")
 		w.startRegions(t, "b")
-		w.quiet(t, 5*time.Second)
+		w.sleepAndAudit(t, 5*time.Second)
 
 		b := w.Nodes("b")[0]
 		request := &attest.Exchange{Version: 1, Region: "a", Document: 1, Messages: forge(t, w), Evidence: []string{}}
@@ -73,16 +73,16 @@ func lieToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]by
 		<-time.After(15 * time.Second)
 
 		a.stop()
-		w.cutOff(false, "a", "b")
+		w.setIsolated(false, "a", "b")
 		w.awaitHandover(t, "b")
-		w.agree(t, func(d *federation.Document) { d.RemoveRegion("a") })
+		w.adoptDocument(t, func(d *federation.Document) { d.RemoveRegion("a") })
 		w.wantCertificate(t, "c")
 	})
 }
 
 // On the forged chain, the liar is a quorum, and tries to make b commit. If such a signature counted on the true
 // chain, the liar would have two of the three commits that decide there.
-func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
+func TestRetiredKeys_VotesOnForgedChainDoNotCountOnTrueChain(t *testing.T) {
 	check.E2E(t)
 
 	withForgedChainInB(t, func(t *testing.T, w *testbed, a *impostor, side *sideLedger) {
@@ -95,7 +95,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 
 			a.endStreams()
 			side.apply(fsm.EncodeDocumentStep(w.WallMillis(), w.stepWithRetiredKeys(entry.StepCommit, forged, vote), nil))
-			a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
+			a.Host.SetStreamHandler(p2p.ProtocolEntries, a.newEntriesHandler(side))
 			<-time.After(time.Minute)
 
 			vote.Commit = true
@@ -116,12 +116,12 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 // withForgedChainInB keeps b down while c and d change their keys. With the retired ones, the liar a decides other
 // versions 2 and 3 in a side ledger, and shows it to b alone. It calls run when b reaches c and d again.
 func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, *sideLedger)) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
-		side := w.withTail(t, "side")
-		w.changeKeys(t, "c")
-		w.changeKeys(t, "d")
+		side := w.forkLedgerOfA(t, "side")
+		w.rotateKeys(t, "c")
+		w.rotateKeys(t, "d")
 		w.awaitHandover(t, "a", "c", "d")
 
 		for range 2 {
@@ -133,15 +133,15 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 			side.apply(fsm.EncodeDocumentStep(w.WallMillis(), step, next.Canonical()))
 		}
 
-		w.cutAFrom("c", "d")
+		w.partitionAFrom("c", "d")
 		a := w.takeOverA(t)
 		defer a.stop()
-		a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
+		a.Host.SetStreamHandler(p2p.ProtocolEntries, a.newEntriesHandler(side))
 
-		w.cutOff(true, "a", "b")
+		w.setIsolated(true, "a", "b")
 		w.startRegions(t, "b")
 		<-time.After(30 * time.Second)
-		w.cutOff(false, "a", "b")
+		w.setIsolated(false, "a", "b")
 		<-time.After(5 * time.Minute)
 
 		if w.Nodes("b")[0].Running().Document().Digest() != side.m.ActiveDocument().Digest() {

@@ -31,20 +31,20 @@ const (
 func closedByDefault(c *world.Config) {
 	c.Regions = 1
 	c.ReadReplicas = 1
-	c.Change = markets
+	c.Change = enableMarkets
 	c.Configure = func(_ *world.Node, cfg *node.Config) {
 		cfg.HTTP = node.HTTPInMemory
 		cfg.API = api.Config{}
 	}
 }
 
-// gatekeeper is the operator of region a.
-type gatekeeper struct {
+// accessAdmin is the operator of region a.
+type accessAdmin struct {
 	t *testing.T
 	w *testbed
 }
 
-func (g gatekeeper) must(err error) {
+func (g accessAdmin) must(err error) {
 	g.t.Helper()
 	if err != nil {
 		g.t.Fatal(err)
@@ -52,21 +52,21 @@ func (g gatekeeper) must(err error) {
 }
 
 // commit submits a proof, and gives all nodes time to apply it.
-func (g gatekeeper) commit(proof *pci.Envelope) {
+func (g accessAdmin) commit(proof *pci.Envelope) {
 	g.t.Helper()
-	g.must(g.w.submitOwn(g.t.Context(), "a", proof))
+	g.must(g.w.submitToFirstVoter(g.t.Context(), "a", proof))
 	<-time.After(2 * time.Second)
 }
 
-func (g gatekeeper) do(name string, data map[string]any) {
+func (g accessAdmin) submitAction(name string, data map[string]any) {
 	g.t.Helper()
 	var proof *pci.Envelope
 	g.w.WithOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
 	g.commit(proof)
 }
 
-// admit gives a role to the key or the token of a name. A duration of 0 means for ever.
-func (g gatekeeper) admit(name string, kind grant.Kind, role grant.Role, valid time.Duration) grant.Ref {
+// grantRole gives a role to the key or the token of a name. A duration of 0 means for ever.
+func (g accessAdmin) grantRole(name string, kind grant.Kind, role grant.Role, valid time.Duration) grant.Ref {
 	g.t.Helper()
 	doc := g.w.Fed.Document
 	ref := grant.Ref{Name: name, Key: fsmtest.Key(name).Public()}
@@ -75,13 +75,13 @@ func (g gatekeeper) admit(name string, kind grant.Kind, role grant.Role, valid t
 	}
 	if kind != grant.KindInvitation {
 		item := grant.Item{Name: name, Kind: kind, Role: role, Key: ref.Key, ValidMillis: valid.Milliseconds()}
-		g.do(action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(doc, "a"))
+		g.submitAction(action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(doc, "a"))
 		return ref
 	}
 
 	secret := fsmtest.Key("invitation-" + name)
 	invite := grant.Invite{Name: name, Role: role, Key: secret.Public(), HoldMillis: valid.Milliseconds()}
-	g.do(action.AccessInvite, invite.Data(doc, "a"))
+	g.submitAction(action.AccessInvite, invite.Data(doc, "a"))
 
 	newcomer := grant.Invitee{Role: role, Key: fsmtest.Key(name)}
 	if role == grant.Operator {
@@ -101,7 +101,7 @@ type caller struct {
 	token   string
 }
 
-func (g gatekeeper) caller(key *pci.PrivateKey) caller {
+func (g accessAdmin) newCaller(key *pci.PrivateKey) caller {
 	g.t.Helper()
 	h, err := g.w.Net.NewHost(p2p.HostKey(key))
 	g.must(err)
@@ -142,29 +142,29 @@ func (c caller) send(to *world.Node, path, body string) error {
 }
 
 // expect checks that an error has some words, or that there is none if they are "".
-func (g gatekeeper) expect(what string, err error, words string) {
+func (g accessAdmin) expect(what string, err error, words string) {
 	g.t.Helper()
 	if (err == nil) != (words == "") || err != nil && !strings.Contains(err.Error(), words) {
 		g.t.Errorf("%s: got %v, want %s", what, err, cmp.Or(words, "success"))
 	}
 }
 
-// TestWhatEachKeyMayDo connects with each kind of key. Every caller has also stolen the operator's key.
-func TestWhatEachKeyMayDo(t *testing.T) {
+// TestAccess_PermissionsOfEachKeyKind connects with each kind of key. Every caller has also stolen the operator's key.
+func TestAccess_PermissionsOfEachKeyKind(t *testing.T) {
 	t.Parallel()
-	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
-		g := gatekeeper{t, w}
-		g.admit("ada", grant.KindKey, grant.Operator, 0)
-		g.admit("auditor", grant.KindInvitation, grant.Reader, 0)
-		g.admit("pod", grant.KindKey, grant.ReadReplica, 0)
-		g.admit("bot", grant.KindInvitation, grant.Agent, 0)
-		g.admit("waiting-operator", grant.KindInvitation, grant.Operator, 0)
-		g.admit("waiting-voter", grant.KindInvitation, grant.Voter, 0)
-		g.admit("script", grant.KindToken, grant.Operator, 0)
+	withTestbed(t, closedByDefault, func(t *testing.T, w *testbed) {
+		g := accessAdmin{t, w}
+		g.grantRole("ada", grant.KindKey, grant.Operator, 0)
+		g.grantRole("auditor", grant.KindInvitation, grant.Reader, 0)
+		g.grantRole("pod", grant.KindKey, grant.ReadReplica, 0)
+		g.grantRole("bot", grant.KindInvitation, grant.Agent, 0)
+		g.grantRole("waiting-operator", grant.KindInvitation, grant.Operator, 0)
+		g.grantRole("waiting-voter", grant.KindInvitation, grant.Voter, 0)
+		g.grantRole("script", grant.KindToken, grant.Operator, 0)
 
 		voter := w.Voters("a")[0]
-		member := w.Nodes("a")[w.Config.Voters]
-		as := func(name string) caller { return g.caller(fsmtest.Key(name)) }
+		replica := w.Nodes("a")[w.Config.Voters]
+		as := func(name string) caller { return g.newCaller(fsmtest.Key(name)) }
 		bot := as("bot")
 
 		const refused, noRole, tooLow = "stream reset", "401", "403"
@@ -172,7 +172,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 			from                          caller
 			state, entries, acts, relayed string
 		}{
-			"operator-key":     {g.caller(w.Fed.Operators["a"]), refused, refused, refused, refused},
+			"operator-key":     {g.newCaller(w.Fed.Operators["a"]), refused, refused, refused, refused},
 			"invitation-key":   {as("invitation-auditor"), refused, refused, refused, refused},
 			"waiting-operator": {as("waiting-operator"), refused, refused, refused, refused},
 			"waiting-voter":    {as("waiting-voter"), refused, refused, refused, refused},
@@ -183,7 +183,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 			"login":            {as("ada"), "", "", "", "A read replica cannot authenticate"},
 			"token":            {caller{bot.streams, "script"}, "", "", "", ""},
 		} {
-			for at, acts := range map[*world.Node]string{voter: c.acts, member: c.relayed} {
+			for at, acts := range map[*world.Node]string{voter: c.acts, replica: c.relayed} {
 				who := name + "-at-" + at.Name()
 				registers := w.SignRegistration("a", w.Fed.Agent(who, 0)).Canonical()
 				g.expect(who+" reads the state", c.from.send(at, readsState, ""), c.state)
@@ -194,17 +194,17 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 
 		// This is what a member's private socket does, or a member that checks nothing.
 		backdoor := w.SignRegistration("a", w.Fed.Agent("backdoor", 0)).Canonical()
-		g.expect("a member submits an action", world.Refusal(member.Submit(t.Context(), backdoor)), "A read replica cannot authenticate")
+		g.expect("a member submits an action", world.Refusal(replica.Submit(t.Context(), backdoor)), "A read replica cannot authenticate")
 	})
 }
 
-func TestEveryRoleLosesItsStreams(t *testing.T) {
+func TestAccess_RevocationAndExpiryEndStreamsOfEveryRole(t *testing.T) {
 	t.Parallel()
 	const valid, seconds = 20 * time.Second, 6 * time.Second
-	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
-		g := gatekeeper{t, w}
-		g.admit("carrier", grant.KindInvitation, grant.Agent, 0)
-		carrier := g.caller(fsmtest.Key("carrier"))
+	withTestbed(t, closedByDefault, func(t *testing.T, w *testbed) {
+		g := accessAdmin{t, w}
+		g.grantRole("carrier", grant.KindInvitation, grant.Agent, 0)
+		carrier := g.newCaller(fsmtest.Key("carrier"))
 		nodes := w.Nodes("a")
 
 		for role, kind := range map[grant.Role]grant.Kind{
@@ -217,8 +217,8 @@ func TestEveryRoleLosesItsStreams(t *testing.T) {
 		} {
 			for end, lasts := range map[string]time.Duration{"revoked": 0, "expired": valid} {
 				name := string(role) + "-" + end[:1]
-				ref := g.admit(name, kind, role, lasts)
-				holder := g.caller(fsmtest.Key(name))
+				ref := g.grantRole(name, kind, role, lasts)
+				holder := g.newCaller(fsmtest.Key(name))
 				path := "/v1/events"
 				if kind == grant.KindToken {
 					// Its carrier may follow events itself. This request uses the token, and waits for ever.
@@ -236,7 +236,7 @@ func TestEveryRoleLosesItsStreams(t *testing.T) {
 				}
 
 				if lasts == 0 {
-					g.do(action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
+					g.submitAction(action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
 				} else {
 					<-time.After(valid / 2)
 				}
@@ -253,12 +253,12 @@ func TestEveryRoleLosesItsStreams(t *testing.T) {
 	})
 }
 
-func TestLoginsWorkWithoutAQuorum(t *testing.T) {
+func TestAccess_LoginsWorkWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
-		g := gatekeeper{t, w}
-		g.admit("ada", grant.KindKey, grant.Operator, 0)
-		g.do(action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", g.admit("eve", grant.KindKey, grant.Reader, 0)))
+	withTestbed(t, closedByDefault, func(t *testing.T, w *testbed) {
+		g := accessAdmin{t, w}
+		g.grantRole("ada", grant.KindKey, grant.Operator, 0)
+		g.submitAction(action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", g.grantRole("eve", grant.KindKey, grant.Reader, 0)))
 
 		for _, n := range w.Nodes("a") {
 			g.must(n.Stop())
@@ -267,11 +267,11 @@ func TestLoginsWorkWithoutAQuorum(t *testing.T) {
 		g.must(survivor.Start(t.Context()))
 		<-time.After(10 * time.Second)
 
-		ada := g.caller(fsmtest.Key("ada"))
+		ada := g.newCaller(fsmtest.Key("ada"))
 		for _, path := range []string{"/v1/status", "/network", "/metrics", readsState, readsEntries} {
 			g.expect("a login reads "+path, ada.send(survivor, path, ""), "")
 		}
 		g.expect("a login wants a current read", ada.send(survivor, "/v1/agents", ""), "503")
-		g.expect("a revoked login", g.caller(fsmtest.Key("eve")).send(survivor, "/v1/status", ""), "revoked")
+		g.expect("a revoked login", g.newCaller(fsmtest.Key("eve")).send(survivor, "/v1/status", ""), "revoked")
 	})
 }

@@ -171,8 +171,8 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 	}
 }
 
-// TestScenariosAreThere checks that the documented scenarios exist.
-func TestScenariosAreThere(t *testing.T) {
+// TestScenario_DocumentedOnesExist checks that the documented scenarios exist.
+func TestScenario_DocumentedOnesExist(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
 		"world", "world-33", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
@@ -186,8 +186,8 @@ func TestScenariosAreThere(t *testing.T) {
 	}
 }
 
-// TestScenarioFiles checks that files are parsed strictly, and that errors name the line.
-func TestScenarioFiles(t *testing.T) {
+// TestReadScenario_RejectsInvalidFiles checks that files are parsed strictly, and that errors name the line.
+func TestReadScenario_RejectsInvalidFiles(t *testing.T) {
 	const head = "name: x\nregions: 4\nduration: 10s\n"
 	for name, c := range map[string]struct{ text, want string }{
 		"days among too many nodes": {
@@ -284,8 +284,8 @@ func TestScenarioFiles(t *testing.T) {
 	}
 }
 
-// TestScenarioPlans checks that a repeated fault with in-turn affects another node each time.
-func TestScenarioPlans(t *testing.T) {
+// TestScenario_RepeatedFaultTakesNodesInTurn checks that a repeated fault with in-turn affects another node each time.
+func TestScenario_RepeatedFaultTakesNodesInTurn(t *testing.T) {
 	s, err := LoadScenario("rolling-restart")
 	if err != nil {
 		t.Fatal(err)
@@ -328,15 +328,15 @@ func TestScenario_SeedMovesEveryFault(t *testing.T) {
 	}
 }
 
-// TestAWrittenScenarioPlansTheSameRun prints each scenario in both sizes, and reads it again.
-func TestAWrittenScenarioPlansTheSameRun(t *testing.T) {
+// TestScenario_WriteRoundTrips prints each scenario in both sizes, and reads it again.
+func TestScenario_WriteRoundTrips(t *testing.T) {
 	summary := func(s *Scenario, large bool) string {
 		plan, err := s.Plan(large)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		text := describe(plan) + fmt.Sprint(plan.Config.Seed, plan.Tree, plan.Expect, plan.Liveness, plan.Blueprint)
+		text := describePlan(plan) + fmt.Sprint(plan.Config.Seed, plan.Tree, plan.Expect, plan.Liveness, plan.Blueprint)
 		for _, planned := range plan.Faults {
 			text += fmt.Sprintf("%+v", planned.Fault.cfg)
 		}
@@ -389,7 +389,7 @@ func FuzzReadScenario(f *testing.F) {
 	})
 }
 
-func TestScenariosSilenceEnoughRegions(t *testing.T) {
+func TestScenario_SilentRegionsMatchFaultBound(t *testing.T) {
 	for name, fits := range map[string]func(silent, spare int) bool{
 		"silent-third": func(silent, spare int) bool { return silent == spare },
 		"over-a-third": func(silent, spare int) bool { return silent > spare },

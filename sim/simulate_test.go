@@ -16,7 +16,7 @@ import (
 
 // TestSimulate runs a small plan like cmd/bizra-sim, and checks the report.
 func TestSimulate(t *testing.T) {
-	leavesNoFiles(t)
+	wantNoTempFilesLeft(t)
 	var told atomic.Int64
 	rep, err := Simulate(t.Context(), Plan{Config: world.Config{Nodes: 18}, Work: Workload{Turns: 4, Rate: 10}}, func(Progress) {
 		told.Add(1)
@@ -62,8 +62,8 @@ func TestSimulate(t *testing.T) {
 	}
 }
 
-// TestSimulateInterrupted checks that an interrupted run still returns a report.
-func TestSimulateInterrupted(t *testing.T) {
+// TestSimulate_ReturnsReportWhenInterrupted checks that an interrupted run still returns a report.
+func TestSimulate_ReturnsReportWhenInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	rep, err := Simulate(ctx, Plan{Config: world.Config{Nodes: 12}, Work: Workload{Turns: 1000, Rate: 10, Duration: DurationMax}}, func(p Progress) {
 		if p.Committed > 20 {
@@ -75,8 +75,8 @@ func TestSimulateInterrupted(t *testing.T) {
 	}
 }
 
-// leavesNoFiles gives the test a folder of its own for temporary files, which must be empty at the end.
-func leavesNoFiles(t *testing.T) {
+// wantNoTempFilesLeft gives the test a folder of its own for temporary files, which must be empty at the end.
+func wantNoTempFilesLeft(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
@@ -108,7 +108,7 @@ func simulateLies(t *testing.T, faults ...string) *report.Report {
 	return rep
 }
 
-func TestOnlyTheLieThatLeftEvidenceIsConvicted(t *testing.T) {
+func TestRegionFault_OnlyLieWithEvidenceIsConvicted(t *testing.T) {
 	check.E2E(t)
 
 	rep := simulateLies(t, "{kind: silent, position: 1, at: 1s, for: 1s}", "{kind: equivocate, position: 1, at: 3s}")
@@ -120,7 +120,7 @@ func TestOnlyTheLieThatLeftEvidenceIsConvicted(t *testing.T) {
 	}
 }
 
-func TestEndOfALieDoesNotPauseTheWorkload(t *testing.T) {
+func TestRegionFault_EndDoesNotPauseWorkload(t *testing.T) {
 	check.E2E(t)
 
 	rep := simulateLies(t, "{kind: twins, position: 1, at: 1s, for: 100ms}")

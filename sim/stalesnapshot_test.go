@@ -21,10 +21,10 @@ import (
 
 func (w *testbed) wantCertificate(t *testing.T, origin string) {
 	t.Helper()
-	w.attested(t, 5*time.Minute, origin, w.submit(t, origin, 1))
+	w.awaitAttested(t, 5*time.Minute, origin, w.mustSubmit(t, origin, 1))
 }
 
-func prunedVoters(regions int) func(*world.Config) {
+func pruningVoters(regions int) func(*world.Config) {
 	return func(c *world.Config) {
 		pruningRegions(regions)(c)
 		c.ReadReplicas = 0
@@ -33,15 +33,15 @@ func prunedVoters(regions int) func(*world.Config) {
 }
 
 // The only snapshot of a is certified by a alone, and the next certificate needs c.
-func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
-	bubble(t, prunedVoters(1), func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		w.outliveATile(t, 6)
+func TestStateSync_PrunedInitialRegionAddsRegionsWithoutPause(t *testing.T) {
+	withTestbed(t, pruningVoters(1), func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+		w.appendAndPruneTile(t, 6)
 
 		for _, name := range []string{"b", "c", "d"} {
 			region := w.NewRegion(name)
-			w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
-			w.join(t, name)
+			w.adoptDocument(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+			w.startNewRegion(t, name)
 			if name != "b" {
 				w.wantCertificate(t, "a")
 			}
@@ -49,7 +49,7 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 
 		// So far a, b and c were a quorum, so d may still be importing the snapshot.
 		check.NoError(t, w.Nodes("b")[0].Stop())
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 		check.NoError(t, world.StartStopped(w.Nodes("b")))
 
 		w.wantAllPrunedWithoutAlarm(t)
@@ -57,13 +57,13 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 }
 
 // All are honest. Region c is away for a week. Meanwhile d leaves, and a changes its keys.
-func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+func TestStateSync_RegionAwayDuringTwoKeyChangesCosignsAgain(t *testing.T) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 		check.NoError(t, w.Nodes("c")[0].Stop())
-		w.outliveATile(t, 6)
-		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
-		w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "a") })
+		w.appendAndPruneTile(t, 6)
+		w.adoptDocument(t, func(d *federation.Document) { d.RemoveRegion("d") })
+		w.adoptDocument(t, func(d *federation.Document) { w.setNewKeys(t, d, "a") })
 		check.NoError(t, world.StartStopped(w.Nodes("c")))
 		w.wantCertificate(t, "a")
 	})
@@ -72,17 +72,17 @@ func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 // Region c is away for a week, and d lies: it votes on documents, but withholds its cosignatures. It asks for new keys,
 // and so does b. Then c returns, and d stops. If b has also lost its mirror, only a knows the state.
 // The votes of b are from two changes ago, when retired keys could have deceived it, so operators must confirm.
-func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
+func TestStateSync_SurvivesLiarRetiringSnapshotSigners(t *testing.T) {
 	for name, losesMirror := range map[string]bool{"b has its mirror": false, "b has only its votes": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
-				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+			withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
+				w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 				check.NoError(t, w.Nodes("c")[0].Stop())
-				w.outliveATile(t, 6)
+				w.appendAndPruneTile(t, 6)
 
 				w.makeByzantine("d").Silent.Store(true)
-				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "d") })
-				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "b") })
+				w.adoptDocument(t, func(d *federation.Document) { w.setNewKeys(t, d, "d") })
+				w.adoptDocument(t, func(d *federation.Document) { w.setNewKeys(t, d, "b") })
 
 				check.NoError(t, w.Nodes("d")[0].Stop())
 				if losesMirror {
@@ -95,7 +95,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 
 				// Without the report of d, only two are complete. So c cannot vote for a or b until d is removed.
 				w.wantCertificate(t, "c")
-				w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
+				w.adoptDocument(t, func(d *federation.Document) { d.RemoveRegion("d") })
 				w.wantCertificate(t, "a")
 				w.wantCertificate(t, "b")
 			})
@@ -106,7 +106,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 // confirmStateAfterAlarm follows the runbook "A state is unverified".
 func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 	t.Helper()
-	w.submit(t, origin, 1)
+	w.mustSubmit(t, origin, 1)
 	w.awaitUnproven(t, region, origin)
 
 	status := w.statusOf(t, region, origin)
@@ -116,18 +116,18 @@ func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 
 	state, err := checkpoint.ParseStateID(status.Unverified)
 	check.NoError(t, err)
-	w.confirm(t, region, origin, operate.ConfirmState(&client.Policy{}, origin, state).Data)
+	w.submitConfirmation(t, region, origin, operate.ConfirmState(&client.Policy{}, origin, state).Data)
 }
 
 // The operators choose the kept entries before a writes its next snapshot, and a offers only the latest one.
-func TestAPrunedRegionIsReadmittedWithALaterSnapshot(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+func TestStateSync_ReadmitsPrunedRegionWithLaterSnapshot(t *testing.T) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
-		keeps := w.kept(t, "a")
-		w.passDay(t)
+		w.appendAndPruneTile(t, 6)
+		keeps := w.ledgerPrefixOf(t, "a")
+		w.advanceDay(t)
 
-		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, "a", keeps) })
 		w.wantCertificate(t, "a")
 		w.wantAllPrunedWithoutAlarm(t)
 	})
@@ -135,19 +135,19 @@ func TestAPrunedRegionIsReadmittedWithALaterSnapshot(t *testing.T) {
 
 // No signer of the snapshot of a still has its key, and the readmission ends all mirrors of a and all votes for it.
 // Besides a, only the set-aside mirrors know the state.
-func TestAPrunedRegionIsReadmittedAfterAllOthersChangedKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+func TestStateSync_ReadmitsPrunedRegionAfterOthersRotatedKeys(t *testing.T) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
-		keeps := w.kept(t, "a")
+		w.appendAndPruneTile(t, 6)
+		keeps := w.ledgerPrefixOf(t, "a")
 		w.stopRegions(t, "a")
 
 		others := []string{"b", "c", "d"}
 		for _, name := range others {
-			w.changeKeys(t, name)
+			w.rotateKeys(t, name)
 		}
-		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
-		w.quiet(t, 10*time.Second)
+		w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, "a", keeps) })
+		w.sleepAndAudit(t, 10*time.Second)
 		w.wantMirrorsOfASetAside(t, others...)
 		w.wantSnapshotOfAUnder(t, 1)
 
@@ -159,13 +159,13 @@ func TestAPrunedRegionIsReadmittedAfterAllOthersChangedKeys(t *testing.T) {
 
 // Region b has voted under the new keys, but a has no certificate under them. So b needs the old snapshot, for which a
 // and c can vouch.
-func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+func TestStateSync_RebuildsMirrorLostAfterFirstVoteUnderNewKeys(t *testing.T) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
+		w.appendAndPruneTile(t, 6)
 		w.stopRegions(t, "a")
 		certified := w.Auditor.Certified("a")
-		w.changeKeys(t, "d")
+		w.rotateKeys(t, "d")
 		w.awaitHandover(t, "b", "c", "d")
 
 		w.stopRegions(t, "c", "d")
@@ -175,7 +175,7 @@ func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
 		// After another version with the same keys, that vote cannot become part of a certificate.
 		w.stopRegions(t, "a")
 		w.startRegions(t, "c", "d")
-		w.agree(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
+		w.adoptDocument(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
 		w.awaitHandover(t, "b", "c", "d")
 		if got := w.Auditor.Certified("a"); got != certified {
 			t.Fatalf("a has %d certified entries, want the %d from before the change of keys", got, certified)
@@ -191,22 +191,22 @@ func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
 
 // Region a has a certificate under the new keys, but can never write its snapshot: the state at a seal does not survive
 // a restart if entries follow it.
-func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+func TestStateSync_OriginRestartsBeforeFirstSnapshotUnderNewKeys(t *testing.T) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
+		w.appendAndPruneTile(t, 6)
 
 		w.stopRegions(t, "a", "d")
 		w.startRegions(t, "a")
-		w.quiet(t, 10*time.Second)
+		w.sleepAndAudit(t, 10*time.Second)
 
 		files := filepath.Join(snapshots.PathOf(filepath.Join(w.Nodes("a")[0].Dir, datadir.DirState)), "*")
 		earlier := check.Must(filepath.Glob(files))
-		w.changeKeys(t, "c")
-		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
+		w.rotateKeys(t, "c")
+		w.awaitAttestedOnAllNodes(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 
 		w.stopRegions(t, "b")
-		w.submit(t, "a", 1)
+		w.mustSubmit(t, "a", 1)
 		w.stopRegions(t, "a")
 
 		// The node writes a snapshot right after that certificate. This is its disk if it crashes before that.
@@ -217,7 +217,7 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 		}
 
 		w.startRegions(t, "a")
-		w.quiet(t, 10*time.Second)
+		w.sleepAndAudit(t, 10*time.Second)
 		w.wantSnapshotOfAUnder(t, 1)
 
 		check.NoError(t, w.Nodes("b")[0].RestartWithoutMirror(t.Context(), "a"))
@@ -226,12 +226,12 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 }
 
 // No mirror of a was replayed from entry 0, so trust in its state must be carried from each key set to the next.
-func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
+func TestImportedMirror_SurvivesKeyRotationsAndReadmission(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
+	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		w.outliveATile(t, 6)
+		w.appendAndPruneTile(t, 6)
 
 		others := []string{"b", "c", "d"}
 		for _, name := range others {
@@ -239,26 +239,26 @@ func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
 			if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
 				t.Fatalf("the lost mirror in %s has %d entries, want none", name, size)
 			}
-			w.mirrored(t, time.Minute, "a", w.submit(t, "a", 1))
+			w.awaitMirrored(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 		}
 
 		w.stopRegions(t, "d")
 		for _, name := range []string{"b", "c"} {
-			w.changeKeys(t, name)
+			w.rotateKeys(t, name)
 			w.wantCertificate(t, "a")
 		}
 
 		w.startRegions(t, "d")
-		w.quiet(t, 2*time.Minute)
+		w.sleepAndAudit(t, 2*time.Minute)
 		w.wantSnapshotOfAUnder(t, 3)
 
-		keeps := w.kept(t, "a")
-		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		keeps := w.ledgerPrefixOf(t, "a")
+		w.adoptDocument(t, func(d *federation.Document) { w.setReadmission(t, d, "a", keeps) })
 		for _, name := range w.Regions() {
 			w.wantCertificate(t, name)
 		}
 
-		w.quiet(t, 2*time.Minute)
+		w.sleepAndAudit(t, 2*time.Minute)
 		w.wantAllPrunedWithoutAlarm(t)
 	})
 }
@@ -279,23 +279,23 @@ func (w *testbed) startRegions(t *testing.T, regions ...string) {
 	}
 }
 
-func (w *testbed) changeKeys(t *testing.T, region string) {
+func (w *testbed) rotateKeys(t *testing.T, region string) {
 	t.Helper()
-	w.agree(t, func(d *federation.Document) { w.newKeys(t, d, region) })
+	w.adoptDocument(t, func(d *federation.Document) { w.setNewKeys(t, d, region) })
 }
 
 // awaitHandover waits until regions have adopted the latest document and taken over the locks.
 func (w *testbed) awaitHandover(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
-		w.within(t, 5*time.Minute, name+" to finish the handover", func() bool { return w.votes(name) })
+		w.waitFor(t, 5*time.Minute, name+" to finish the handover", func() bool { return w.hasFinishedHandover(name) })
 	}
 }
 
 // awaitVoteForA waits until a region has voted for a under the latest document.
 func (w *testbed) awaitVoteForA(t *testing.T, region string) {
 	t.Helper()
-	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
+	w.waitFor(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
 		check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 			lock, err := v.Attestation().Lock("a")
 			check.NoError(t, err)

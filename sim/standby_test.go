@@ -11,12 +11,12 @@ import (
 // manyRegions is enough regions for the mirrors on voters that do not lead to be standbys.
 const manyRegions = 18
 
-// TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' mirrors were
+// TestStandbyMirror_NewLeaderVotes: the quorum needs regions whose leaders have failed. The new leaders' mirrors were
 // standbys, and the regions must still vote.
-func TestAVoterThatStoodByTakesOver(t *testing.T) {
+func TestStandbyMirror_NewLeaderVotes(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *world.Config) { c.Regions = manyRegions }, func(t *testing.T, w *testbed) {
+	withTestbed(t, func(c *world.Config) { c.Regions = manyRegions }, func(t *testing.T, w *testbed) {
 		names := w.Regions()
 		standing := func() (standing, following int) {
 			for _, n := range w.All() {
@@ -38,13 +38,13 @@ func TestAVoterThatStoodByTakesOver(t *testing.T) {
 			return standing, following
 		}
 
-		w.attested(t, 30*time.Second, names[0], w.submit(t, names[0], 3))
+		w.awaitAttested(t, 30*time.Second, names[0], w.mustSubmit(t, names[0], 3))
 		if standing, following := standing(); standing != 2*manyRegions || following != manyRegions*(manyRegions-1) {
 			t.Fatalf("%d voters stand by, %d mirrors of leaders follow", standing, following)
 		}
 
 		for _, r := range names[13:] { // as many as a quorum can do without
-			w.cutOff(true, r)
+			w.setIsolated(true, r)
 		}
 
 		for _, r := range names[1:4] {
@@ -53,7 +53,7 @@ func TestAVoterThatStoodByTakesOver(t *testing.T) {
 			}
 		}
 
-		w.attested(t, time.Minute, names[0], w.submit(t, names[0], 3))
+		w.awaitAttested(t, time.Minute, names[0], w.mustSubmit(t, names[0], 3))
 		for _, r := range names[1:4] {
 			if w.Leader(r) == nil {
 				t.Errorf("%s has no leader", r)

@@ -32,8 +32,8 @@ func pruningRegions(regions int) func(*world.Config) {
 	}
 }
 
-// outliveATile appends a tile of entries in region a, and lets days pass in which its voter must prune them.
-func (w *testbed) outliveATile(t *testing.T, days int) {
+// appendAndPruneTile appends a tile of entries in region a, and lets days pass in which its voter must prune them.
+func (w *testbed) appendAndPruneTile(t *testing.T, days int) {
 	t.Helper()
 	var proofs [][]byte
 	for i := range ledger.TileWidth {
@@ -43,7 +43,7 @@ func (w *testbed) outliveATile(t *testing.T, days int) {
 	check.NoError(t, err)
 
 	for range days {
-		w.passDay(t)
+		w.advanceDay(t)
 	}
 
 	check.NoError(t, w.Leader("a").Running().Read(func(v *fsm.View) error {
@@ -72,27 +72,27 @@ func (w *testbed) wantAllPrunedWithoutAlarm(t *testing.T) {
 }
 
 // After 30 days, the hashes that prove the region's lock are pruned too.
-func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
+func TestStateSync_RegionAwayDuringPruningCosignsAgain(t *testing.T) {
 	check.E2E(t)
 
 	for _, days := range []int{6, 30} {
 		t.Run(fmt.Sprint(days, " days"), func(t *testing.T) {
-			bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
-				w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
-				member := w.Nodes("a")[1]
-				away := append([]*world.Node{member}, w.Nodes("d")...)
+			withTestbed(t, pruningRegions(4), func(t *testing.T, w *testbed) {
+				w.awaitAttestedOnAllNodes(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+				replica := w.Nodes("a")[1]
+				away := append([]*world.Node{replica}, w.Nodes("d")...)
 				for _, n := range away {
 					check.NoError(t, n.Stop())
 				}
-				w.outliveATile(t, days)
+				w.appendAndPruneTile(t, days)
 
 				// From now on, a certificate needs the region that was away.
 				check.NoError(t, w.Nodes("c")[0].Stop())
-				last := w.submit(t, "a", 1)
+				last := w.mustSubmit(t, "a", 1)
 				check.NoError(t, world.StartStopped(away))
 
-				w.within(t, time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
-				check.NoError(t, member.Running().Read(func(v *fsm.View) error {
+				w.waitFor(t, time.Minute, "the member to be ready", func() bool { return replica.Running().NotReady() == "" })
+				check.NoError(t, replica.Running().Read(func(v *fsm.View) error {
 					_, err := v.Entry(last)
 					return err
 				}))
@@ -102,8 +102,8 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 					w.confirmAfterAlarm(t, "d", "a", "b")
 				}
 
-				w.attestedAt(t, 2*time.Minute, "a", last)
-				w.attested(t, time.Minute, "d", w.submit(t, "d", 1))
+				w.awaitAttestedOnAllNodes(t, 2*time.Minute, "a", last)
+				w.awaitAttested(t, time.Minute, "d", w.mustSubmit(t, "d", 1))
 				w.wantAllPrunedWithoutAlarm(t)
 			})
 		})
@@ -117,13 +117,13 @@ func (w *testbed) confirmAfterAlarm(t *testing.T, region, origin, informant stri
 	w.awaitUnproven(t, region, origin)
 
 	stuck := w.statusOf(t, region, origin)
-	w.quiet(t, 3*time.Minute)
+	w.sleepAndAudit(t, 3*time.Minute)
 	if now := w.statusOf(t, region, origin); now.Lock != stuck.Lock || now.Size != stuck.Size {
 		t.Fatalf("without a confirmation, the status went from %+v to %+v", stuck, now)
 	}
 
 	certified := w.statusOf(t, informant, origin).Certificate
-	w.confirm(t, region, origin, map[string]any{"replaces": stuck.Lock, "checkpoint": certified})
+	w.submitConfirmation(t, region, origin, map[string]any{"replaces": stuck.Lock, "checkpoint": certified})
 }
 
 // statusOf returns what the leader of a region reports about an origin.
@@ -137,13 +137,13 @@ func (w *testbed) statusOf(t *testing.T, region, origin string) wire.RegionStatu
 
 func (w *testbed) awaitUnproven(t *testing.T, region, origin string) {
 	t.Helper()
-	w.within(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
-		return w.alarm(attest.AlarmUnproven, region, origin) != nil
+	w.waitFor(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
+		return w.findAlarm(attest.AlarmUnproven, region, origin) != nil
 	})
 }
 
-// confirm completes and submits the data of region.confirm, and forgets the alarms that have asked for it.
-func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]any) {
+// submitConfirmation completes and submits the data of region.confirm, and forgets the alarms that have asked for it.
+func (w *testbed) submitConfirmation(t *testing.T, region, origin string, data map[string]any) {
 	t.Helper()
 	data["region"] = region
 	data["origin"] = origin
@@ -160,19 +160,19 @@ func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]a
 }
 
 // In each case, no certificate is possible without the new region, so it must start from an earlier snapshot.
-func TestARegionJoinsAPrunedFederation(t *testing.T) {
+func TestStateSync_RegionJoinsPrunedFederation(t *testing.T) {
 	for _, regions := range []int{1, 2} {
 		t.Run(fmt.Sprint("of ", regions), func(t *testing.T) {
-			bubble(t, pruningRegions(regions), func(t *testing.T, w *testbed) {
-				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-				w.outliveATile(t, 6)
+			withTestbed(t, pruningRegions(regions), func(t *testing.T, w *testbed) {
+				w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+				w.appendAndPruneTile(t, 6)
 
 				region := w.NewRegion("new")
-				w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
-				w.join(t, "new")
+				w.adoptDocument(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+				w.startNewRegion(t, "new")
 
-				w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
-				w.attested(t, 2*time.Minute, "new", w.submit(t, "new", 1))
+				w.awaitAttested(t, 2*time.Minute, "a", w.mustSubmit(t, "a", 1))
+				w.awaitAttested(t, 2*time.Minute, "new", w.mustSubmit(t, "new", 1))
 				w.wantAllPrunedWithoutAlarm(t)
 			})
 		})
@@ -180,23 +180,23 @@ func TestARegionJoinsAPrunedFederation(t *testing.T) {
 }
 
 // The entry that names the new voter is pruned, and the member's ledger knows only the founder.
-func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
-	twoMembers := func(c *world.Config) {
+func TestStateSync_ReadReplicaFollowsNewVoterAfterPruning(t *testing.T) {
+	twoReplicas := func(c *world.Config) {
 		pruningRegions(1)(c)
 		c.ReadReplicas = 2
 	}
-	bubble(t, twoMembers, func(t *testing.T, w *testbed) {
-		founder, heir, member := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
-		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
-		check.NoError(t, member.Stop())
+	withTestbed(t, twoReplicas, func(t *testing.T, w *testbed) {
+		bootstrapVoter, heir, replica := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
+		w.awaitAttestedOnAllNodes(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
+		check.NoError(t, replica.Stop())
 
-		check.NoError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
-		w.quiet(t, 20*time.Second)
-		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
-		w.outliveATile(t, 6)
+		check.NoError(t, world.Refusal(bootstrapVoter.Submit(t.Context(), w.voterProof(action.VoterReplace, bootstrapVoter, heir.Key))))
+		w.sleepAndAudit(t, 20*time.Second)
+		(&grownRegion{testbed: w, t: t, bootstrapVoter: bootstrapVoter, laterVoters: []*world.Node{heir}}).stopBootstrapVoter()
+		w.appendAndPruneTile(t, 6)
 
-		check.NoError(t, world.StartStopped([]*world.Node{member}))
-		w.within(t, 15*time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
+		check.NoError(t, world.StartStopped([]*world.Node{replica}))
+		w.waitFor(t, 15*time.Minute, "the member to be ready", func() bool { return replica.Running().NotReady() == "" })
 		w.wantAllPrunedWithoutAlarm(t)
 	})
 }

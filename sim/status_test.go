@@ -14,9 +14,9 @@ import (
 )
 
 // expectStatus checks a node's findings by severity and code, and its list of nodes by name and state.
-func (l *linked) expectStatus(n *world.Node, findings, states string) *wire.Status {
+func (l *linkedFederation) expectStatus(n *world.Node, findings, states string) *wire.Status {
 	l.t.Helper()
-	status, err := l.reader(n).Status(l.t.Context())
+	status, err := l.newReaderClient(n).Status(l.t.Context())
 	l.must(err)
 
 	var gotFindings, gotStates []string
@@ -35,9 +35,9 @@ func (l *linked) expectStatus(n *world.Node, findings, states string) *wire.Stat
 	return status
 }
 
-// TestStatusWhileOtherRegionsAreCutOff: the one finding about attestation only gets more severe, and ends with the
+// TestStatus_EscalatesDuringPartition: the one finding about attestation only gets more severe, and ends with the
 // partition.
-func TestStatusWhileOtherRegionsAreCutOff(t *testing.T) {
+func TestStatus_EscalatesDuringPartition(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestStatusWhileOtherRegionsAreCutOff(t *testing.T) {
 
 		l.Partition("alone", func(from, to *world.Node) bool { return (from.Region == "a") != (to.Region == "a") })
 		cutAt := time.Now()
-		l.step("a")
+		l.submitProof("a")
 
 		<-time.After(7 * time.Second)
 		status := l.expectStatus(voter, "warning not-attested", states)
@@ -75,8 +75,8 @@ func TestStatusWhileOtherRegionsAreCutOff(t *testing.T) {
 	})
 }
 
-// TestStatusListsEveryNode asks a voter and a read replica, also long after the heartbeats of a node have ended.
-func TestStatusListsEveryNode(t *testing.T) {
+// TestStatus_ListsEveryNode asks a voter and a read replica, also long after the heartbeats of a node have ended.
+func TestStatus_ListsEveryNode(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestStatusListsEveryNode(t *testing.T) {
 
 		// The read replica stays ready for a while after it is cut off.
 		l.Partition("replica", func(from, to *world.Node) bool { return from == replica || to == replica })
-		status, err := l.reader(replica).Status(t.Context())
+		status, err := l.newReaderClient(replica).Status(t.Context())
 		l.must(err)
 		if status.IsCurrent() {
 			t.Error("a read replica that is cut off claims to be up to date")

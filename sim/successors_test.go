@@ -17,23 +17,23 @@ import (
 
 // All voters are replaced, and the region gets new keys, while an invitation, a profile and a read replica are unused.
 // Only the last of the old addresses still leads to a voter.
-func TestClientsOutliveAllVoters(t *testing.T) {
+func TestVoterChange_ClientsOutliveAllVoters(t *testing.T) {
 	for _, regions := range []int{1, 2} {
 		t.Run(fmt.Sprint(regions, " regions"), func(t *testing.T) {
-			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = regions, 1 }, outliveAllVoters)
+			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = regions, 1 }, outliveAllVoters)
 		})
 	}
 }
 
 func outliveAllVoters(t *testing.T, w *testbed) {
-	line := w.inviteNode(t, grant.Invite{Name: "pods", Role: grant.Agent, Max: 2}).Invitation
+	invitation := w.inviteNode(t, grant.Invite{Name: "pods", Role: grant.Agent, Max: 2}).Invitation
 	redeem := func(name string) (*connect.Enrollment, error) {
 		key := fsmtest.Key(name)
 		h, err := w.Net.NewHost(p2p.HostKey(key))
 		check.NoError(t, err)
 		defer h.Close()
 
-		return connect.Redeem(t.Context(), h, line, grant.Invitee{Key: key})
+		return connect.Redeem(t.Context(), h, invitation, grant.Invitee{Key: key})
 	}
 
 	_, err := redeem("early")
@@ -50,7 +50,7 @@ func outliveAllVoters(t *testing.T, w *testbed) {
 	check.NoError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
 		return w.advanceSuccessions(t.Context())
 	}))
-	w.agree(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, "a", w.Voters("a"))) })
+	w.adoptDocument(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, "a", w.Voters("a"))) })
 
 	if _, err := redeem("too early"); err == nil {
 		t.Fatal("the invitation works although none of its addresses leads to the region")
@@ -70,8 +70,8 @@ func outliveAllVoters(t *testing.T, w *testbed) {
 
 	w.Config.Configure = func(_ *world.Node, c *node.Config) { c.Join = nil }
 	check.NoError(t, replica.Start(t.Context()))
-	index := w.submit(t, "a", 1)
-	w.within(t, time.Minute, "the read replica to follow the new voters", func() bool {
+	index := w.mustSubmit(t, "a", 1)
+	w.waitFor(t, time.Minute, "the read replica to follow the new voters", func() bool {
 		return replica.Running().NotReady() == "" && replica.Running().RaftStatus().Entries > index
 	})
 }

@@ -66,8 +66,8 @@ func TestSwarm(t *testing.T) {
 	}
 }
 
-// TestSwarmDraws checks that equal seeds give equal plans, and that every kind of fault occurs.
-func TestSwarmDraws(t *testing.T) {
+// TestSwarm_IsDeterministicAndDrawsEveryFault checks that equal seeds give equal plans, and that every kind of fault occurs.
+func TestSwarm_IsDeterministicAndDrawsEveryFault(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(200) {
 		a, err := Swarm(seed)
@@ -76,8 +76,8 @@ func TestSwarmDraws(t *testing.T) {
 		}
 
 		b, _ := Swarm(seed)
-		if describe(a) != describe(b) {
-			t.Fatalf("seed %d: %s and then %s", seed, describe(a), describe(b))
+		if describePlan(a) != describePlan(b) {
+			t.Fatalf("seed %d: %s and then %s", seed, describePlan(a), describePlan(b))
 		}
 
 		p := a.withDefaults()
@@ -97,9 +97,9 @@ func TestSwarmDraws(t *testing.T) {
 	}
 }
 
-// TestAByzantineRegionMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no
+// TestRegionFault_BadEntryMayStopOwnReadReplicas: a member stops if most of its voters serve a bad entry. That breaks no
 // invariant, also if the member was restarted before.
-func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
+func TestRegionFault_BadEntryMayStopOwnReadReplicas(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {
 			simulateFaults(t, nil,
@@ -109,9 +109,9 @@ func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 	}
 }
 
-// TestAnEclipseWithoutAVictimIsLeftOut: the only member of a region cannot surround itself.
-func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+// TestPeerFault_EclipseWithoutVictimIsSkipped: the only member of a region cannot surround itself.
+func TestPeerFault_EclipseWithoutVictimIsSkipped(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "eclipse"})
 		if err != nil {
 			t.Fatal(err)
@@ -127,8 +127,8 @@ func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
 	})
 }
 
-// TestStrangersFollowFromTheSeed checks that two runs of a plan have the same peers, including those that a fault adds.
-func TestStrangersFollowFromTheSeed(t *testing.T) {
+// TestPeerFault_SybilPeersDependOnlyOnSeed checks that two runs of a plan have the same peers, including those that a fault adds.
+func TestPeerFault_SybilPeersDependOnlyOnSeed(t *testing.T) {
 	check.E2E(t)
 
 	senders := func() map[peer.ID]bool {
@@ -182,7 +182,7 @@ func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, 
 	}
 }
 
-func describe(p Plan) string {
+func describePlan(p Plan) string {
 	text := fmt.Sprintf("%s %d %d %d %+v", p.Name, p.Config.Nodes, p.Config.Regions, p.Config.Voters, p.Work)
 	for _, f := range p.Faults {
 		text += fmt.Sprintf(" %s %v %v", f.Fault.Name(), f.From, f.Until)

@@ -28,7 +28,7 @@ import (
 // is current. The thief uses only the node's key.
 func (w *testbed) removeAndSteal(t *testing.T, thief *world.Node) (stop func()) {
 	t.Helper()
-	m, err := w.readAs(thief, thief.Region, w.Voters(thief.Region))
+	m, err := w.readLedgerAs(thief, thief.Region, w.Voters(thief.Region))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func (w *testbed) removeAndSteal(t *testing.T, thief *world.Node) (stop func()) 
 		t.Fatal(err)
 	}
 	<-time.After(20 * time.Second) // virtual time
-	w.attested(t, 2*time.Minute, thief.Region, w.submit(t, thief.Region, 1))
+	w.awaitAttested(t, 2*time.Minute, thief.Region, w.mustSubmit(t, thief.Region, 1))
 
 	access := p2p.NewAccess(p2p.AccessConfig{Region: thief.Region})
 	if err := access.SetDocument(w.Fed.Document); err != nil {
@@ -60,8 +60,8 @@ func (w *testbed) removeAndSteal(t *testing.T, thief *world.Node) (stop func()) 
 	return func() { _, _ = srv.Close(), m.Close() }
 }
 
-// readAs reads a region's whole ledger with a node's key.
-func (w *testbed) readAs(n *world.Node, region string, from []*world.Node) (*fsm.Machine, error) {
+// readLedgerAs reads a region's whole ledger with a node's key.
+func (w *testbed) readLedgerAs(n *world.Node, region string, from []*world.Node) (*fsm.Machine, error) {
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: region, Own: w.Fed.Document})
 	if err != nil {
 		return nil, err
@@ -120,24 +120,24 @@ func (w *testbed) rollingRestart(t *testing.T, thief *world.Node) {
 	}
 }
 
-func TestARemovedFounderCannotStopCertificates(t *testing.T) {
+func TestVoterChange_RemovedBootstrapVoterCannotStopCertificates(t *testing.T) {
 	check.E2E(t)
 
 	for _, seed := range []uint64{3} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble(t, func(c *world.Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *testbed) {
-				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 3))
+			withTestbed(t, func(c *world.Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *testbed) {
+				w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 3))
 				thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *world.Node) bool { return n != w.Leader("a") })]
 				defer w.removeAndSteal(t, thief)()
 
 				w.rollingRestart(t, thief)
-				index, began := w.submit(t, "a", 1), time.Now()
+				index, began := w.mustSubmit(t, "a", 1), time.Now()
 				limit := 3 * time.Minute
-				for !w.Attested("a", index) && time.Since(began) < limit {
+				for !w.isAttested("a", index) && time.Since(began) < limit {
 					<-time.After(time.Second) // virtual time
 				}
 
-				if !w.Attested("a", index) {
+				if !w.isAttested("a", index) {
 					st, _ := w.Leader("b").Running().Status()
 					t.Errorf("no certificate after %v; b says: %+v", limit, st.Regions[0])
 				} else {
@@ -147,7 +147,7 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 				if err := thief.Stop(); err != nil {
 					t.Fatal(err)
 				}
-				w.attested(t, 2*time.Minute, "a", index)
+				w.awaitAttested(t, 2*time.Minute, "a", index)
 			})
 		})
 	}

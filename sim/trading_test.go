@@ -6,9 +6,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// TestTrading_DependsOnTheSeed runs one market for two epochs. With these seeds, the first one also needs the limit
+// TestTrading_DependsOnSeed runs one market for two epochs. With these seeds, the first one also needs the limit
 // on scarce resources.
-func TestTrading_DependsOnTheSeed(t *testing.T) {
+func TestTrading_DependsOnSeed(t *testing.T) {
 	seen := map[float64]bool{}
 	for _, seed := range []string{"4", "5"} {
 		rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 100, trading: true, seed: "+seed+"}"))

@@ -62,7 +62,7 @@ func tinyTree(change func(*Tree)) Plan {
 	return p
 }
 
-func TestTreeLayout(t *testing.T) {
+func TestTree_Layout(t *testing.T) {
 	for _, c := range []struct {
 		nodes, shares int
 		want          string // in the error
@@ -94,9 +94,9 @@ func TestTreeLayout(t *testing.T) {
 	}
 }
 
-// TestSharesAreReplayed runs two shares and their replay. Then it damages a file in several ways, and the replay must
+// TestTree_ReplaysSharesAndRejectsDamagedOnes runs two shares and their replay. Then it damages a file in several ways, and the replay must
 // fail each time.
-func TestSharesAreReplayed(t *testing.T) {
+func TestTree_ReplaysSharesAndRejectsDamagedOnes(t *testing.T) {
 	dir, committed := t.TempDir(), 0
 	replay := tinyTree(func(x *Tree) { x.Replay = dir })
 	for i := range 2 {

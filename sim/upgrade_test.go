@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// upgrade restarts a node with a program that knows one more state version, in which sessions cannot be branched.
-func (w *testbed) upgrade(t *testing.T, n *world.Node) {
+// upgradeNode restarts a node with a program that knows one more state version, in which sessions cannot be branched.
+func (w *testbed) upgradeNode(t *testing.T, n *world.Node) {
 	t.Helper()
 	if err := n.Stop(); err != nil {
 		t.Fatal(err)
@@ -23,20 +23,20 @@ func (w *testbed) upgrade(t *testing.T, n *world.Node) {
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.within(t, time.Minute, n.Name()+" to be ready", func() bool { return n.Running().NotReady() == "" })
+	w.waitFor(t, time.Minute, n.Name()+" to be ready", func() bool { return n.Running().NotReady() == "" })
 }
 
 // upgradeRegion upgrades a region's voters one after the other, with proofs and certificates in between.
 func (w *testbed) upgradeRegion(t *testing.T, region string) {
 	t.Helper()
 	for _, n := range w.Voters(region) {
-		w.upgrade(t, n)
-		w.attested(t, time.Minute, region, w.submit(t, region, 2))
+		w.upgradeNode(t, n)
+		w.awaitAttested(t, time.Minute, region, w.mustSubmit(t, region, 2))
 	}
 }
 
-// branch opens a session and tries to branch it.
-func (w *testbed) branch(t *testing.T, region string) fsm.Receipt {
+// submitBranch opens a session and tries to branch it.
+func (w *testbed) submitBranch(t *testing.T, region string) fsm.Receipt {
 	t.Helper()
 	opened, err := w.Submit(t.Context(), w.Leader(region))
 	if err != nil {
@@ -54,8 +54,8 @@ func (w *testbed) branch(t *testing.T, region string) fsm.Receipt {
 	return outcomes[0].Receipt
 }
 
-// uses reports whether a state version is in force at all running voters of a region.
-func (w *testbed) uses(region string, version int64) bool {
+// usesStateVersion reports whether a state version is in force at all running voters of a region.
+func (w *testbed) usesStateVersion(region string, version int64) bool {
 	return !slices.ContainsFunc(w.Voters(region), func(n *world.Node) bool {
 		has := int64(0)
 		_ = n.Read(func(v *fsm.View) error { has = v.StateVersion(); return nil })
@@ -79,63 +79,63 @@ func TestRollingUpgrade(t *testing.T) {
 	change := func(c *world.Config) {
 		c.OwnLedgers, c.ReadReplicas = true, 1
 	}
-	bubble(t, change, func(t *testing.T, w *testbed) {
+	withTestbed(t, change, func(t *testing.T, w *testbed) {
 		upgraded := fsm.StateVersion{Number: next, Retired: []string{"session.branch"}}
 		w.Auditor.StateVersions = append(fsm.KnownStateVersions(), upgraded)
 
-		if r := w.branch(t, "a"); r.Code != pci.Success {
+		if r := w.submitBranch(t, "a"); r.Code != pci.Success {
 			t.Fatalf("before the upgrade a session cannot be branched: %+v", r)
 		}
 		first := w.Voters("a")[0]
-		w.upgrade(t, first)
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))
+		w.upgradeNode(t, first)
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 2))
 		if s := w.versionStatus(t, w.Voters("a")[1]); s.Newer != next {
 			t.Errorf("a voter that was not upgraded does not know that it must be: %+v", s)
 		}
 		w.upgradeRegion(t, "a")
 		w.upgradeRegion(t, "b")
-		w.quiet(t, 2*time.Minute)
+		w.sleepAndAudit(t, 2*time.Minute)
 		if s := w.versionStatus(t, w.Leader("a")); s.Active != fsm.LatestStateVersion || s.Known != next || !slices.Equal(s.WaitsFor, []string{"region c", "region d"}) {
 			t.Errorf("with two regions of four: %+v", s)
 		}
 
 		w.upgradeRegion(t, "c")
-		w.within(t, 3*time.Minute, "a, b and c to use the next version", func() bool {
-			return w.uses("a", next) && w.uses("b", next) && w.uses("c", next)
+		w.waitFor(t, 3*time.Minute, "a, b and c to use the next version", func() bool {
+			return w.usesStateVersion("a", next) && w.usesStateVersion("b", next) && w.usesStateVersion("c", next)
 		})
-		if r := w.branch(t, "a"); r.Code != pci.RejectSchema || !strings.Contains(r.Reason, "not supported by state version") {
+		if r := w.submitBranch(t, "a"); r.Code != pci.RejectSchema || !strings.Contains(r.Reason, "not supported by state version") {
 			t.Errorf("the next version still branches sessions: %+v", r)
 		}
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))
+		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 2))
 
-		member := w.Nodes("a")[3]
-		w.within(t, time.Minute, "the member that is late to stop", func() bool {
-			return member.Running().Failure() != nil
+		replica := w.Nodes("a")[3]
+		w.waitFor(t, time.Minute, "the member that is late to stop", func() bool {
+			return replica.Running().Failure() != nil
 		})
-		if why := member.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") {
+		if why := replica.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") {
 			t.Errorf("the member says only %s", why)
 		}
-		w.lateRegion(t, "d", "a")
+		w.checkOutdatedRegion(t, "d", "a")
 
 		// A restarted voter executes entries of both versions, and so does the auditor.
 		if err := w.Voters("a")[1].Crash(); err != nil {
 			t.Fatal(err)
 		}
-		w.upgrade(t, w.Voters("a")[1])
-		w.upgrade(t, member)
+		w.upgradeNode(t, w.Voters("a")[1])
+		w.upgradeNode(t, replica)
 		w.upgradeRegion(t, "d")
-		last := w.submit(t, "a", 1)
-		w.attested(t, time.Minute, "a", last)
-		w.mirrored(t, time.Minute, "a", last)
-		w.within(t, 3*time.Minute, "d to use the next version", func() bool { return w.uses("d", next) })
+		last := w.mustSubmit(t, "a", 1)
+		w.awaitAttested(t, time.Minute, "a", last)
+		w.awaitMirrored(t, time.Minute, "a", last)
+		w.waitFor(t, 3*time.Minute, "d to use the next version", func() bool { return w.usesStateVersion("d", next) })
 	})
 }
 
-// lateRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's
+// checkOutdatedRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's
 // ledger, and does not blame that region.
-func (w *testbed) lateRegion(t *testing.T, late, of string) {
+func (w *testbed) checkOutdatedRegion(t *testing.T, late, of string) {
 	t.Helper()
-	w.attested(t, time.Minute, late, w.submit(t, late, 2))
+	w.awaitAttested(t, time.Minute, late, w.mustSubmit(t, late, 2))
 	for _, n := range w.Voters(late) {
 		s, err := n.Running().Status()
 		if err != nil {

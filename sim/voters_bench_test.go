@@ -71,7 +71,7 @@ func (v *votersBench) certify(ctx context.Context) error {
 
 		if err := v.world.Within(ctx, time.Minute, "certificates", func() (bool, error) {
 			for r, index := range want {
-				if !v.world.Attested(r, index) {
+				if !v.world.isAttested(r, index) {
 					return false, nil
 				}
 			}

@@ -44,18 +44,18 @@ func cutOffForever(t *testing.T, isCutOff func(*world.Node) bool) Planned {
 	return Planned{From: 2 * time.Second, Fault: fault}
 }
 
-func statusOf(rep *report.Report, name string) string {
+func invariantStatus(rep *report.Report, name string) string {
 	return rep.Invariants[slices.IndexFunc(rep.Invariants, func(i report.Invariant) bool { return i.Name == name })].Status()
 }
 
-func TestBeyondTheFaultBoundSafetyIsAudited(t *testing.T) {
+func TestWait_AuditsSafetyBeyondFaultBound(t *testing.T) {
 	rep := simulate(t, smallPlan(t, CommonFaults{Byzantine: 2}))
 
 	const want = "2 honest regions, 3 needed: attestation stopped, but nothing was lost."
 	if !rep.OK() || !strings.HasSuffix(rep.Summary(), want) {
 		t.Errorf("the summary is %q with the violations %v, want none and %q", rep.Summary(), rep.Broken, want)
 	}
-	if rep.Count(report.StatusNotChecked) != 1 || statusOf(rep, invariant.Progress) != report.StatusNotChecked {
+	if rep.Count(report.StatusNotChecked) != 1 || invariantStatus(rep, invariant.Progress) != report.StatusNotChecked {
 		t.Errorf("the invariants are %+v, want all but progress checked", rep.Invariants)
 	}
 	if rep.VirtualSeconds > 15 {
@@ -63,7 +63,7 @@ func TestBeyondTheFaultBoundSafetyIsAudited(t *testing.T) {
 	}
 }
 
-func TestAStragglerIsNamedAndSafetyIsAudited(t *testing.T) {
+func TestWait_NamesStragglerAndAuditsSafety(t *testing.T) {
 	check.E2E(t)
 
 	plan := smallPlan(t, CommonFaults{})
@@ -79,12 +79,12 @@ func TestAStragglerIsNamedAndSafetyIsAudited(t *testing.T) {
 	if len(rep.Stragglers) != 1 || rep.Stragglers[0].String() != want {
 		t.Errorf("the stragglers are %v, want: %s", rep.Stragglers, want)
 	}
-	if statusOf(rep, invariant.Progress) != report.StatusBroken || statusOf(rep, invariant.Survival) != report.StatusHeld {
+	if invariantStatus(rep, invariant.Progress) != report.StatusBroken || invariantStatus(rep, invariant.Survival) != report.StatusHeld {
 		t.Errorf("the invariants are %+v, want progress broken, and the ledgers audited", rep.Invariants)
 	}
 }
 
-func TestAMissedPatternEndsTheWaitWithinSeconds(t *testing.T) {
+func TestWait_GivesUpOnMissedPatternWithinSeconds(t *testing.T) {
 	check.E2E(t)
 
 	plan := smallPlan(t, CommonFaults{}).withDefaults()

@@ -96,7 +96,7 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		}
 	}
 
-	bubble(t, configure, func(t *testing.T, w *testbed) {
+	withTestbed(t, configure, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		leader, replica := w.Leader("a"), w.ReadReplicas("a")[0]
 		began := time.Now()
@@ -119,7 +119,7 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		if most := 5 + int64(time.Since(began).Seconds()*1.25); gossiped.Load() > most {
 			t.Errorf("another region's read replica received %d certificates, want at most %d", gossiped.Load(), most)
 		}
-		w.attested(t, time.Millisecond, "a", leader.Running().RaftStatus().Entries-1)
+		w.awaitAttested(t, time.Millisecond, "a", leader.Running().RaftStatus().Entries-1)
 
 		applied := leader.Running().RaftStatus().AppliedIndex
 		directWrites.Store(0)
@@ -129,18 +129,18 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		}
 
 		for range 50 {
-			w.submit(t, "a", 1)
+			w.mustSubmit(t, "a", 1)
 			<-time.After(100 * time.Millisecond)
 		}
 		if directWrites.Load() > 0 {
 			t.Errorf("periodic checkpoints caused %d direct messages, want none", directWrites.Load())
 		}
-		w.quiet(t, time.Second)
+		w.sleepAndAudit(t, time.Second)
 	})
 }
 
 func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
-	bubble(t, nearRegions, func(t *testing.T, w *testbed) {
+	withTestbed(t, nearRegions, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 			if world.CarriesSignatures(proto) {
@@ -156,7 +156,7 @@ func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
 	})
 }
 
-func TestWaitingClients_KeepCheckpointGap(t *testing.T) {
+func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
 	const gap, duration = 100 * time.Millisecond, 10 * time.Second
 
 	configure := func(c *world.Config) {
@@ -164,13 +164,13 @@ func TestWaitingClients_KeepCheckpointGap(t *testing.T) {
 		c.Voters = 1
 		c.Change = func(d *federation.Document) { d.Constitution.Limits.CheckpointGapMillis = gap.Milliseconds() }
 	}
-	bubble(t, configure, func(t *testing.T, w *testbed) {
+	withTestbed(t, configure, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		leader := w.Leader("a")
 		before := countSeals(t, leader)
 
 		for began := time.Now(); time.Since(began) < duration; <-time.After(gap / 4) {
-			last := w.submit(t, "a", 1)
+			last := w.mustSubmit(t, "a", 1)
 			_, err := leader.Running().RequestCertificate(last + 1)
 			check.NoError(t, err)
 		}
@@ -203,7 +203,7 @@ func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
 		}
 	}
 
-	bubble(t, configure, func(t *testing.T, w *testbed) {
+	withTestbed(t, configure, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		calm := w.longestWait(t, w.Leader("a"), 20)
 
@@ -292,7 +292,7 @@ func TestFailover_FinishesCheckpointInProgress(t *testing.T) {
 		for _, millis := range []int{0, 1, 2, 3, 5, 30, 53, 55, 56, 57, 80, 107, 108, 109} {
 			after := time.Duration(millis) * time.Millisecond
 			t.Run(fmt.Sprint(victim, " after ", after), func(t *testing.T) {
-				bubble(t, nil, func(t *testing.T, w *testbed) { w.crashDuringCheckpoint(t, victim, after) })
+				withTestbed(t, nil, func(t *testing.T, w *testbed) { w.crashDuringCheckpoint(t, victim, after) })
 			})
 		}
 	}
@@ -314,7 +314,7 @@ func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.
 	crashed := w.Leader(victim)
 	w.Partition("power", func(from, to *world.Node) bool { return from == crashed || to == crashed })
 	check.NoError(t, crashed.Crash())
-	w.within(t, 10*time.Second, "a new leader", func() bool { return w.Leader(victim) != nil })
+	w.waitFor(t, 10*time.Second, "a new leader", func() bool { return w.Leader(victim) != nil })
 
 	elected := time.Now()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -333,12 +333,12 @@ func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.
 func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *world.Config) { c.Regions = 18 }, func(t *testing.T, w *testbed) {
+	withTestbed(t, func(c *world.Config) { c.Regions = 18 }, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		for _, region := range w.Regions() {
 			leader := w.Leader(region)
 			check.NoError(t, leader.Stop())
-			w.within(t, 10*time.Second, "a new leader", func() bool { return w.Leader(region) != nil })
+			w.waitFor(t, 10*time.Second, "a new leader", func() bool { return w.Leader(region) != nil })
 			check.NoError(t, leader.Start(t.Context()))
 		}
 		<-time.After(10 * time.Second)
@@ -351,8 +351,8 @@ func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
 }
 
 // Votes are cast in order, so a lost checkpoint blocks the later ones until it is sent again.
-func TestWaitingClients_AreServedUnderLoadWithoutDirectPath(t *testing.T) {
-	bubble(t, nearRegions, func(t *testing.T, w *testbed) {
+func TestWaitingClient_IsServedUnderLoadWithoutDirectPath(t *testing.T) {
+	withTestbed(t, nearRegions, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 			if world.CarriesSignatures(proto) {

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestWatchdog stops virtual time: a goroutine waits for a lock whose holder waits for time. The runtime does not
+// TestWatchdog_ReportsBlockedGoroutine stops virtual time: a goroutine waits for a lock whose holder waits for time. The runtime does not
 // report this. The watchdog must report which goroutine waits.
-func TestWatchdog(t *testing.T) {
+func TestWatchdog_ReportsBlockedGoroutine(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var waiting atomic.Bool
@@ -26,7 +26,7 @@ func TestWatchdog(t *testing.T) {
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
-				waitsForTheLock(&mu, &waiting)
+				blockOnMutex(&mu, &waiting)
 			}()
 			<-time.After(time.Hour)
 			<-done
@@ -57,19 +57,19 @@ func TestWatchdog(t *testing.T) {
 }
 
 //go:noinline
-func waitsForTheLock(mu *sync.Mutex, waiting *atomic.Bool) {
+func blockOnMutex(mu *sync.Mutex, waiting *atomic.Bool) {
 	waiting.Store(true)
 	mu.Lock()
 	mu.Unlock() //nolint:staticcheck,gocritic // the test needs a goroutine that waits for the lock
 }
 
-// TestWatchdogIsQuiet checks that the watchdog reports nothing while a run makes progress.
-func TestWatchdogIsQuiet(t *testing.T) {
+// TestWatchdog_StaysQuietDuringProgress checks that the watchdog reports nothing while a run makes progress.
+func TestWatchdog_StaysQuietDuringProgress(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, watchdogIsQuiet) // in real time, a stall of the machine would look like one of the run
+	synctest.Test(t, testWatchdogStaysQuiet) // in real time, a stall of the machine would look like one of the run
 }
 
-func watchdogIsQuiet(t *testing.T) {
+func testWatchdogStaysQuiet(t *testing.T) {
 	const limit = 300 * time.Millisecond
 	dog := NewWatchdog(limit, func([]byte) { t.Error("it barked") })
 	tick := time.NewTicker(limit / 10)

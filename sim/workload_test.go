@@ -63,8 +63,8 @@ func TestWorkload(t *testing.T) {
 	}
 }
 
-// TestRegionsThatWorkAtOnce lets two regions take turns four times a second.
-func TestRegionsThatWorkAtOnce(t *testing.T) {
+// TestWorkload_CountsConcurrentRegions lets two regions take turns four times a second.
+func TestWorkload_CountsConcurrentRegions(t *testing.T) {
 	p := twoRegions(16)
 	p.Work.Turns = 8
 	if rep, want := simulate(t, p), (report.Working{Regions: 2, AtOnce: 2, Share: 1}); rep.Working != want {
@@ -72,8 +72,8 @@ func TestRegionsThatWorkAtOnce(t *testing.T) {
 	}
 }
 
-// TestWrongGatesAreFound runs the workload under constitutions that differ from the default one, which it expects.
-func TestWrongGatesAreFound(t *testing.T) {
+// TestWorkload_DetectsMisconfiguredGates runs the workload under constitutions that differ from the default one, which it expects.
+func TestWorkload_DetectsMisconfiguredGates(t *testing.T) {
 	for name, c := range map[string]struct {
 		change          func(*constitution.Constitution)
 		invariant, want string
@@ -109,8 +109,8 @@ func TestWrongGatesAreFound(t *testing.T) {
 	}
 }
 
-// TestTimeIsNoViolation checks that the workload stays valid when clocks are far off, and when licenses lapse.
-func TestTimeIsNoViolation(t *testing.T) {
+// TestWorkload_StaysValidUnderClockFaults checks that the workload stays valid when clocks are far off, and when licenses lapse.
+func TestWorkload_StaysValidUnderClockFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault string
 		shows func(report.Proofs) bool

@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// bubble runs a test on a world in virtual time, and audits the world at the end.
-func bubble(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {
+// withTestbed runs a test on a world in virtual time, and audits the world at the end.
+func withTestbed(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,7 +64,7 @@ func bubble(t *testing.T, change func(*world.Config), run func(t *testing.T, w *
 // shared results.
 func withOwnLedgers(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
-	bubble(t, func(c *world.Config) {
+	withTestbed(t, func(c *world.Config) {
 		if change != nil {
 			change(c)
 		}
@@ -72,17 +72,17 @@ func withOwnLedgers(t *testing.T, change func(*world.Config), run func(t *testin
 	}, run)
 }
 
-// TestCalm: every node sees that committed proofs are attested, and a seal is certified almost as fast as the latencies
+// TestCertificates_FormWithinLatencyBound: every node sees that committed proofs are attested, and a seal is certified almost as fast as the latencies
 // allow. Two things save a hundred milliseconds: the barrier after a seal, and asking the voters again at once.
-func TestCalm(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+func TestCertificates_FormWithinLatencyBound(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		s := newSealTimes()
 		last := map[string]int64{}
 		for round := range 4 {
 			for _, r := range w.Regions() {
-				last[r] = w.submit(t, r, 1)
+				last[r] = w.mustSubmit(t, r, 1)
 			}
-			w.quiet(t, 4*time.Second)
+			w.sleepAndAudit(t, 4*time.Second)
 			if round == 0 { // the nodes are connected now
 				w.Auditor.Listen(s.observe)
 			}
@@ -90,7 +90,7 @@ func TestCalm(t *testing.T) {
 
 		const floor = 2*world.LatencyFar + 2*commitTrip
 		for _, r := range w.Regions() {
-			w.attestedAt(t, 10*time.Second, r, last[r])
+			w.awaitAttestedOnAllNodes(t, 10*time.Second, r, last[r])
 			if len(s.took[r]) < 3 {
 				t.Fatalf("%d certificates of %s were timed", len(s.took[r]), r)
 			}
@@ -113,10 +113,10 @@ func TestCalm(t *testing.T) {
 	})
 }
 
-// TestVotersAreWhereTheDocumentSays, in a federation with regions of different size. If the addresses in the document
+// TestWorld_VoterAddressesMatchDocument, in a federation with regions of different size. If the addresses in the document
 // were wrong, all nodes would send each other the addresses of all voters.
-func TestVotersAreWhereTheDocumentSays(t *testing.T) {
-	bubble(t, func(c *world.Config) { c.Nodes = 14 }, func(t *testing.T, w *testbed) {
+func TestWorld_VoterAddressesMatchDocument(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Nodes = 14 }, func(t *testing.T, w *testbed) {
 		for _, r := range w.Fed.Document.Regions {
 			for i, n := range w.Voters(r.Name) {
 				if there := n.Host.Addrs()[0].String(); !slices.Equal(r.Voters[i].Addresses, []string{there}) {
@@ -127,11 +127,11 @@ func TestVotersAreWhereTheDocumentSays(t *testing.T) {
 	})
 }
 
-// TestOneVoterServesHundredsOfReadReplicas starts more read replicas than a voter has shared streams for.
-func TestOneVoterServesHundredsOfReadReplicas(t *testing.T) {
+// TestReadReplica_HundredsFollowOneVoter starts more read replicas than a voter has shared streams for.
+func TestReadReplica_HundredsFollowOneVoter(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 270 }, func(t *testing.T, w *testbed) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 270 }, func(t *testing.T, w *testbed) {
 		if took := w.Auditor.Age(); took > 5*time.Second {
 			t.Errorf("the read replicas were ready after %v, want them all to follow their voter at once", took)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// TestModel checks the model with histories of three operations.
-func TestModel(t *testing.T) {
+// TestExplained checks the model with histories of three operations.
+func TestExplained(t *testing.T) {
 	op := func(in Input, out Output, call, ret int64) Operation {
 		return Operation{Input: in, Output: out, Call: call, Return: ret}
 	}

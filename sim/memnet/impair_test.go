@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 )
 
-func TestImpairments(t *testing.T) {
+func TestImpair(t *testing.T) {
 	for name, c := range map[string]struct {
 		impairments []Impairment // of the writes "a", "b", "c"
 		want        string
@@ -36,7 +36,7 @@ func TestImpairments(t *testing.T) {
 					got <- string(b)
 				})
 
-				s := open(t, h[0], h[1])
+				s := openStream(t, h[0], h[1])
 				began = time.Now()
 				write := 0
 				n.Impair(func(from, to peer.ID, proto protocol.ID, late time.Duration) Impairment {
@@ -69,11 +69,11 @@ func TestImpairments(t *testing.T) {
 	}
 }
 
-func TestPartition(t *testing.T) {
+func TestPartition_BlocksWritesAndDials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, h := testNetwork(t, 2, nil)
-		h[1].SetStreamHandler(echo, echoing)
-		s := open(t, h[0], h[1])
+		h[1].SetStreamHandler(echo, handleEcho)
+		s := openStream(t, h[0], h[1])
 		send := func(d time.Duration) error {
 			_ = s.SetReadDeadline(time.Now().Add(d))
 			if _, err := s.Write([]byte("x")); err != nil {

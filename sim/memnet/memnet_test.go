@@ -24,8 +24,8 @@ const (
 	latency             = 40 * time.Millisecond
 )
 
-// pass advances virtual time, and waits until everything that is due has happened.
-func pass(d time.Duration) {
+// advanceClock advances virtual time, and waits until everything that is due has happened.
+func advanceClock(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }
@@ -61,7 +61,7 @@ func testNetwork(t *testing.T, count int, change func(*Config)) (*Network, []*Ho
 	return n, hosts
 }
 
-func open(t *testing.T, from, to *Host) network.Stream {
+func openStream(t *testing.T, from, to *Host) network.Stream {
 	t.Helper()
 	s, err := from.NewStream(t.Context(), to.ID(), echo)
 	if err != nil {
@@ -70,15 +70,15 @@ func open(t *testing.T, from, to *Host) network.Stream {
 	return s
 }
 
-func echoing(s network.Stream) {
+func handleEcho(s network.Stream) {
 	_, _ = io.Copy(s, s)
 	_ = s.Close()
 }
 
-func TestRoundTripTakesTwoLatencies(t *testing.T) {
+func TestStream_RoundTripTakesTwoLatencies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
-		h[1].SetStreamHandler(echo, echoing)
+		h[1].SetStreamHandler(echo, handleEcho)
 		start := time.Now()
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[1].ID()}); err != nil {
 			t.Fatal(err)
@@ -87,7 +87,7 @@ func TestRoundTripTakesTwoLatencies(t *testing.T) {
 			t.Errorf("connecting took %v, want one round trip of %v", took, 2*latency)
 		}
 
-		s := open(t, h[0], h[1])
+		s := openStream(t, h[0], h[1])
 		defer s.Close()
 
 		start = time.Now()
@@ -116,7 +116,7 @@ func TestRoundTripTakesTwoLatencies(t *testing.T) {
 	})
 }
 
-func TestResetReachesTheOtherEndALatencyLater(t *testing.T) {
+func TestStream_ResetArrivesAfterOneLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
 		ended := make(chan time.Time, 1)
@@ -128,8 +128,8 @@ func TestResetReachesTheOtherEndALatencyLater(t *testing.T) {
 			ended <- time.Now()
 		})
 
-		s := open(t, h[0], h[1])
-		pass(time.Second)
+		s := openStream(t, h[0], h[1])
+		advanceClock(time.Second)
 		at := time.Now()
 		if err := s.Reset(); err != nil {
 			t.Fatal(err)
@@ -146,11 +146,11 @@ func TestResetReachesTheOtherEndALatencyLater(t *testing.T) {
 	})
 }
 
-func TestDeadlines(t *testing.T) {
+func TestStream_EnforcesDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, func(c *Config) { c.WindowBytes = 8 })
 		h[1].SetStreamHandler(echo, func(s network.Stream) {}) // never reads
-		s := open(t, h[0], h[1])
+		s := openStream(t, h[0], h[1])
 		defer s.Reset()
 
 		start := time.Now()
@@ -170,19 +170,19 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// TestADeadlineDoesNotHoldBackWhatArrives: a reader with a deadline gets data, and the end of the stream, as soon as
+// TestStream_DeadlineDoesNotDelayData: a reader with a deadline gets data, and the end of the stream, as soon as
 // they arrive.
-func TestADeadlineDoesNotHoldBackWhatArrives(t *testing.T) {
+func TestStream_DeadlineDoesNotDelayData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
 		h[1].SetStreamHandler(echo, func(s network.Stream) {
-			pass(time.Second)
+			advanceClock(time.Second)
 			_, _ = s.Write([]byte{1})
-			pass(time.Second)
+			advanceClock(time.Second)
 			_ = s.Close()
 		})
 
-		s := open(t, h[0], h[1])
+		s := openStream(t, h[0], h[1])
 		defer s.Reset()
 
 		start := time.Now()
@@ -197,14 +197,14 @@ func TestADeadlineDoesNotHoldBackWhatArrives(t *testing.T) {
 	})
 }
 
-func TestAWriterWaitsForItsReader(t *testing.T) {
+func TestStream_WriteBlocksOnFullWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, func(c *Config) { c.WindowBytes = 8 })
 		h[1].SetStreamHandler(echo, func(s network.Stream) {
 			<-time.After(time.Minute)
 			_, _ = io.Copy(io.Discard, s)
 		})
-		s := open(t, h[0], h[1])
+		s := openStream(t, h[0], h[1])
 		defer s.Reset()
 
 		start := time.Now()
@@ -220,11 +220,11 @@ func TestAWriterWaitsForItsReader(t *testing.T) {
 	})
 }
 
-func TestACutHoldsBytesBack(t *testing.T) {
+func TestPartition_HoldsBytesUntilHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, h := testNetwork(t, 3, nil)
-		h[1].SetStreamHandler(echo, echoing)
-		s := open(t, h[0], h[1])
+		h[1].SetStreamHandler(echo, handleEcho)
+		s := openStream(t, h[0], h[1])
 		defer s.Close()
 
 		n.Partition(func(from, _ peer.ID) bool { return from == h[1].ID() }) // answers are lost
@@ -253,7 +253,7 @@ func TestACutHoldsBytesBack(t *testing.T) {
 	})
 }
 
-func TestBothDialAndOneConnectionIsMade(t *testing.T) {
+func TestHost_SimultaneousDialsShareOneConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
 		sub, err := h[1].EventBus().Subscribe([]any{
@@ -279,8 +279,8 @@ func TestBothDialAndOneConnectionIsMade(t *testing.T) {
 			t.Errorf("%d and %d connections", a, b)
 		}
 
-		h[0].SetStreamHandler(echo, echoing)
-		pass(latency)
+		h[0].SetStreamHandler(echo, handleEcho)
+		advanceClock(latency)
 		if p, err := h[1].Peerstore().SupportsProtocols(h[0].ID(), echo); err != nil || len(p) != 1 {
 			t.Errorf("the peer does not know of the protocol: %v, %v", p, err)
 		}
@@ -312,7 +312,7 @@ func TestBothDialAndOneConnectionIsMade(t *testing.T) {
 	})
 }
 
-func TestWhoIsNotThere(t *testing.T) {
+func TestHost_FailsForMissingPeerOrProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := testNetwork(t, 2, nil)
 		id, err := peer.IDFromPrivateKey(testKey(t, 7))

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestAvailabilityOfAKnownOutage measures a day in which two regions get a proof in turn, one each second. The second
+// TestAvailability_MeasuresKnownOutage measures a day in which two regions get a proof in turn, one each second. The second
 // region loses all requests from noon on, for a while. Receipts take a second and certificates two.
-func TestAvailabilityOfAKnownOutage(t *testing.T) {
+func TestAvailability_MeasuresKnownOutage(t *testing.T) {
 	const day, noon = 86_400, 43_200
 	for _, c := range []struct {
 		outage, served int // in seconds, and in proofs
@@ -47,7 +47,7 @@ func TestAvailabilityOfAKnownOutage(t *testing.T) {
 	}
 }
 
-func TestRecoveryIsMetOnlyIfEveryOutageWasTimed(t *testing.T) {
+func TestAvailability_RecoveryIsMetOnlyIfEveryOutageWasTimed(t *testing.T) {
 	requests := [][]Request{
 		{{Proofs: 1, Sent: 2 * time.Second, Receipt: 3 * time.Second, Certificate: 4 * time.Second}},
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
+func TestRefusalsByGate_UsesLedgerGateNames(t *testing.T) {
 	r := &Report{
 		DeniedByGate: map[string]int{
 			"budget":       1,

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sim/geo"
 )
 
-// full returns a report in which every field is set.
-func full() *Report {
+// fullReport returns a report in which every field is set.
+func fullReport() *Report {
 	r := &Report{
 		Schema:        Schema,
 		Engine:        EngineReal,
@@ -158,7 +158,7 @@ func full() *Report {
 func TestTable(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
-	if err := full().Table(&b); err != nil {
+	if err := fullReport().Table(&b); err != nil {
 		t.Fatal(err)
 	}
 
@@ -183,8 +183,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestVerdict checks the verdict for each way in which a run can end.
-func TestVerdict(t *testing.T) {
+// TestFormats_ShowHowRunEnded checks the verdict for each way in which a run can end.
+func TestFormats_ShowHowRunEnded(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		change func(*Report)
@@ -207,7 +207,7 @@ func TestVerdict(t *testing.T) {
 		}, "the disk is full", false},
 		{func(*Report) {}, "1 invariant violated", false},
 	} {
-		r := full()
+		r := fullReport()
 		c.change(r)
 		var b, page bytes.Buffer
 		if err := r.Table(&b); err != nil {
@@ -222,8 +222,8 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// TestNotChecked checks that no format says of an invariant without checks that it held.
-func TestNotChecked(t *testing.T) {
+// TestFormats_NeverShowUncheckedInvariantAsHeld checks that no format says of an invariant without checks that it held.
+func TestFormats_NeverShowUncheckedInvariantAsHeld(t *testing.T) {
 	t.Parallel()
 	r := &Report{Invariants: []Invariant{{Name: "credits are conserved"}}}
 	asJSON := func(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
@@ -267,7 +267,7 @@ func TestNotChecked(t *testing.T) {
 // TestHTML checks that the page is a single file, loads nothing else, has every plot and escapes all text.
 func TestHTML(t *testing.T) {
 	t.Parallel()
-	r := full()
+	r := fullReport()
 	var b bytes.Buffer
 	if err := r.HTML(&b); err != nil {
 		t.Fatal(err)
@@ -327,14 +327,14 @@ func TestSummary(t *testing.T) {
 		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
 		"unfair":        {func(r *Report) { r.Epochs[0].Gini, r.FatePassRate = 0.351, new(0.99999) }, calm, "+?---"},
 		"no work":       {func(r *Report) { r.Epochs, r.FatePassRate = nil, nil }, calm, "+?-??"},
-		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run injected a partition; 10,000 nodes", "+?-++"},
+		"faults":        {func(r *Report) { r.Faults = fullReport().Faults }, "The run injected a partition; 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
 		"failed": {
 			func(r *Report) { r.Failure = "the disk is full" },
 			"The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-??",
 		},
 		"broken": {
-			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} },
+			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, fullReport().Broken, []Lie{lie} },
 			"The invariant “committed proofs survive” was violated", "---??",
 		},
 		"a liar": {
@@ -352,7 +352,7 @@ func TestSummary(t *testing.T) {
 			"The invariant “no conflicting certificates” was violated, as expected: region r007", "?--??",
 		},
 	} {
-		r := full()
+		r := fullReport()
 		r.Violations, r.Broken, r.Findings, r.Faults, r.Invariants[1].Violations = 0, nil, nil, nil, 0
 		r.FatePassRate = new(1.0)
 		r.Proofs.Bad = 2
@@ -378,10 +378,10 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// TestOneNameIsOneMetric gives each timing a value of its own, and looks for it under its name in every format.
-func TestOneNameIsOneMetric(t *testing.T) {
+// TestFormats_ShowEachTimingUnderItsName gives each timing a value of its own, and looks for it under its name in every format.
+func TestFormats_ShowEachTimingUnderItsName(t *testing.T) {
 	t.Parallel()
-	r := full()
+	r := fullReport()
 	r.Timings = nil
 	names := []string{TimingReceipt, TimingAttestation, TimingCertificate, TimingPropagation, TimingFailover}
 	for i, name := range names {
@@ -409,10 +409,10 @@ func TestOneNameIsOneMetric(t *testing.T) {
 	}
 }
 
-// TestTheAnswerHidesNothing checks that the terminal says what the latencies and the fault times leave out.
-func TestTheAnswerHidesNothing(t *testing.T) {
+// TestBrief_StatesWhatLatenciesOmit checks that the terminal says what the latencies and the fault times leave out.
+func TestBrief_StatesWhatLatenciesOmit(t *testing.T) {
 	t.Parallel()
-	r := full()
+	r := fullReport()
 	r.Violations, r.Broken, r.Findings, r.Invariants[1].Violations = 0, nil, nil, 0
 	r.Blueprint = false
 	r.Proofs.Attested, r.Proofs.Failed = 1900, 10
@@ -435,10 +435,10 @@ func TestTheAnswerHidesNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyTestedTargetsArePrinted(t *testing.T) {
+func TestTargets_OmitUntestedOnes(t *testing.T) {
 	t.Parallel()
 	for blueprint, want := range map[bool]int{true: 3, false: 0} {
-		r := full()
+		r := fullReport()
 		r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0
 		r.Nodes = 400
 		r.Blueprint = blueprint
@@ -455,8 +455,8 @@ func TestOnlyTestedTargetsArePrinted(t *testing.T) {
 	}
 }
 
-// TestEmpty writes the report of a run that ended at once, in every format.
-func TestEmpty(t *testing.T) {
+// TestFormats_WriteEmptyReport writes the report of a run that ended at once, in every format.
+func TestFormats_WriteEmptyReport(t *testing.T) {
 	t.Parallel()
 	r := &Report{Schema: Schema, Interrupted: true}
 	for _, write := range []func(io.Writer) error{
@@ -473,7 +473,7 @@ func TestEmpty(t *testing.T) {
 // TestJSON checks the top-level members that other programs use.
 func TestJSON(t *testing.T) {
 	t.Parallel()
-	text, err := json.Marshal(full())
+	text, err := json.Marshal(fullReport())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -510,7 +510,7 @@ func TestJSON(t *testing.T) {
 func TestCSV(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
-	if err := CSV(&b, full(), full()); err != nil {
+	if err := CSV(&b, fullReport(), fullReport()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -531,7 +531,7 @@ func TestCSV(t *testing.T) {
 	}
 }
 
-func TestQuantiles(t *testing.T) {
+func TestQuantilesOf(t *testing.T) {
 	t.Parallel()
 	var d []time.Duration
 	for i := range 1000 {
@@ -549,8 +549,8 @@ func TestQuantiles(t *testing.T) {
 	}
 }
 
-// TestFit checks the slope and the confidence band. The values of the second case were computed by hand.
-func TestFit(t *testing.T) {
+// TestFitLine checks the slope and the confidence band. The values of the second case were computed by hand.
+func TestFitLine(t *testing.T) {
 	t.Parallel()
 	near := func(a, b float64) bool { return math.Abs(a-b) < 1e-3 }
 	if f := FitLine([]float64{1, 2, 3, 4}, []float64{3, 5, 7, 9}); !near(f.Slope, 2) || !near(f.Intercept, 1) || !near(f.Band, 0) {
@@ -570,10 +570,10 @@ func TestFit(t *testing.T) {
 	}
 }
 
-// TestBenchmarks checks that missed benchmarks are reported.
-func TestBenchmarks(t *testing.T) {
+// TestMeasure_ReportsMissedBenchmarks checks that missed benchmarks are reported.
+func TestMeasure_ReportsMissedBenchmarks(t *testing.T) {
 	t.Parallel()
-	good := full()
+	good := fullReport()
 	good.Violations = 0
 	good.Broken = nil
 	good.Spread.NearLate = 0
@@ -618,7 +618,7 @@ func TestBenchmarks(t *testing.T) {
 	for power, met := range map[float64]bool{0.5: true, 1: true, 2: false} {
 		var runs []*Report
 		for _, n := range []int{100, 1000, 3000, 10_000} {
-			r := full()
+			r := fullReport()
 			r.Nodes, r.Traffic.CopiesPerNodeCertificate = n, math.Pow(math.Log(float64(n)), power)
 			runs = append(runs, r)
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestWarning_IsInEveryFormatAboveTheSustainedRate(t *testing.T) {
+func TestWarning_IsInEveryFormatAboveSustainedRate(t *testing.T) {
 	t.Parallel()
 	for rate, want := range map[int]bool{RateSustained: false, RateSustained + 1: true} {
-		r := full()
+		r := fullReport()
 		r.Rate = rate
 		asJSON := func(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
 		for name, write := range map[string]func(io.Writer) error{"text": r.Brief, "HTML": r.HTML, "JSON": asJSON} {
@@ -27,7 +27,7 @@ func TestWarning_IsInEveryFormatAboveTheSustainedRate(t *testing.T) {
 	}
 }
 
-func TestRateSustained_MatchesTheREADME(t *testing.T) {
+func TestRateSustained_MatchesREADME(t *testing.T) {
 	t.Parallel()
 	readme, err := os.ReadFile("../../README.md")
 	check.NoError(t, err)

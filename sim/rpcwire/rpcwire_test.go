@@ -7,7 +7,7 @@ import (
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 )
 
-func TestRoundTrip(t *testing.T) {
+func TestEncode_RoundTrips(t *testing.T) {
 	topic := "t"
 	b := Encode(&pb.RPC{Publish: []*pb.Message{{Topic: &topic, Data: []byte("x")}, {Topic: &topic, Data: []byte("y")}}})
 	rpc := Decode(b)

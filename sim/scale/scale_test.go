@@ -58,7 +58,7 @@ func TestDocumentShowsTheOutput(t *testing.T) {
 	}
 }
 
-func TestShapes(t *testing.T) {
+func TestTree_CountsFederationsPerLevel(t *testing.T) {
 	t.Parallel()
 	runs := builtInRuns(t)
 	for devices, want := range map[int64][]int64{
@@ -80,8 +80,8 @@ func TestShapes(t *testing.T) {
 	}
 }
 
-// TestFormulas uses runs whose costs are known: a voter needs 0.01 cores and a millisecond for each entry.
-func TestFormulas(t *testing.T) {
+// TestTree_ComputesKnownCosts uses runs whose costs are known: a voter needs 0.01 cores and a millisecond for each entry.
+func TestTree_ComputesKnownCosts(t *testing.T) {
 	t.Parallel()
 	var runs Runs
 	for i, regions := range []int{7, 13, 13} {
@@ -135,7 +135,7 @@ func TestStorage(t *testing.T) {
 	}
 }
 
-func TestTreeIsNoDeeperThanABundle(t *testing.T) {
+func TestTree_RejectsMoreLevelsThanBundleAllows(t *testing.T) {
 	t.Parallel()
 	for leaves, fits := range map[int64]bool{128: true, 129: false} {
 		_, err := builtInRuns(t).Tree(report.Assumptions{Devices: leaves, ProofsPerDay: 1, LeafDevices: 1, Children: 2})
@@ -145,7 +145,7 @@ func TestTreeIsNoDeeperThanABundle(t *testing.T) {
 	}
 }
 
-func TestUnseenRunsChangeNoFormula(t *testing.T) {
+func TestTree_IgnoresValidationRunsInFit(t *testing.T) {
 	t.Parallel()
 	runs := builtInRuns(t)
 	with := treeOf(t, runs, 8e9)
@@ -158,7 +158,7 @@ func TestUnseenRunsChangeNoFormula(t *testing.T) {
 	}
 }
 
-func TestPage(t *testing.T) {
+func TestTree_RendersHTML(t *testing.T) {
 	t.Parallel()
 	var page strings.Builder
 	if err := treeOf(t, builtInRuns(t), 8e9).HTML(&page); err != nil {

@@ -19,11 +19,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// moves are steps that only one test needs. A schedule names them with a leading @.
-type moves map[string]func(*runner) error
+// customSteps are steps that only one test needs. A schedule names them with a leading @.
+type customSteps map[string]func(*runner) error
 
-// runWithMoves runs a schedule that begins with some regions. Its words for the setup must stand first.
-func runWithMoves(t *testing.T, regions int, line string, extra moves) {
+// runWithCustomSteps runs a schedule that begins with some regions. Its words for the setup must stand first.
+func runWithCustomSteps(t *testing.T, regions int, line string, extra customSteps) {
 	t.Helper()
 	words := strings.Fields(line)
 	var plain Schedule
@@ -69,7 +69,7 @@ func statusOfA(n *world.Node) wire.RegionStatus {
 
 // Only a lies. Its ledger is certified by a, c and d. It gets b's vote for a longer fork, and serves that fork as a
 // snapshot with these two signatures. Operators confirm what nodes report as certified, so no node may report the fork.
-func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
+func TestSnapshot_VoteIsNeverReportedAsCertificate(t *testing.T) {
 	for victim, change := range map[string]string{
 		"e": "fresh:1 join catchup serve:1:e",
 		"b": "rekey:c @lose catchup serve:1:b",
@@ -79,7 +79,7 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 			line := "initial:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
 				" wait:60 @check"
 
-			runWithMoves(t, 4, line, moves{
+			runWithCustomSteps(t, 4, line, customSteps{
 				"@forge": func(r *runner) (err error) {
 					fork, err = snapshotWithVoteOfB(r, r.copies[1])
 					return err
@@ -149,12 +149,12 @@ func snapshotWithVoteOfB(r *runner, fork *world.Twin) (head checkpoint.TreeHead,
 // Only the founder lies, and only once there are four regions. One of b's voters has been down since b joined, and
 // still trusts version 2, under which the founder's word is enough. It must not import the founder's invented snapshot,
 // or vouch for it when region e joins.
-func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
+func TestSnapshot_StaleVoterImportsNoForgery(t *testing.T) {
 	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join wait:0 join write:0:1 " +
 		"@start wait:60 @check @reconnect show:0:b wait:30 catchup fresh:1 join catchup wait:60 @check"
 
 	var stale *world.Node
-	runWithMoves(t, 1, line, moves{
+	runWithCustomSteps(t, 1, line, customSteps{
 		"@admit": func(r *runner) error {
 			r.proxy.Connect("b", nil, nil)
 			next := r.world.Fed.Document.Next()

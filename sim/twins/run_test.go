@@ -74,7 +74,7 @@ func TestKeptSchedules(t *testing.T) {
 	}
 }
 
-func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
+func TestRandomSchedule_IsValidAndUsesEveryKeyword(t *testing.T) {
 	unused := keywords()
 	delete(unused, "history") // a longer history only makes a run slower
 
@@ -98,7 +98,7 @@ func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
 	}
 }
 
-func TestEveryWordIsDocumented(t *testing.T) {
+func TestKeywords_AreDocumented(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/twins.md")
 	check.NoError(t, err)
 
@@ -139,7 +139,7 @@ func TestParseSchedule(t *testing.T) {
 	}
 }
 
-func TestShrinkKeepsOnlyTheWordsThatAFailureNeeds(t *testing.T) {
+func TestShrink_KeepsOnlyNeededWords(t *testing.T) {
 	schedule, err := ParseSchedule("regions:7 liar:ag parent twin:0 write:1:1 age:1 heal catchup show:1:b wait:15")
 	check.NoError(t, err)
 
@@ -154,7 +154,7 @@ func TestShrinkKeepsOnlyTheWordsThatAFailureNeeds(t *testing.T) {
 	}
 }
 
-func TestLiarsUseEveryActionOfOperators(t *testing.T) {
+func TestOperations_CoverEveryOperatorAction(t *testing.T) {
 	document := fsmtest.New(2, 1).Document
 	other := &document.Regions[1]
 	list, err := operations(document, "a", seen{document, other, other.LogKey})

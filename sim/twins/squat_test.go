@@ -23,9 +23,9 @@ const squattedName = "/dns4/region.example/tcp/4420"
 
 const invariantClients = "clients use only their region's voters"
 
-func TestSquattersDoNotMisleadAClient(t *testing.T) {
+func TestDiscovery_DNSSquattersDoNotMisleadClient(t *testing.T) {
 	squat := func(r *runner) error { return r.squat("b") }
-	runWithMoves(t, 4, "initial:4 @squat rekey:b catchup wait:10 @squat", moves{"@squat": squat})
+	runWithCustomSteps(t, 4, "initial:4 @squat rekey:b catchup wait:10 @squat", customSteps{"@squat": squat})
 }
 
 // squat lets the liars take over DNS records of an honest region. A client then arrives with an invitation from the

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestTheAuditorFinds checks that the auditor finds a violation of each invariant in an otherwise healthy federation.
-func TestTheAuditorFinds(t *testing.T) {
+// TestAuditor_DetectsViolationOfEachInvariant checks that the auditor finds a violation of each invariant in an otherwise healthy federation.
+func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 	found := map[string]bool{}
 	for _, c := range []struct {
 		name, invariant, want string
@@ -96,7 +96,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		{
 			"a certificate on the way that re-execution refuses", Contradiction, "replay produces",
 			func(t *testing.T, w *fixture, last *entry.Seal) {
-				w.awaitCertificate(t, w.submit(t, 1))
+				w.awaitCertificate(t, w.submitSessions(t, 1))
 				w.Auditor.contradiction.mu.Lock()
 				c := w.Auditor.contradiction.certified["a"][last.Size]
 				c.body = append([]byte(nil), c.body...)
@@ -192,12 +192,12 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"an epoch that leaves too much to one", Gini, "of a is 0.351562 after epoch 1",
-			func(t *testing.T, w *fixture, _ *entry.Seal) { w.settle(t, 45) },
+			func(t *testing.T, w *fixture, _ *entry.Seal) { w.reportSettlement(t, 45) },
 		},
 		{
 			"an epoch that leaves a scarce resource unequal", Gini, "holdings in a is 0.363547 after epoch 1",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.settle(t, append(slices.Repeat([]int64{1}, 32), 8, 9, 9)...)
+				w.reportSettlement(t, append(slices.Repeat([]int64{1}, 32), 8, 9, 9)...)
 			},
 		},
 		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *entry.Seal) {
@@ -210,38 +210,38 @@ func TestTheAuditorFinds(t *testing.T) {
 		{
 			"a valid proof that is denied", Valid, "the ihsan gate in a denied a valid proof",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.openAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+				w.openSessionAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a tool call that FATE has not seen", Valid, "has not passed FATE",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.openAs(t, Proof{ToolCall: true})
+				w.openSessionAs(t, Proof{ToolCall: true})
 			},
 		},
 		{
 			"a head that is not the digest of its proof", Valid, "not the digest of its proof",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.openAs(t, Proof{})
+				w.openSessionAs(t, Proof{})
 			},
 		},
 		{
 			"a bad proof that is accepted", Bad, "a proof that the snr gate should have denied",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.openAs(t, Proof{Gate: "snr"})
+				w.openSessionAs(t, Proof{Gate: "snr"})
 			},
 		},
 		{
 			"a bad proof that another gate denies", Bad,
 			"the ihsan gate in a denied a proof that only the snr gate",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.openAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+				w.openSessionAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a region that is attested no more", Progress, "after the last fault",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				last := w.submit(t, 1)
+				last := w.submitSessions(t, 1)
 				w.Partition("a is cut off", func(from, to *world.Node) bool { return (from.Region == "a") != (to.Region == "a") })
 				if err := w.Auditor.AwaitProgress(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
 					return w.Auditor.Certified("a") > last+1000, nil
@@ -262,7 +262,7 @@ func TestTheAuditorFinds(t *testing.T) {
 
 				w := startFixture(t, cfg)
 
-				w.awaitCertificate(t, w.submit(t, 2))
+				w.awaitCertificate(t, w.submitSessions(t, 2))
 				last := w.lastSeal(t)
 				if err := w.Auditor.Broken(); err != nil {
 					t.Fatalf("an invariant was violated before the test planted anything: %v", err)
@@ -292,7 +292,7 @@ func TestTheAuditorFinds(t *testing.T) {
 	}
 }
 
-func TestRecentEvents(t *testing.T) {
+func TestAuditor_KeepsMostRecentEvents(t *testing.T) {
 	a := &Auditor{began: time.Now()}
 	for i := range recentMax + 3 {
 		a.Note("%d", i)

@@ -3,7 +3,7 @@ package invariant
 import "testing"
 
 // A leak of certificates must show in a long run, so their allowance stops growing once gossip's caches are full.
-func TestCertificatesRaiseTheHeapLimitUntilTheCachesAreFull(t *testing.T) {
+func TestHeapBytesAllowed_GrowsUntilCertificateCachesAreFull(t *testing.T) {
 	const (
 		regions = 10
 		nodes   = 1000

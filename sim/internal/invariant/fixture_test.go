@@ -50,7 +50,7 @@ func startFixture(t *testing.T, cfg world.Config) *fixture {
 	return w
 }
 
-func (w *fixture) open(t *testing.T, change ...func(*pci.Draft)) submit.Result {
+func (w *fixture) openSession(t *testing.T, change ...func(*pci.Draft)) submit.Result {
 	t.Helper()
 	w.sessions++
 	w.agent.NowMillis = time.Now().UnixMilli()
@@ -61,11 +61,11 @@ func (w *fixture) open(t *testing.T, change ...func(*pci.Draft)) submit.Result {
 	return decided
 }
 
-// submit opens sessions, and returns the index of the last entry.
-func (w *fixture) submit(t *testing.T, sessions int) (last int64) {
+// submitSessions opens sessions, and returns the index of the last entry.
+func (w *fixture) submitSessions(t *testing.T, sessions int) (last int64) {
 	t.Helper()
 	for range sessions {
-		decided := w.open(t)
+		decided := w.openSession(t)
 		check.NoError(t, world.Refusal(decided, nil))
 		w.Auditor.Acknowledged("a", &decided.Receipt)
 		last = decided.Receipt.Index
@@ -73,10 +73,10 @@ func (w *fixture) submit(t *testing.T, sessions int) (last int64) {
 	return last
 }
 
-// openAs opens a session, and tells the auditor that the response is that to another proof.
-func (w *fixture) openAs(t *testing.T, claimed Proof, change ...func(*pci.Draft)) {
+// openSessionAs opens a session, and tells the auditor that the response is that to another proof.
+func (w *fixture) openSessionAs(t *testing.T, claimed Proof, change ...func(*pci.Draft)) {
 	t.Helper()
-	decided := w.open(t, change...)
+	decided := w.openSession(t, change...)
 	gates := map[pci.Code]string{pci.Success: "", pci.RejectIhsanBelowMin: "ihsan"}
 	by, known := gates[decided.Receipt.Code]
 	if !known || decided.Reject != nil {
@@ -101,8 +101,8 @@ func (w *fixture) lastSeal(t *testing.T) (seal *entry.Seal) {
 	return seal
 }
 
-// settle shows the auditor an epoch that left these holdings of 64 gpus.
-func (w *fixture) settle(t *testing.T, gpus ...int64) {
+// reportSettlement shows the auditor an epoch that left these holdings of 64 gpus.
+func (w *fixture) reportSettlement(t *testing.T, gpus ...int64) {
 	t.Helper()
 	settled := Settlement{Region: "a", Epoch: outcome.Epoch{Number: 1}}
 	settled.Units[market.GPU] = gpus

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestRootTreeComparesForks(t *testing.T) {
+func TestRootTree_RelatesForks(t *testing.T) {
 	trunk, branch, unseen := fsmtest.Fork(9, 9, ""), fsmtest.Fork(7, 4, "branch"), fsmtest.Fork(8, 2, "unseen")
 	tree := RootTree{links: map[merkle.Hash]rootLink{}}
 	tree.record(trunk, 0)

@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func TestConfigIsChecked(t *testing.T) {
+func TestNew_RejectsInvalidConfig(t *testing.T) {
 	for _, c := range []Config{
 		{},
 		{Dir: "x", Regions: federation.RegionsMax + 1},

@@ -26,8 +26,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// forge changes bytes slightly, in a random way.
-func forge(r *rand.Rand, b []byte) []byte {
+// mutate changes bytes slightly, in a random way.
+func mutate(r *rand.Rand, b []byte) []byte {
 	b = bytes.Clone(b)
 	switch at := r.IntN(len(b)); r.IntN(4) {
 	case 0:
@@ -44,13 +44,13 @@ func forge(r *rand.Rand, b []byte) []byte {
 	return b
 }
 
-func seeded(t *testing.T) *rand.Rand {
+func newRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := check.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-func parsed(t *testing.T, d *federation.Document) *federation.Document {
+func reparseDocument(t *testing.T, d *federation.Document) *federation.Document {
 	t.Helper()
 	p, err := federation.Parse(d.Canonical())
 	if err != nil {
@@ -59,11 +59,11 @@ func parsed(t *testing.T, d *federation.Document) *federation.Document {
 	return p
 }
 
-// TestForgedStatementsAreNotMemoized changes a valid message slightly, and checks that the memo verifies the changed
+// TestMemo_VerifiesForgedStatements changes a valid message slightly, and checks that the memo verifies the changed
 // message itself.
-func TestForgedStatementsAreNotMemoized(t *testing.T) {
+func TestMemo_VerifiesForgedStatements(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	doc := parsed(t, fed.Document)
+	doc := reparseDocument(t, fed.Document)
 	c := &checkpoint.Checkpoint{
 		Origin:         checkpoint.Origin(doc.Name, "a"),
 		Size:           7,
@@ -98,8 +98,8 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	later := parsed(t, fed.Document.Next())
-	dice, m := seeded(t), newMemo()
+	later := reparseDocument(t, fed.Document.Next())
+	random, m := newRand(t), newMemo()
 	for kind, message := range map[string][]byte{
 		memoCheckpoint:  encode(attest.KindCheckpoint, note),
 		memoEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
@@ -121,7 +121,7 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 
 		refused := 0
 		for range 300 {
-			data := forge(dice, message)
+			data := mutate(random, message)
 			_, err := m.OpenStatement(data, doc)
 			if _, want := attest.Open(data, doc); (err == nil) != (want == nil) {
 				t.Fatalf("%s %q: memoized %v, worked out %v", kind, data, err, want)
@@ -137,13 +137,13 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 	}
 }
 
-// line is the ledger of a region: entries, and the seal after each one, if any.
-type line struct {
+// testLedger is the ledger of a region: entries, and the seal after each one, if any.
+type testLedger struct {
 	entries [][]byte
 	seals   map[int]*entry.Seal
 }
 
-func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *line {
+func newTestLedger(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *testLedger {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
@@ -160,7 +160,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 		return res[0]
 	}
 
-	l := &line{seals: map[int]*entry.Seal{}}
+	l := &testLedger{seals: map[int]*entry.Seal{}}
 	seal := func() {
 		if s := apply(fsm.EncodeSeal()).Seal; s != nil {
 			l.seals[int(s.Size)] = s
@@ -201,10 +201,10 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 	return l
 }
 
-// TestForgedEntriesAreNotMemoized does the same with ledger entries.
-func TestForgedEntriesAreNotMemoized(t *testing.T) {
-	entries := newLine(t, fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient), "alice", 8).entries
-	dice, m := seeded(t), newMemo()
+// TestMemo_VerifiesForgedEntries does the same with ledger entries.
+func TestMemo_VerifiesForgedEntries(t *testing.T) {
+	entries := newTestLedger(t, fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient), "alice", 8).entries
+	random, m := newRand(t), newMemo()
 	for range 2 {
 		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
 			t.Fatalf("OpenEntries = %d good entries, %v; want %d", good, err, len(entries))
@@ -217,9 +217,9 @@ func TestForgedEntriesAreNotMemoized(t *testing.T) {
 
 	refused := 0
 	for range 500 {
-		batch, at := slices.Clone(entries), dice.IntN(len(entries))
-		batch[at] = forge(dice, batch[at])
-		verify := dice.IntN(2) == 0
+		batch, at := slices.Clone(entries), random.IntN(len(entries))
+		batch[at] = mutate(random, batch[at])
+		verify := random.IntN(2) == 0
 		if _, good, err := m.OpenEntries(batch, false); err == nil && good != len(batch) {
 			t.Fatal("not all are good and nothing is the matter")
 		}
@@ -241,10 +241,10 @@ func TestForgedEntriesAreNotMemoized(t *testing.T) {
 }
 
 // feed applies a line's entries and seals up to a size, in batches of random length.
-func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
+func (l *testLedger) feed(random *rand.Rand, c follow.Replica, to int) error {
 	for int(c.Size()) < to {
 		from := int(c.Size())
-		end := min(to, from+1+dice.IntN(4))
+		end := min(to, from+1+random.IntN(4))
 		for k := from + 1; k < end; k++ {
 			if l.seals[k] != nil {
 				end = k
@@ -267,7 +267,7 @@ func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
 	return nil
 }
 
-func openBoth(
+func openMirrors(
 	t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string,
 ) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
 	t.Helper()
@@ -287,8 +287,8 @@ func openBoth(
 	return shared, plain
 }
 
-// sameState checks that two replicas have the same state.
-func sameState(t *testing.T, one, other follow.MirrorReplica) {
+// wantSameState checks that two replicas have the same state.
+func wantSameState(t *testing.T, one, other follow.MirrorReplica) {
 	t.Helper()
 	var roots, logs [2][32]byte
 	for i, r := range []follow.MirrorReplica{one, other} {
@@ -326,16 +326,16 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 	}
 }
 
-// TestARefusedBatchChangesNoMirror checks that a shared mirror, like a real one, applies all of a batch or nothing. The
+// TestSharedMirror_AppliesBatchAtomically checks that a shared mirror, like a real one, applies all of a batch or nothing. The
 // follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
-func TestARefusedBatchChangesNoMirror(t *testing.T) {
+func TestSharedMirror_AppliesBatchAtomically(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
-	fed.Document = parsed(t, fed.Document)
-	history := newLine(t, fed, "alice", 5)
+	fed.Document = reparseDocument(t, fed.Document)
+	history := newTestLedger(t, fed, "alice", 5)
 
 	for good := range 3 {
 		m := newMemo()
-		shared, plain := openBoth(t, m, fed, "computes", "reuses")
+		shared, plain := openMirrors(t, m, fed, "computes", "reuses")
 
 		// The batch skips the entry after its good ones.
 		batch := slices.Concat(history.entries[:good], history.entries[good+1:good+2])
@@ -358,33 +358,33 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 	}
 }
 
-// TestMirrorsThatShareAreTheSame compares mirrors that share their computations with one that does not. They receive
+// TestSharedMirror_MatchesUnsharedMirror compares mirrors that share their computations with one that does not. They receive
 // different batches, and some are far behind.
-func TestMirrorsThatShareAreTheSame(t *testing.T) {
+func TestSharedMirror_MatchesUnsharedMirror(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
-	fed.Document = parsed(t, fed.Document)
-	l := newLine(t, fed, "alice", 40)
-	dice := seeded(t)
+	fed.Document = reparseDocument(t, fed.Document)
+	l := newTestLedger(t, fed, "alice", 40)
+	random := newRand(t)
 	m := newMemo()
-	copies, plain := openBoth(t, m, fed, "one", "two", "three", "late")
-	for to := 3; to <= len(l.entries); to += 1 + dice.IntN(6) {
+	copies, plain := openMirrors(t, m, fed, "one", "two", "three", "late")
+	for to := 3; to <= len(l.entries); to += 1 + random.IntN(6) {
 		for _, c := range append(copies[:3:3], plain) {
-			if err := l.feed(dice, c, to); err != nil {
+			if err := l.feed(random, c, to); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, c := range copies[:3] {
-			sameState(t, c, plain)
+			wantSameState(t, c, plain)
 		}
 	}
 
 	for _, c := range append(copies, plain) {
-		if err := l.feed(dice, c, len(l.entries)); err != nil {
+		if err := l.feed(random, c, len(l.entries)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	sameState(t, copies[3], plain)
+	wantSameState(t, copies[3], plain)
 	n := int64(len(l.entries))
 	if got := m.counts[memoReexecution]; got.Memoized < n || got.Real < n || got.Real+got.Memoized != 4*n {
 		t.Errorf("of %d entries in 4 mirrors: %+v", n, got)
@@ -394,13 +394,13 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates
+// TestSharedState_MatchesUnsharedReadReplica compares members that share a state with one that does not. They receive certificates
 // at different times. Refused input must change nothing.
-func TestMembersThatShareAreTheSame(t *testing.T) {
+func TestSharedState_MatchesUnsharedReadReplica(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
-	fed.Document = parsed(t, fed.Document)
-	l := newLine(t, fed, "alice", 40)
-	dice := seeded(t)
+	fed.Document = reparseDocument(t, fed.Document)
+	l := newTestLedger(t, fed, "alice", 40)
+	random := newRand(t)
 	m := newMemo()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	alone, err := node.OpenReadReplicaState(store.NewMemory(), cfg)
@@ -430,13 +430,13 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 				t.Fatal(err)
 			}
 			to := min(len(l.entries), at+i) // each receives the certificate after a different entry
-			if err := errors.Join(l.feed(dice, s, at), l.feed(dice, s, to), s.Certify(note), s.Certify(note)); err != nil {
+			if err := errors.Join(l.feed(random, s, at), l.feed(random, s, to), s.Certify(note), s.Certify(note)); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		for _, s := range all {
-			if err := l.feed(dice, s, min(len(l.entries), at+len(all)-1)); err != nil {
+			if err := l.feed(random, s, min(len(l.entries), at+len(all)-1)); err != nil {
 				t.Fatal(err)
 			}
 
@@ -482,31 +482,31 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a mirror. It must refuse everything that a mirror
+// TestSharedMirror_RejectsForgedHistories feeds forged entries and seals to a mirror. It must refuse everything that a mirror
 // without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the others.
-func TestForgedHistoriesAreNotMemoized(t *testing.T) {
+func TestSharedMirror_RejectsForgedHistories(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
-	fed.Document = parsed(t, fed.Document)
-	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
-	dice, m := seeded(t), newMemo()
-	copies, plain := openBoth(t, m, fed, "honest", "shown", "forked")
+	fed.Document = reparseDocument(t, fed.Document)
+	l, fork := newTestLedger(t, fed, "alice", 20), newTestLedger(t, fed, "bob", 20)
+	random, m := newRand(t), newMemo()
+	copies, plain := openMirrors(t, m, fed, "honest", "shown", "forked")
 	refused := 0
 	for to := 1; to <= len(l.entries); to++ {
 		honest, shown := copies[0], copies[1]
-		if err := l.feed(dice, honest, to); err != nil { // this mirror is the first to execute them
+		if err := l.feed(random, honest, to); err != nil { // this mirror is the first to execute them
 			t.Fatal(err)
 		}
 
 		from := to - 1
 		for range 100 {
-			entry := forge(dice, l.entries[from])
+			entry := mutate(random, l.entries[from])
 			list, good, err := follow.ParseEntries([][]byte{entry}, true)
 			if err != nil || good == 0 || bytes.Equal(entry, l.entries[from]) {
 				continue
 			}
 
-			tried, alone := openBoth(t, m, fed, "tried")
-			if err := errors.Join(l.feed(dice, tried[0], from), l.feed(dice, alone, from)); err != nil {
+			tried, alone := openMirrors(t, m, fed, "tried")
+			if err := errors.Join(l.feed(random, tried[0], from), l.feed(random, alone, from)); err != nil {
 				t.Fatal(err)
 			}
 
@@ -560,7 +560,7 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 				}
 			}
 
-			sameState(t, shown, plain)
+			wantSameState(t, shown, plain)
 		}
 	}
 
@@ -569,7 +569,7 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	}
 
 	// The memo also executes another ledger of that region, with a different state.
-	if err := fork.feed(dice, copies[2], len(fork.entries)); err != nil {
+	if err := fork.feed(random, copies[2], len(fork.entries)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -577,25 +577,25 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := fork.feed(dice, alone, len(fork.entries)); err != nil {
+	if err := fork.feed(random, alone, len(fork.entries)); err != nil {
 		t.Fatal(err)
 	}
 
-	sameState(t, copies[2], alone)
-	sameState(t, copies[0], plain)
+	wantSameState(t, copies[2], alone)
+	wantSameState(t, copies[0], plain)
 	if err := m.close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestForgedSignaturesAreNotMemoized does the same with signatures.
-func TestForgedSignaturesAreNotMemoized(t *testing.T) {
+// TestMemo_VerifiesForgedSignatures does the same with signatures.
+func TestMemo_VerifiesForgedSignatures(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	doc := parsed(t, fed.Document)
+	doc := reparseDocument(t, fed.Document)
 	node := fsmtest.Key("member")
 	message := []byte("bizra-heartbeat: here")
 	signature := fsmtest.Sign(node, message)
-	dice, m := seeded(t), newMemo()
+	random, m := newRand(t), newMemo()
 	refused := 0
 	for range 2 {
 		if !m.Verify(node.Public(), message, signature[:]) {
@@ -605,15 +605,15 @@ func TestForgedSignaturesAreNotMemoized(t *testing.T) {
 
 	for range 2000 {
 		public := node.Public()
-		said := forge(dice, message)
-		by := forge(dice, signature[:])
-		switch dice.IntN(3) {
+		said := mutate(random, message)
+		by := mutate(random, signature[:])
+		switch random.IntN(3) {
 		case 0:
 			said = message
 		case 1:
 			by = signature[:]
 		default:
-			public[dice.IntN(len(public))] ^= 1
+			public[random.IntN(len(public))] ^= 1
 		}
 
 		if want := ed25519.Verify(public[:], said, by); m.Verify(public, said, by) != want {
@@ -629,25 +629,25 @@ func TestForgedSignaturesAreNotMemoized(t *testing.T) {
 	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoized < 1 {
 		t.Errorf("signatures: %+v", c)
 	}
-	if m.Directory(doc) != m.Directory(parsed(t, doc)) {
+	if m.Directory(doc) != m.Directory(reparseDocument(t, doc)) {
 		t.Error("equal documents have different directories")
 	}
 }
 
-func TestForgedPatternsAreNotMemoized(t *testing.T) {
+func TestMemo_VerifiesForgedPatterns(t *testing.T) {
 	agent := fsmtest.New(1, 1).Agent("alice", 1_772_452_800_000)
 	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
 	genuine := agent.Sign(action.PatternElevate, elevated.Data(), "").Canonical()
 
 	m := newMemo()
-	dice := seeded(t)
+	random := newRand(t)
 	for range 300 {
 		if _, err := m.OpenPattern(genuine); err != nil {
 			t.Fatalf("open the genuine pattern: %v", err)
 		}
 
 		// The second call would find a forgery that the first one has stored.
-		forged := forge(dice, genuine)
+		forged := mutate(random, genuine)
 		_, want := patterns.Open(forged)
 		for range 2 {
 			if _, err := m.OpenPattern(forged); (err == nil) != (want == nil) {
@@ -660,18 +660,18 @@ func TestForgedPatternsAreNotMemoized(t *testing.T) {
 	}
 }
 
-// TestTheAuditSkipsOnlyTheSameMemory gives the audit two mirrors of a ledger, and a forged one of the same size.
-func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
+// TestStateSet_SkipsOnlySharedStates gives the audit two mirrors of a ledger, and a forged one of the same size.
+func TestStateSet_SkipsOnlySharedStates(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
-	fed.Document = parsed(t, fed.Document)
-	genuine := newLine(t, fed, "alice", 3)
-	forged := newLine(t, fed, "mallory", 3)
-	copies, _ := openBoth(t, newMemo(), fed, "first", "second", "forged")
+	fed.Document = reparseDocument(t, fed.Document)
+	genuine := newTestLedger(t, fed, "alice", 3)
+	forged := newTestLedger(t, fed, "mallory", 3)
+	copies, _ := openMirrors(t, newMemo(), fed, "first", "second", "forged")
 
 	audited := StateSet{}
 	var got []bool
-	for i, history := range []*line{genuine, genuine, forged} {
-		if err := history.feed(seeded(t), copies[i], len(history.entries)); err != nil {
+	for i, history := range []*testLedger{genuine, genuine, forged} {
+		if err := history.feed(newRand(t), copies[i], len(history.entries)); err != nil {
 			t.Fatal(err)
 		}
 

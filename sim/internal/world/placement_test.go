@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestPlacement_TenRegionsSpanTheGlobe(t *testing.T) {
+func TestPlacement_TenRegionsSpanAllAreas(t *testing.T) {
 	for seed := range uint64(20) {
 		placement := NewPlacement(10, seed)
 		places, areas := map[string]bool{}, map[string]bool{}

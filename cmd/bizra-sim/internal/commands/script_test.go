@@ -39,11 +39,11 @@ func TestScripts(t *testing.T) {
 			env.Setenv("RUNS", runs)
 			return err
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "field": field},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": checkExitCode, "field": checkJSONField},
 	})
 }
 
-func exits(ts *testscript.TestScript, neg bool, args []string) {
+func checkExitCode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND ARG…")
 	}
@@ -62,7 +62,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-func field(ts *testscript.TestScript, neg bool, args []string) {
+func checkJSONField(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 3 {
 		ts.Fatalf("usage: field PATH is|above|below VALUE")
 	}
@@ -99,8 +99,8 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// TestCommands checks rules that every command must follow.
-func TestCommands(t *testing.T) {
+// TestCommands_FollowConventions checks rules that every command must follow.
+func TestCommands_FollowConventions(t *testing.T) {
 	t.Parallel()
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
@@ -124,8 +124,8 @@ func TestCommands(t *testing.T) {
 	walk(newRootCommand("dev"))
 }
 
-// TestFlags checks that errors about wrong flags say what is right.
-func TestFlags(t *testing.T) {
+// TestFlags_ErrorsExplainValidValues checks that errors about wrong flags say what is right.
+func TestFlags_ErrorsExplainValidValues(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, says string }{
 		{"--nodes 10 --regions 4 --voters 3", "require 12 to"},
@@ -169,8 +169,8 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// TestTheDefaultRunFitsAnySize checks the federation, and that it has the faults that it can tolerate.
-func TestTheDefaultRunFitsAnySize(t *testing.T) {
+// TestSettings_DefaultRunFitsAnySize checks the federation, and that it has the faults that it can tolerate.
+func TestSettings_DefaultRunFitsAnySize(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"":                                    "10 × 5 crash equivocate",
@@ -211,7 +211,7 @@ func TestTheDefaultRunFitsAnySize(t *testing.T) {
 	}
 }
 
-func TestTooLittleMemory(t *testing.T) {
+func TestRun_SuggestsSizeThatFitsMemory(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"--memory 2":                          "only 2 GiB is available.\nUse --nodes 3000, which fits",
