@@ -143,7 +143,7 @@ func TestAnchor_ChildTokenGivesParentNoAccess(t *testing.T) {
 	})
 }
 
-// withFalseReceipts is a parent that accepts anchors, and replaces the value of one member of each receipt.
+// withFalseReceipts is a parent that accepts anchors, and replaces the value of one field of each receipt.
 func withFalseReceipts(replica, value string) func(http.Handler) http.Handler {
 	return func(h http.Handler) http.Handler {
 		mux := http.NewServeMux()
@@ -181,7 +181,7 @@ func TestAnchor_RecoversFromForgedReceipt(t *testing.T) {
 	}
 }
 
-// The status of each node repeats parts of the parent's answers. A container's health check reads it.
+// The status of each node repeats parts of the parent's responses. A container's health check reads it.
 func TestAnchor_ParentCannotBreakChildStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		proxy func(http.Handler) http.Handler

@@ -8,37 +8,16 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// mustReadSeals returns the seals in a region's ledger, as its leader has them.
-func (w *testbed) mustReadSeals(t *testing.T, region string) (seals []*entry.Seal) {
-	t.Helper()
-	err := w.Leader(region).Read(func(v *fsm.View) error {
-		for n := range v.Seals() {
-			s, err := v.SealAt(n)
-			if err != nil {
-				return err
-			}
-			seals = append(seals, s)
-		}
-		return nil
-	})
-	if err != nil || len(seals) == 0 {
-		t.Fatalf("%s has %d seals: %v", region, len(seals), err)
-	}
-	return seals
-}
-
-// holdsForHonestVoters reports whether holds returns true for each voter of the honest regions, given its information about a
-// region.
+// holdsForHonestVoters reports whether holds returns true for each voter of the honest regions, given its information
+// about a region.
 func (w *testbed) holdsForHonestVoters(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
 	for _, n := range w.All() {
 		if !n.Votes || n.IsByzantine() || n.Region == about || n.Running() == nil {
@@ -60,16 +39,7 @@ func (w *testbed) holdsForHonestVoters(about string, holds func(st attest.Region
 	return true
 }
 
-// wantHonestRegionsAttested checks that the honest regions are still attested.
-func (w *testbed) wantHonestRegionsAttested(t *testing.T) {
-	t.Helper()
-	for _, r := range w.Regions() {
-		if !w.Voters(r)[0].IsByzantine() {
-			w.awaitAttested(t, 30*time.Second, r, w.mustSubmit(t, r, 1))
-		}
-	}
-}
-
+// broadcastFrom sends messages from a Byzantine region to the voters of all other regions.
 func broadcastFrom(t *testing.T, l *byzantineRegion, messages ...[]byte) {
 	t.Helper()
 	for _, r := range l.world.Regions() {
@@ -131,13 +101,6 @@ func TestByzantineOrigin_IsExcludedAfterEquivocation(t *testing.T) {
 			t.Fatal("a region in evidence voted")
 		}
 	})
-}
-
-func (w *testbed) wantRegionsAttested(t *testing.T, regions ...string) {
-	t.Helper()
-	for _, r := range regions {
-		w.awaitAttested(t, time.Minute, r, w.mustSubmit(t, r, 1))
-	}
 }
 
 // A region that starts its ledger again gets no certificates for the new one.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -8,8 +9,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestCertificates_ReadReplicaFetchesMissedOnes: gossip announced a certificate while a member was down, and does not repeat it. The
-// member gets the certificate from its own region.
+// TestCertificates_ReadReplicaFetchesMissedOnes: gossip announced a certificate while a read replica was down, and does
+// not repeat it. The read replica gets the certificate from its own region.
 func TestCertificates_ReadReplicaFetchesMissedOnes(t *testing.T) {
 	check.E2E(t)
 
@@ -39,7 +40,7 @@ func TestCertificates_ReadReplicaFetchesMissedOnes(t *testing.T) {
 		if err := replica.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.waitFor(t, 20*time.Second, "the member to know what it missed", func() bool {
+		w.waitFor(t, 20*time.Second, "the read replica to know what it missed", func() bool {
 			return knows("b") == w.Auditor.Certified("b") && knows("c") == w.Auditor.Certified("c") && knows("b") > 0
 		})
 	})
@@ -80,32 +81,44 @@ func TestCertificates_RestartedVoterFetchesLatest(t *testing.T) {
 	})
 }
 
-// TestMeasures_IgnoreEarlierCertificates: a restarted node reports an old certificate again. This does not count as a
-// measurement.
-func TestMeasures_IgnoreEarlierCertificates(t *testing.T) {
-	check.E2E(t)
+// TestCertificates_FormWithinLatencyBound: every node sees that committed proofs are attested, and a seal is certified
+// almost as fast as the latencies allow. Two things save a hundred milliseconds: the barrier after a seal, and asking
+// the voters again at once.
+func TestCertificates_FormWithinLatencyBound(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+		s := newSealTimes()
+		last := map[string]int64{}
+		for round := range 4 {
+			for _, r := range w.Regions() {
+				last[r] = w.mustSubmit(t, r, 1)
+			}
+			w.sleepAndAudit(t, 4*time.Second)
+			if round == 0 { // the nodes are connected now
+				w.Auditor.Listen(s.observe)
+			}
+		}
 
-	withTestbed(t, nil, func(t *testing.T, w *testbed) {
-		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
-		w.sleepAndAudit(t, 10*time.Second) // everything is certified
-		m := newMeasures()
-		m.begin(w)
-		n := w.Nodes("b")[0]
-		if err := n.Stop(); err != nil {
+		const floor = 2*world.LatencyFar + 2*commitTrip
+		for _, r := range w.Regions() {
+			w.awaitAttestedOnAllNodes(t, 10*time.Second, r, last[r])
+			if len(s.took[r]) < 3 {
+				t.Fatalf("%d certificates of %s were timed", len(s.took[r]), r)
+			}
+			slices.Sort(s.took[r])
+			if median := s.took[r][len(s.took[r])/2]; float64(median) > latencyBound*float64(floor) {
+				t.Errorf("half of the certificates of %s took more than %v, bound %.1f times %v",
+					r, median, latencyBound, floor)
+			}
+		}
+
+		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
 
-		w.sleepAndAudit(t, time.Minute)
-		if count := m.certificates(); count != 0 || len(m.lagging()) > 0 {
-			t.Errorf("%d certificates were measured where none was made", count)
-		}
-
-		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
-		if m.certificates() == 0 {
-			t.Error("a certificate was not measured")
+		for _, i := range w.Auditor.Invariants()[:5] {
+			if i.Checks() == 0 {
+				t.Errorf("%s was not checked", i.Name())
+			}
 		}
 	})
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestChain_SurvivesLeaderCrashAtEveryPoint kills the leader while a session's steps are on their way: after each number of
-// them is committed, and at each stage of the Raft entry with the others. A message takes 1 ms. Each step must be
-// recorded once, and in order.
+// TestChain_SurvivesLeaderCrashAtEveryPoint kills the leader while a session's steps are on their way: after each
+// number of them is committed, and at each stage of the Raft entry with the others. A message takes 1 ms. Each step
+// must be recorded once, and in order.
 func TestChain_SurvivesLeaderCrashAtEveryPoint(t *testing.T) {
 	check.E2E(t)
 
@@ -62,8 +62,8 @@ func TestChain_SurvivesLeaderCrashAtEveryPoint(t *testing.T) {
 	})
 }
 
-// crashLeaderDuringChain commits the first steps of a session, sends all of them and kills the leader. The client learns
-// nothing.
+// crashLeaderDuringChain commits the first steps of a session, sends all of them and kills the leader. The client
+// learns nothing.
 func (w *testbed) crashLeaderDuringChain(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
 	t.Helper()
 	w.waitFor(t, time.Minute, "a leader, and all voters to be ready", func() bool {

@@ -25,8 +25,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestSimulatedNode_HasProtocolsAndMetricsOfRealNode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must
-// serve the same protocols, and so must members. Together, they must have the same metrics.
+// TestSimulatedNode_HasProtocolsAndMetricsOfRealNode compares a simulated federation with one in [node.OSEnv], the
+// environment of cmd/bizra. Voters must serve the same protocols, and so must read replicas. Together, they must have
+// the same metrics.
 func TestSimulatedNode_HasProtocolsAndMetricsOfRealNode(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
@@ -40,7 +41,7 @@ func TestSimulatedNode_HasProtocolsAndMetricsOfRealNode(t *testing.T) {
 		}
 		<-time.After(10 * time.Second) // virtual time, in which the nodes start all their parts
 		for _, n := range w.Nodes("a") {
-			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.Host.Protocols())
+			simulated[map[bool]string{true: "voter", false: "read-replica"}[n.Votes]] = ownProtocols(n.Host.Protocols())
 		}
 		simulated["metrics"] = describeMetrics(w.Metrics)
 		return w.Close()
@@ -63,14 +64,14 @@ func TestSimulatedNode_HasProtocolsAndMetricsOfRealNode(t *testing.T) {
 		machine = partsOnMachine()
 		return maps.EqualFunc(machine, simulated, slices.Equal)
 	})
-	for of, least := range map[string]int{"voter": 8, "member": 4, "metrics": 60} {
+	for of, least := range map[string]int{"voter": 8, "read-replica": 4, "metrics": 60} {
 		if len(machine[of]) < least {
 			t.Errorf("%s: only %d parts were found: %v", of, len(machine[of]), machine[of])
 		}
 	}
 
-	if slices.Equal(machine["voter"], machine["member"]) {
-		t.Error("voters and members are alike: the comparison sees nothing")
+	if slices.Equal(machine["voter"], machine["read-replica"]) {
+		t.Error("voters and read replicas are alike: the comparison sees nothing")
 	}
 }
 
@@ -118,7 +119,7 @@ func (l *hostRecordingEnv) NewHost(cfg p2p.Config) (h host.Host, err error) {
 	return l.host, err
 }
 
-// startOnMachine starts two voters and a member, and returns a function that lists their parts.
+// startOnMachine starts two voters and a read replica, and returns a function that lists their parts.
 func startOnMachine(t *testing.T) func() map[string][]string {
 	t.Helper()
 	fed := fsmtest.New(2, 1)
@@ -169,13 +170,13 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 		}
 	}
 
-	key := fsmtest.Key("member")
+	key := fsmtest.Key("read-replica")
 	ofReplica := start("a", "m", datadir.RoleReadReplica, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
 	return func() map[string][]string {
 		return map[string][]string{
-			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),
-			"member":  ownProtocols(ofReplica.host.Mux().Protocols()),
-			"metrics": describeMetrics(metrics...),
+			"voter":        ownProtocols(ofVoter.host.Mux().Protocols()),
+			"read-replica": ownProtocols(ofReplica.host.Mux().Protocols()),
+			"metrics":      describeMetrics(metrics...),
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// TestMarket_KeepsInvariantsInEveryRegion lets owners trade in every region for several hours of log time. It sets the clocks forward
-// instead of waiting.
+// TestMarket_KeepsInvariantsInEveryRegion lets owners trade in every region for several hours of log time. It sets the
+// clocks forward instead of waiting.
 func TestMarket_KeepsInvariantsInEveryRegion(t *testing.T) {
 	const hours, credit = 3, market.Credit
 	withTestbed(t, func(c *world.Config) {

@@ -14,18 +14,6 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// planOf returns the plan of a scenario. Its report evaluates the blueprint's targets.
-func planOf(t *testing.T, scenario string) Plan {
-	t.Helper()
-	s, err := ReadScenario(strings.NewReader(scenario), t.Name())
-	check.NoError(t, err)
-
-	s.Blueprint = true
-	plan, err := s.Plan(true)
-	check.NoError(t, err)
-	return plan
-}
-
 // checkVerdict checks the verdict on the target whose name contains a text.
 func checkVerdict(t *testing.T, rep *report.Report, name, want string) {
 	t.Helper()

@@ -97,19 +97,6 @@ func countSetAside(t *testing.T, n *world.Node, region string) int {
 	return 0
 }
 
-// advanceDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
-func (w *testbed) advanceDay(t *testing.T) {
-	t.Helper()
-	w.Leap(24 * time.Hour)
-	w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
-	w.sleepAndAudit(t, time.Second)
-	for _, n := range w.All() {
-		if up := n.Running(); up != nil {
-			up.Prune(t.Context())
-		}
-	}
-}
-
 func TestRetention_SetsAsideMirrorOfEndedLedger(t *testing.T) {
 	check.E2E(t)
 

@@ -15,7 +15,7 @@ import (
 
 // TestScenarios runs the small size of every built-in scenario. Each fault must take effect. The run must find what the
 // scenario expects, and nothing else.
-// It runs in virtual time, but needs more processor time than any package of `make test`. Simulations must not run in
+// It runs in virtual time, but needs more CPU time than any package of `make test`. Simulations must not run in
 // parallel, because the auditor counts the goroutines and the heap of the whole process.
 func TestScenarios(t *testing.T) {
 	check.E2E(t)

@@ -3,15 +3,10 @@ package sim
 import (
 	"context"
 	"errors"
-	"os"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/bizra/bizra/sim/internal/world"
-	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSimulate runs a small plan like cmd/bizra-sim, and checks the report.
@@ -72,67 +67,5 @@ func TestSimulate_ReturnsReportWhenInterrupted(t *testing.T) {
 	})
 	if !errors.Is(err, context.Canceled) || rep == nil || !rep.Interrupted || rep.OK() || rep.Proofs.Committed < 20 {
 		t.Fatalf("canceled Simulate = %v, %+v; want context.Canceled and an interrupted report of 20 proofs or more", err, rep)
-	}
-}
-
-// wantNoTempFilesLeft gives the test a folder of its own for temporary files, which must be empty at the end.
-func wantNoTempFilesLeft(t *testing.T) {
-	t.Helper()
-	dir := t.TempDir()
-	t.Setenv("TMPDIR", dir)
-	t.Cleanup(func() {
-		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-			t.Errorf("temporary files after the run: got %v (%v), want none", left, err)
-		}
-	})
-}
-
-// simulateLies runs four small regions with faults, which are lines of a scenario.
-func simulateLies(t *testing.T, faults ...string) *report.Report {
-	t.Helper()
-	const head = "nodes: 4\nregions: 4\nvoters: 1\nrate: 20\nduration: 6s\nfaults:\n- "
-	scenario, err := parseScenario([]byte(head + strings.Join(faults, "\n- ")))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	plan, err := scenario.Plan(true)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	rep, err := Simulate(t.Context(), plan, nil)
-	if err != nil || !rep.OK() {
-		t.Fatalf("the run with %q failed with %v: %+v", faults, err, rep)
-	}
-	return rep
-}
-
-func TestRegionFault_OnlyLieWithEvidenceIsConvicted(t *testing.T) {
-	check.E2E(t)
-
-	rep := simulateLies(t, "{kind: silent, position: 1, at: 1s, for: 1s}", "{kind: equivocate, position: 1, at: 3s}")
-	if silent := rep.Lies[0]; silent.Found != nil || len(silent.Convicted) > 0 {
-		t.Errorf("the silence is reported as %+v, want no discovery and no conviction", silent)
-	}
-	if lie := rep.Lies[1]; lie.Found == nil || lie.ConvictedBy != rep.Honest() {
-		t.Errorf("the equivocation is reported as %+v, want a conviction by every honest region", lie)
-	}
-}
-
-func TestRegionFault_EndDoesNotPauseWorkload(t *testing.T) {
-	check.E2E(t)
-
-	rep := simulateLies(t, "{kind: twins, position: 1, at: 1s, for: 100ms}")
-	if fault := rep.Faults[0]; !fault.TookEffect || fault.Until < fault.From+1 {
-		t.Fatalf("the fault is %+v, want one that takes longer than planned", fault)
-	}
-
-	// The goroutine that submits proofs also takes a sample every second.
-	for second := 1.0; second < 6; second++ {
-		isOnTime := func(m report.Moment) bool { return m.At >= second && m.At < second+0.2 }
-		if !slices.ContainsFunc(rep.Timeline, isOnTime) {
-			t.Errorf("the workload was paused at %v s", second)
-		}
 	}
 }

@@ -1,19 +1,11 @@
 package sim
 
 import (
-	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"strconv"
-	"strings"
-	"sync"
 	"testing"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
-
-	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -66,7 +58,8 @@ func TestSwarm(t *testing.T) {
 	}
 }
 
-// TestSwarm_IsDeterministicAndDrawsEveryFault checks that equal seeds give equal plans, and that every kind of fault occurs.
+// TestSwarm_IsDeterministicAndDrawsEveryFault checks that equal seeds give equal plans, and that every kind of fault
+// occurs.
 func TestSwarm_IsDeterministicAndDrawsEveryFault(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(200) {
@@ -95,97 +88,4 @@ func TestSwarm_IsDeterministicAndDrawsEveryFault(t *testing.T) {
 			t.Errorf("%s is never drawn", kind)
 		}
 	}
-}
-
-// TestRegionFault_BadEntryMayStopOwnReadReplicas: a member stops if most of its voters serve a bad entry. That breaks no
-// invariant, also if the member was restarted before.
-func TestRegionFault_BadEntryMayStopOwnReadReplicas(t *testing.T) {
-	for _, kind := range []string{"restart", "wipe"} {
-		t.Run(kind, func(t *testing.T) {
-			simulateFaults(t, nil,
-				"{kind: "+kind+", target: read-replicas, named: [b], for: 1s}",
-				"{kind: bad-entry, named: [b], at: 3s}")
-		})
-	}
-}
-
-// TestPeerFault_EclipseWithoutVictimIsSkipped: the only member of a region cannot surround itself.
-func TestPeerFault_EclipseWithoutVictimIsSkipped(t *testing.T) {
-	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
-		fault, err := NewFault(FaultConfig{Kind: "eclipse"})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		err = fault.Begin(w)
-		if !errors.Is(err, errNoTarget) {
-			t.Fatalf("got %v, want %v", err, errNoTarget)
-		}
-		if fault.affects(fault.victims[0]) {
-			t.Error("the fault still holds its attacker")
-		}
-	})
-}
-
-// TestPeerFault_SybilPeersDependOnlyOnSeed checks that two runs of a plan have the same peers, including those that a fault adds.
-func TestPeerFault_SybilPeersDependOnlyOnSeed(t *testing.T) {
-	check.E2E(t)
-
-	senders := func() map[peer.ID]bool {
-		var mu sync.Mutex
-		seen := map[peer.ID]bool{}
-		tap := func(from, _ peer.ID, _ protocol.ID, _ []byte) {
-			mu.Lock()
-			defer mu.Unlock()
-			seen[from] = true
-		}
-
-		simulateFaults(t, tap, "{kind: sybil}", "{kind: sybil}")
-		return seen
-	}
-
-	const want = 8 + 2 + 2 // the nodes, and the strangers of each fault
-	first, second := senders(), senders()
-	if len(first) != want || !maps.Equal(first, second) {
-		t.Errorf("two runs had the senders %v and %v, want the same %d", first, second, want)
-	}
-}
-
-// simulateFaults runs four regions with a voter and a member each. Every fault must take effect and break no invariant.
-func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, data []byte), faults ...string) {
-	t.Helper()
-
-	const size = "nodes: 8, regions: 4, voters: 1, turns: 20, rate: 2, duration: 6s"
-	text := fmt.Sprintf("{%s, faults: [%s]}", size, strings.Join(faults, ", "))
-	scenario, err := ReadScenario(strings.NewReader(text), t.Name())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	plan, err := scenario.Plan(false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan.Config.Tap = tap
-
-	rep, err := Simulate(t.Context(), plan, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, broken := range rep.Broken {
-		t.Errorf("the run violated %q: %s", broken.Invariant, broken.What)
-	}
-	for _, fault := range rep.Faults {
-		if !fault.TookEffect {
-			t.Errorf("%s had no effect", fault.Name)
-		}
-	}
-}
-
-func describePlan(p Plan) string {
-	text := fmt.Sprintf("%s %d %d %d %+v", p.Name, p.Config.Nodes, p.Config.Regions, p.Config.Voters, p.Work)
-	for _, f := range p.Faults {
-		text += fmt.Sprintf(" %s %v %v", f.Fault.Name(), f.From, f.Until)
-	}
-	return text
 }

@@ -94,8 +94,8 @@ func TestTree_Layout(t *testing.T) {
 	}
 }
 
-// TestTree_ReplaysSharesAndRejectsDamagedOnes runs two shares and their replay. Then it damages a file in several ways, and the replay must
-// fail each time.
+// TestTree_ReplaysSharesAndRejectsDamagedOnes runs two shares and their replay. Then it damages a file in several ways,
+// and the replay must fail each time.
 func TestTree_ReplaysSharesAndRejectsDamagedOnes(t *testing.T) {
 	dir, committed := t.TempDir(), 0
 	replay := tinyTree(func(x *Tree) { x.Replay = dir })

@@ -54,7 +54,7 @@ func (w *testbed) submitBranch(t *testing.T, region string) fsm.Receipt {
 	return outcomes[0].Receipt
 }
 
-// usesStateVersion reports whether a state version is in force at all running voters of a region.
+// usesStateVersion reports whether a state version is active at all running voters of a region.
 func (w *testbed) usesStateVersion(region string, version int64) bool {
 	return !slices.ContainsFunc(w.Voters(region), func(n *world.Node) bool {
 		has := int64(0)
@@ -109,11 +109,11 @@ func TestRollingUpgrade(t *testing.T) {
 		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 2))
 
 		replica := w.Nodes("a")[3]
-		w.waitFor(t, time.Minute, "the member that is late to stop", func() bool {
+		w.waitFor(t, time.Minute, "the read replica that is late to stop", func() bool {
 			return replica.Running().Failure() != nil
 		})
 		if why := replica.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") {
-			t.Errorf("the member says only %s", why)
+			t.Errorf("the read replica says only %s", why)
 		}
 		w.checkOutdatedRegion(t, "d", "a")
 
@@ -131,8 +131,8 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// checkOutdatedRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's
-// ledger, and does not blame that region.
+// checkOutdatedRegion checks a region that was not upgraded. It continues, says why it no longer executes another
+// region's ledger, and does not blame that region.
 func (w *testbed) checkOutdatedRegion(t *testing.T, late, of string) {
 	t.Helper()
 	w.awaitAttested(t, time.Minute, late, w.mustSubmit(t, late, 2))

@@ -18,7 +18,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// votersBench measures the cost of a federation's voters, without members, and the time until a seal is certified.
+// votersBench measures the cost of a federation's voters, without read replicas, and the time until a seal is
+// certified.
 type votersBench struct {
 	regions, voters int
 	place           *world.Placement
@@ -127,7 +128,7 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 }
 
 // BenchmarkVoters measures the voters of a federation in which every region's leader follows, re-executes and certifies
-// the other regions. It reports the processor time to start and settle, for 10 s at rest, and for 20 certificates. The
+// the other regions. It reports the CPU time to start and settle, for 10 s at rest, and for 20 certificates. The
 // bound for the time to a certificate is 1.3 times the limit: the round trip to the region that completes the quorum,
 // and two commits. It also counts the traffic between regions, including idle traffic.
 func BenchmarkVoters(b *testing.B) {

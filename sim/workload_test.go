@@ -22,17 +22,6 @@ func twoRegions(proofs int) Plan {
 	}
 }
 
-// simulate runs a plan. Its callers do not run in parallel with other tests, whose larger worlds would count as growth
-// of theirs.
-func simulate(t *testing.T, p Plan) *report.Report {
-	t.Helper()
-	rep, err := Simulate(t.Context(), p, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return rep
-}
-
 // TestWorkload sends one region more bad proofs in a minute than one agent may.
 func TestWorkload(t *testing.T) {
 	const proofs, bad = 1440, 1440 / badEvery
@@ -72,7 +61,8 @@ func TestWorkload_CountsConcurrentRegions(t *testing.T) {
 	}
 }
 
-// TestWorkload_DetectsMisconfiguredGates runs the workload under constitutions that differ from the default one, which it expects.
+// TestWorkload_DetectsMisconfiguredGates runs the workload under constitutions that differ from the default one, which
+// it expects.
 func TestWorkload_DetectsMisconfiguredGates(t *testing.T) {
 	for name, c := range map[string]struct {
 		change          func(*constitution.Constitution)
@@ -109,7 +99,8 @@ func TestWorkload_DetectsMisconfiguredGates(t *testing.T) {
 	}
 }
 
-// TestWorkload_StaysValidUnderClockFaults checks that the workload stays valid when clocks are far off, and when licenses lapse.
+// TestWorkload_StaysValidUnderClockFaults checks that the workload stays valid when clocks are far off, and when
+// licenses lapse.
 func TestWorkload_StaysValidUnderClockFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault string

@@ -6,7 +6,8 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// checkWorkstations checks that the region was overloaded, and recovered. A starved workstation has already failed the run.
+// checkWorkstations checks that the region was overloaded, and recovered. A starved workstation has already failed the
+// run.
 func checkWorkstations(t *testing.T, l *report.Workstations) {
 	t.Helper()
 	t.Log(l.Facts())

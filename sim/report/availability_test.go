@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestAvailability_MeasuresKnownOutage measures a day in which two regions get a proof in turn, one each second. The second
-// region loses all requests from noon on, for a while. Receipts take a second and certificates two.
+// TestAvailability_MeasuresKnownOutage measures a day in which two regions get a proof in turn, one each second. The
+// second region loses all requests from noon on, for a while. Receipts take a second and certificates two.
 func TestAvailability_MeasuresKnownOutage(t *testing.T) {
 	const day, noon = 86_400, 43_200
 	for _, c := range []struct {

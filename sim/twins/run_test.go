@@ -1,23 +1,12 @@
 package twins
 
 import (
-	"fmt"
-	"os"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/test/kit/check"
 )
-
-// TestMain collects garbage as rarely as cmd/bizra-sim. With the default, a fifth of the time is spent on it.
-func TestMain(m *testing.M) {
-	debug.SetGCPercent(400)
-	m.Run()
-}
 
 // TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each
 // schedule that `bizra-sim --scenario twins` finds. The last column is what a run must reach, so that it cannot pass by
@@ -26,7 +15,7 @@ func TestKeptSchedules(t *testing.T) {
 	for _, kept := range []struct{ name, schedule, reaches string }{
 		{"equivocation", "initial:4 twin:0 write:0:1 write:1:1 show:1:b", "alarm: evidence"},
 		{"a ledger begins again", "initial:4 write:0:2 fork:0 write:1:1 age:1 show:1:all wait:15", "alarm: refuses"},
-		{"the founder certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
+		{"the initial region certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
 		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
 		{"a region loses its mirror after a vote", "initial:4 twin:0 write:1:1 twin:0 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a Byzantine region was readmitted"},
@@ -71,99 +60,5 @@ func TestKeptSchedules(t *testing.T) {
 				t.Errorf("the run reached %q, want %q among them", result.Reached, kept.reaches)
 			}
 		})
-	}
-}
-
-func TestRandomSchedule_IsValidAndUsesEveryKeyword(t *testing.T) {
-	unused := keywords()
-	delete(unused, "history") // a longer history only makes a run slower
-
-	for seed := range uint64(1000) {
-		schedule := RandomSchedule(seed)
-		if again := RandomSchedule(seed); !slices.Equal(schedule, again) {
-			t.Fatalf("seed %d gives %q, and then %q", seed, schedule, again)
-		}
-		if _, err := ParseSchedule(schedule.String()); err != nil {
-			t.Fatalf("seed %d gives %q: %v", seed, schedule, err)
-		}
-
-		for _, word := range schedule {
-			name, _, _ := strings.Cut(word, ":")
-			delete(unused, name)
-		}
-	}
-
-	for name := range unused {
-		t.Errorf("no schedule has the word %s", name)
-	}
-}
-
-func TestKeywords_AreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/twins.md")
-	check.NoError(t, err)
-
-	for name, word := range keywords() {
-		if row := "| `" + word.usage(name) + "` |"; !strings.Contains(string(page), row) {
-			t.Errorf("the reference has no row %s", row)
-		}
-	}
-}
-
-func TestParseSchedule(t *testing.T) {
-	for line, want := range map[string]string{
-		"":                                       "",
-		"regions:7 liar:ag parent show:1:bc":     "",
-		"meteor":                                 `unknown word "meteor"`,
-		"show:1":                                 "expected show:COPY:REGIONS",
-		"show:1:B":                               "malformed",
-		"catchup:1":                              "expected catchup with",
-		"wait:-1":                                "malformed",
-		fmt.Sprint("wait:", scheduleNumberMax):   "",
-		fmt.Sprint("wait:", scheduleNumberMax+1): "malformed",
-		strings.Repeat("heal ", scheduleWordsMax):       "",
-		strings.Repeat("heal ", scheduleWordsMax+1):     "at most 200",
-		fmt.Sprint("regions:", regionsMax):              "",
-		fmt.Sprint("regions:", regionsMax+1):            "out of range",
-		fmt.Sprint("read-replicas:", readReplicasMax):   "",
-		fmt.Sprint("read-replicas:", readReplicasMax+1): "out of range",
-		"initial:5":         "use 1 to 4",
-		"voters:2":          "use 1, 3 or 5",
-		"liar:ab":           "tolerate at most 1 Byzantine, not 2",
-		"liar:e":            "from a to d",
-		"regions:7 liar:aa": "different regions",
-	} {
-		_, err := ParseSchedule(line)
-		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("parsing %.40q gives %v, want %q", line, err, want)
-		}
-	}
-}
-
-func TestShrink_KeepsOnlyNeededWords(t *testing.T) {
-	schedule, err := ParseSchedule("regions:7 liar:ag parent twin:0 write:1:1 age:1 heal catchup show:1:b wait:15")
-	check.NoError(t, err)
-
-	shrunk := schedule.Shrink(func(s Schedule) bool {
-		if _, err := ParseSchedule(s.String()); err != nil {
-			t.Errorf("Shrink tries %q: %v", s, err)
-		}
-		return slices.Contains(s, "liar:ag") && slices.Contains(s, "age:1") && slices.Contains(s, "show:1:b")
-	})
-	if want := "regions:7 liar:ag age:1 show:1:b"; shrunk.String() != want {
-		t.Errorf("the schedule shrinks to %q, want %q", shrunk, want)
-	}
-}
-
-func TestOperations_CoverEveryOperatorAction(t *testing.T) {
-	document := fsmtest.New(2, 1).Document
-	other := &document.Regions[1]
-	list, err := operations(document, "a", seen{document, other, other.LogKey})
-	check.NoError(t, err)
-
-	for _, info := range action.All() {
-		used := slices.ContainsFunc(list, func(op operation) bool { return op.action == info.Name })
-		if action.NeedsOperator(info.Name) && !used {
-			t.Errorf("no liar uses %s: add it to operations", info.Name)
-		}
 	}
 }

@@ -18,7 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestAuditor_DetectsViolationOfEachInvariant checks that the auditor finds a violation of each invariant in an otherwise healthy federation.
+// TestAuditor_DetectsViolationOfEachInvariant checks that the auditor finds a violation of each invariant in an
+// otherwise healthy federation.
 func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 	found := map[string]bool{}
 	for _, c := range []struct {

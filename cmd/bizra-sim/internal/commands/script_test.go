@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
-	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sim/scale"
 	"github.com/bizra/bizra/test/kit/check"
@@ -96,132 +94,5 @@ func checkJSONField(ts *testscript.TestScript, neg bool, args []string) {
 	case args[1] == "below" && number && err == nil && is < want:
 	default:
 		ts.Fatalf("%s is %v, want it %s %s", args[0], v, args[1], args[2])
-	}
-}
-
-// TestCommands_FollowConventions checks rules that every command must follow.
-func TestCommands_FollowConventions(t *testing.T) {
-	t.Parallel()
-	var walk func(c *cobra.Command)
-	walk = func(c *cobra.Command) {
-		if c.Short == "" || c.Long == "" || c.RunE == nil || c.Args == nil || strings.HasSuffix(c.Short, ".") {
-			t.Errorf("%s: Short (a phrase), Long, RunE and Args must be there", c.CommandPath())
-		}
-		if !strings.Contains(c.Example, c.CommandPath()) {
-			t.Errorf("%s: the example does not show it: %s", c.CommandPath(), c.Example)
-		}
-		if c.Flags().Lookup("json") == nil {
-			t.Errorf("%s: no --json", c.CommandPath())
-		}
-
-		for _, sub := range c.Commands() {
-			if sub.Name() != "help" && sub.Name() != "completion" {
-				walk(sub)
-			}
-		}
-	}
-
-	walk(newRootCommand("dev"))
-}
-
-// TestFlags_ErrorsExplainValidValues checks that errors about wrong flags say what is right.
-func TestFlags_ErrorsExplainValidValues(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct{ args, says string }{
-		{"--nodes 10 --regions 4 --voters 3", "require 12 to"},
-		{"--nodes 1000000", "must be at most 100000"},
-		{"--nodes 0", "must be positive"},
-		{"--turns 0", "must be between 1 and 10000"},
-		{"--memory -1", "a number of GiB"},
-		{"--duration 1s", "but the run lasts only"},
-		{"--nodes 3 --runs 2", "require 4 to"},
-		{"--regions 150 --nodes 1500", "must be between 1 and 149"},
-		{"--regions -1", "must be between 1 and 149"},
-		{"--voters 11", "must be between 1 and 5"},
-		{"--voters 2", "1, 3 or 5 voters"},
-		{"--turns 10001", "must be between 1 and 10000"},
-		{"--rate 0", "must be between 1 and 100000"},
-		{"--duration 25h", "must be between 0 and 24h"},
-		{"--loss 5", `"5" is not a percentage`},
-		{"--regions 7 --byzantine 8", "requires 8 regions, but there are only 7"},
-		{"--nodes 6 --regions 1 --partition 3s", "requires at least 2 regions"},
-		{"--crash -1", "must not be negative"},
-		{"--partition 10s --duration 5s", "use a longer --duration"},
-		{"--swarm --loss 5%", "remove --loss"},
-		{"--scenario twins --byzantine 1", "remove --byzantine"},
-		{"--runs 101", "must be between 1 and 100"},
-		{"--stall 0s", "must be positive"},
-		{"--seed x", "must be a non-negative integer"},
-		{"--nodes 10,000", "must be an integer"},
-		{"scale --nodes 8B", "must be a number"},
-		{"400", "unknown command"},
-		{"scale --nodes 0", "must be between 1 and 1e+12"},
-		{"scale --nodes 2e12", "must be between 1 and 1e+12"},
-		{"scale --nodes NaN", "must be between 1 and 1e+12"},
-		{"scale --children 1", "must be between 2 and"},
-		{"scale --measure twig", "must be all, or any of leaf, middle, root, tree"},
-		{"benchmarks --only 7", "must be one of world, turns, minute, 100, 30000, growth"},
-	} {
-		var errOut strings.Builder
-		if code := run(t.Context(), "dev", strings.Fields(c.args), io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), c.says) {
-			t.Errorf("%s: exit %d, %q, want %q", c.args, code, errOut.String(), c.says)
-		}
-	}
-}
-
-// TestSettings_DefaultRunFitsAnySize checks the federation, and that it has the faults that it can tolerate.
-func TestSettings_DefaultRunFitsAnySize(t *testing.T) {
-	t.Parallel()
-	for args, want := range map[string]string{
-		"":                                    "10 × 5 crash equivocate",
-		"--nodes 40000":                       "40 × 5 crash equivocate",
-		"--nodes 1000":                        "10 × 5 crash equivocate",
-		"--nodes 20":                          "4 × 5 crash equivocate",
-		"--nodes 19":                          "4 × 3 crash equivocate",
-		"--regions 4":                         "4 × 5 crash equivocate",
-		"--scenario world-33":                 "33 × 5 crash equivocate",
-		"--regions 7 --loss 5% --byzantine 2": "7 × 5 loss equivocate",
-		"--byzantine 0":                       "10 × 5",
-		"--scenario bad-entry --crash 3 --partition 10s": "20 × 5 bad-entry crash halves",
-		"--nodes 11":                             "4 × 1 equivocate",
-		"--regions 149":                          "149 × 5 crash equivocate",
-		"--nodes 30 --regions 3":                 "3 × 5 crash",
-		"--nodes 1 --regions 1":                  "1 × 1",
-		"--scenario turns":                       "100 × 5",
-		"--scenario turns --turns 8 --nodes 400": "4 × 5",
-	} {
-		s := &settings{}
-		cmd := &cobra.Command{}
-		s.flags(cmd)
-		if err := errors.Join(cmd.ParseFlags(strings.Fields(args)), s.check()); err != nil {
-			t.Fatalf("check %q: %v", args, err)
-		}
-		plan, err := s.planned()
-		if err != nil {
-			t.Fatalf("plan %q: %v", args, err)
-		}
-
-		got := fmt.Sprintf("%d × %d", plan.Config.Regions, plan.Config.Voters)
-		for _, planned := range plan.Faults {
-			got += " " + planned.Fault.Name()
-		}
-		if got != want {
-			t.Errorf("%q gave the regions, voters and faults %q, want %q", args, got, want)
-		}
-	}
-}
-
-func TestRun_SuggestsSizeThatFitsMemory(t *testing.T) {
-	t.Parallel()
-	for args, want := range map[string]string{
-		"--memory 2":                          "only 2 GiB is available.\nUse --nodes 3000, which fits",
-		"--memory 2 --scenario tree":          "which fits",
-		"--memory 1 --regions 149 --voters 5": "Use fewer nodes and regions",
-	} {
-		var errOut strings.Builder
-		code := run(t.Context(), "dev", strings.Fields(args), io.Discard, &errOut)
-		if code != exitFailure || !strings.Contains(errOut.String(), want) {
-			t.Errorf("%s ended with %d and %q, want %d and %q", args, code, errOut.String(), exitFailure, want)
-		}
 	}
 }

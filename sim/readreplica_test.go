@@ -1,0 +1,263 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// forgeLedger returns a region's ledger with one more proof, which a known agent has signed but the region never
+// committed.
+func (w *testbed) forgeLedger(t *testing.T, liar *world.Node, session string) *fsm.Machine {
+	t.Helper()
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: liar.Region, Own: w.Fed.Document})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = m.Close() })
+	err = liar.Read(func(v *fsm.View) error {
+		upTo := func(size int64) error {
+			entries, err := v.Ledger().Entries(m.Size(), size, 1<<30)
+			if err == nil && len(entries) > 0 {
+				err = m.ApplyEntries(entries)
+			}
+			return err
+		}
+
+		for n := range v.Seals() {
+			s, err := v.SealAt(n)
+			if err := errors.Join(err, upTo(s.Size), m.ApplySeal(s)); err != nil {
+				return err
+			}
+		}
+
+		size, err := v.Ledger().Size()
+		return errors.Join(err, upTo(size))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	results, err := m.Apply([]fsm.Command{
+		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.WallMillis(), [][]byte{w.SignSessionOpen(liar.Region, session)})},
+	})
+	if err != nil || !results[0].Receipts[0].Accepted() {
+		t.Fatalf("forge a proof: %+v, %v", results, err)
+	}
+	return m
+}
+
+// serveForged makes a read replica serve a forged ledger to another read replica.
+func (w *testbed) serveForged(t *testing.T, liar, to *world.Node, m *fsm.Machine) *follow.Server {
+	t.Helper()
+	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
+	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, ReadReplica: everybody})
+	if err := access.SetDocument(w.Fed.Document); err != nil {
+		t.Fatal(err)
+	}
+
+	srv := follow.Serve(follow.ServerConfig{
+		Host:   liar.Host,
+		Access: access,
+		Region: liar.Region,
+		Source: follow.Source{
+			Feed: follow.NewFeed(m.Size()),
+			Age:  func() time.Duration { return 0 }, Read: func(read func(*fsm.View) error) error {
+				v, err := m.View()
+				if err != nil {
+					return err
+				}
+				return errors.Join(read(v), v.Close())
+			},
+		},
+		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	if err := liar.Host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
+		t.Fatal(err)
+	}
+	return srv
+}
+
+func hasSession(n *world.Node, session string) bool {
+	err := n.Read(func(v *fsm.View) error {
+		_, err := v.Session(session)
+		return err
+	})
+	return err == nil
+}
+
+// TestReadReplica_DetectsForgedLedger: a read replica that reaches no voter follows another read replica, which adds a
+// proof that the region never committed. The region is idle, so no new certificate reveals this. A linearizable read
+// never shows the forged proof. With or without reads, the read replica soon has its region's ledger again.
+func TestReadReplica_DetectsForgedLedger(t *testing.T) {
+	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
+		t.Run(name, func(t *testing.T) {
+			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+				replicas := w.Nodes("a")[3:]
+				liar, victim := replicas[0], replicas[1]
+				last := w.mustSubmit(t, "a", 5)
+				w.awaitAttested(t, 20*time.Second, "a", last)
+				w.waitFor(t, 10*time.Second, "the read replicas to have it", func() bool {
+					return hasSession(liar, "s5") && hasSession(victim, "s5")
+				})
+				forged := w.forgeLedger(t, liar, "forged")
+				srv := w.serveForged(t, liar, victim, forged)
+				w.Partition("voters", func(from, to *world.Node) bool {
+					return from == victim && to.Votes || from.Votes && to == victim
+				})
+				w.waitFor(t, 5*time.Minute, "the read replica to be misled", func() bool { return hasSession(victim, "forged") })
+				current := func() (shown bool, err error) {
+					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+					defer cancel()
+					err = victim.Running().ReadCurrent(ctx, func(v *fsm.View) error {
+						_, err := v.Session("forged")
+						shown = err == nil
+						return nil
+					})
+					return shown, err
+				}
+
+				w.sleepAndAudit(t, time.Minute)
+				if shown, err := current(); shown || err == nil {
+					t.Errorf("a linearizable read succeeded without a voter: %v", err)
+				}
+
+				w.Partition("voters", nil)
+				healed := time.Now()
+				w.waitFor(t, 5*time.Minute, "the read replica to have its region's ledger", func() bool {
+					if reads {
+						if shown, err := current(); shown {
+							t.Fatalf("a linearizable read shows the forged proof: %v", err)
+						}
+					}
+					return !hasSession(victim, "forged") && hasSession(victim, "s5")
+				})
+
+				t.Logf("the read replica had its region's ledger %v after it reached a voter",
+					time.Since(healed).Round(time.Millisecond))
+				w.mustSubmit(t, "a", 1)
+				w.waitFor(t, 10*time.Second, "the read replica to follow", func() bool { return hasSession(victim, "s6") })
+				if err := srv.Close(); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// TestReadReplica_KeepsEntriesThatVotersLost: every voter loses its disk, and the region starts again. The read replica
+// may have the last copy of the certified entries. It continues to serve them, and does not accept the region's new
+// ledger.
+func TestReadReplica_KeepsEntriesThatVotersLost(t *testing.T) {
+	check.E2E(t)
+
+	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+		replica := w.Nodes("a")[3]
+		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 5))
+		w.waitFor(t, 10*time.Second, "the read replica to have it attested", func() bool {
+			certified := int64(0)
+			err := replica.Read(func(v *fsm.View) (err error) {
+				certified, err = v.CertifiedSize()
+				return err
+			})
+			return err == nil && certified > 5
+		})
+
+		w.makeByzantine("a") // the region breaks the protocol, so the auditor must ignore it
+		for _, n := range w.Voters("a") {
+			if err := n.Stop(); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		for _, n := range w.Voters("a") {
+			if err := errors.Join(n.Wipe(), n.MarkBootstrap(), n.Start(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		w.waitFor(t, time.Minute, "the region to be bootstrapped again", func() bool { return w.Leader("a") != nil })
+		for range 4 {
+			w.mustSubmit(t, "a", 1)
+			w.sleepAndAudit(t, 30*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			err := replica.Running().ReadCurrent(ctx, func(*fsm.View) error { return nil })
+			cancel()
+			if err == nil {
+				t.Fatal("a linearizable read succeeded from a ledger that the region does not have")
+			}
+		}
+
+		if err := replica.Running().Failure(); err != nil || !hasSession(replica, "s5") {
+			t.Errorf("the read replica has lost it too, or has stopped: %v", err)
+		}
+	})
+}
+
+// TestReadReplica_HundredsFollowOneVoter starts more read replicas than a voter has shared streams for.
+func TestReadReplica_HundredsFollowOneVoter(t *testing.T) {
+	check.E2E(t)
+
+	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 270 }, func(t *testing.T, w *testbed) {
+		if took := w.Auditor.Age(); took > 5*time.Second {
+			t.Errorf("the read replicas were ready after %v, want them all to follow their voter at once", took)
+		}
+	})
+}
+
+func TestReadReplica_WorksWithOneReachableFollower(t *testing.T) {
+	check.E2E(t)
+
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
+		d.Partition("one port", func(from, to *world.Node) bool {
+			return (from == d.replica || to == d.replica) && from != d.follower && to != d.follower
+		})
+		d.sleepAndAudit(t, 2*time.Minute)
+
+		for _, count := range []int{1, 200, 200} {
+			d.submitBurst(d.replica, count)
+			if took := d.timeRead(d.replica); took > time.Second {
+				t.Errorf("a read after %d proofs took %v, want less than a second", count, took)
+			}
+		}
+		d.wantProblem(d.replica, "")
+
+		// Once its voter is cut off too, the read replica cannot serve reads, and must not claim to.
+		d.Partition("island", func(from, to *world.Node) bool { return from == d.leader && to == d.follower })
+		d.waitFor(t, time.Minute, "the read replica to be unready", func() bool { return d.replica.Running().NotReady() != "" })
+		d.wantProblem(d.replica, "is not ready")
+	})
+}
+
+func TestReadReplica_SilentFollowerDelaysAtMostOneRead(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
+		for _, silent := range []*world.Node{d.follower, d.third} {
+			d.Partition("silent", func(from, to *world.Node) bool { return from == silent || to == silent })
+			slow := 0
+			for range 20 {
+				if d.timeRead(d.replica) > 500*time.Millisecond {
+					slow++
+				}
+				d.sleepAndAudit(t, 500*time.Millisecond)
+			}
+			if slow > 1 {
+				t.Errorf("while %s was silent, %d of 20 reads were slow, want at most one", silent.Name(), slow)
+			}
+
+			d.Partition("silent", nil)
+			d.sleepAndAudit(t, 30*time.Second)
+		}
+	})
+}

@@ -1,0 +1,33 @@
+package report
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+)
+
+// TestBrief_StatesWhatLatenciesOmit checks that the terminal says what the latencies and the fault times leave out.
+func TestBrief_StatesWhatLatenciesOmit(t *testing.T) {
+	t.Parallel()
+	r := fullReport()
+	r.Violations, r.Broken, r.Findings, r.Invariants[1].Violations = 0, nil, nil, 0
+	r.Blueprint = false
+	r.Proofs.Attested, r.Proofs.Failed = 1900, 10
+	r.Faults[0].CutShort = true
+	r.Lies = []Lie{{Regions: []string{"r007"}, Did: "lied", Unheard: true}}
+
+	var brief bytes.Buffer
+	if err := r.Brief(&brief); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, want := range []string{
+		"left 10 without a response", "99 proofs were never attested", "cut short by the end of the workload",
+		"lied, which reached no honest region", "500 voters and 9,500 read replicas in 100 regions",
+		"400 proofs per second for 5s", Model,
+	} {
+		if !strings.Contains(strings.Join(strings.Fields(brief.String()), " "), want) {
+			t.Errorf("the answer lacks %q:\n%s", want, &brief)
+		}
+	}
+}

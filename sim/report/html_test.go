@@ -1,0 +1,74 @@
+package report
+
+import (
+	"bytes"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/node/ui/theme"
+)
+
+func TestRefusalsByGate_UsesLedgerGateNames(t *testing.T) {
+	r := &Report{
+		DeniedByGate: map[string]int{
+			"budget":       1,
+			"fidelity":     1,
+			"breaker":      2,
+			"head":         2,
+			"step":         3,
+			"replay":       4,
+			"signature":    5,
+			"REJECT_QUOTA": 6,
+		},
+	}
+	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Envelope 9} {FATE 3} {Session 5} {Budget 1} {REJECT_QUOTA 6}]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// TestHTML checks that the page is a single file, loads nothing else, has every plot and escapes all text.
+func TestHTML(t *testing.T) {
+	t.Parallel()
+	r := fullReport()
+	var b bytes.Buffer
+	if err := r.HTML(&b); err != nil {
+		t.Fatal(err)
+	}
+
+	page := b.String()
+	if n := strings.Count(page, `<div class="plot">`); n != 4 {
+		t.Errorf("%d plots, want 4", n)
+	}
+
+	for _, want := range []string{
+		">99.5%</b>", "no owner held more than 25% of the licensed GPUs", Model, "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
+		"From Frankfurt, one certificate reached 1 of 3 locations", "Sydney: 300 of 300 nodes after 128 ms",
+		"Tokyo: 0 of 300 nodes<",
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the page lacks %q", want)
+		}
+	}
+
+	for _, bad := range []string{
+		"<b>bold", "src=", `rel="stylesheet"`, "ZgotmplZ", "%!", "@import", "url(", "NaN", "Inf",
+	} {
+		if strings.Contains(page, bad) {
+			t.Errorf("the page has %q", bad)
+		}
+	}
+
+	_, body, _ := strings.Cut(page, "</head>")
+	body, _, _ = strings.Cut(body, "</html>")
+	for d := xml.NewDecoder(strings.NewReader(body)); ; {
+		if _, err := d.Token(); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			t.Fatalf("the page is not well-formed: %v", err)
+		}
+	}
+}
