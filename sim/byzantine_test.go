@@ -62,7 +62,7 @@ func wantLied(t *testing.T, l *byzantineRegion) {
 // A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop mirroring its
 // ledger.
 func TestByzantineOrigin_IsExcludedAfterEquivocation(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		d := w.makeByzantine("d")
 		seals := w.mustReadSeals(t, "d")
@@ -105,7 +105,7 @@ func TestByzantineOrigin_IsExcludedAfterEquivocation(t *testing.T) {
 
 // A region that starts its ledger again gets no certificates for the new one.
 func TestByzantineOrigin_CannotCertifyRewrittenLedger(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 5))
 		before := w.Auditor.Certified("d")
 		w.makeByzantine("d")
@@ -154,7 +154,7 @@ func TestByzantineOrigin_CannotCertifyRewrittenLedger(t *testing.T) {
 
 // A region presents a refused entry as accepted.
 func TestByzantineOrigin_CannotCertifyDeniedEntryAsAccepted(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.makeByzantine("d")
@@ -186,7 +186,7 @@ func TestByzantineOrigin_CannotCertifyDeniedEntryAsAccepted(t *testing.T) {
 // Other regions wait until their clocks are within ten seconds of the entries of a region whose clock is fast. They do
 // not refuse them.
 func TestByzantineOrigin_FutureTimestampsOnlyDelayAttestation(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		d := w.makeByzantine("d")
 		const ahead = 40 * time.Second
@@ -216,7 +216,7 @@ func TestByzantineOrigin_FutureTimestampsOnlyDelayAttestation(t *testing.T) {
 
 // Log time must not go back.
 func TestByzantineOrigin_CannotCertifyDecreasingTimestamps(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.makeByzantine("d")

@@ -42,6 +42,10 @@ func TestRegionFault_EndDoesNotPauseWorkload(t *testing.T) {
 func TestRegionFault_BadEntryMayStopOwnReadReplicas(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {
+			if kind == "restart" {
+				check.E2E(t)
+			}
+
 			simulateFaults(t, nil,
 				"{kind: "+kind+", target: read-replicas, named: [b], for: 1s}",
 				"{kind: bad-entry, named: [b], at: 3s}")

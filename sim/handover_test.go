@@ -91,6 +91,7 @@ func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
 // When it returns, too few of the original regions are left to report their votes. It still follows the others and
 // confirms their records.
 func TestHandover_RegionReturnsAfterOthersLeft(t *testing.T) {
+	check.E2E(t)
 	withTestbed(t, func(c *world.Config) {
 		c.Regions = 7
 		c.Voters = 1
@@ -124,7 +125,12 @@ func TestHandover_RegionReturnsAfterOthersLeft(t *testing.T) {
 // TestHandover_IsSkippedIfRegionsStartWithLaterVersion: operators may change the document before any region runs. The
 // regions then begin with a later version, and there are no earlier votes that they must know before their first one.
 func TestHandover_IsSkippedIfRegionsStartWithLaterVersion(t *testing.T) {
-	withTestbed(t, func(c *world.Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
+	configure := func(c *world.Config) {
+		fewerVotersInFirstTier(c)
+		c.Change = fsmtest.Later(3)
+	}
+
+	withTestbed(t, configure, func(t *testing.T, w *testbed) {
 		for _, region := range w.Regions() {
 			w.awaitAttested(t, time.Minute, region, w.mustSubmit(t, region, 1))
 		}

@@ -122,6 +122,9 @@ func withTestbed(t *testing.T, change func(*world.Config), run func(t *testing.T
 	})
 }
 
+// fewerVotersInFirstTier gives each region one voter in the first tier, and three in the second.
+func fewerVotersInFirstTier(c *world.Config) { c.Voters = check.ByTier(1, 3) }
+
 // withOwnLedgers is like withTestbed, but each node executes every ledger itself. [TestScenarios] runs the same faults
 // with shared results.
 func withOwnLedgers(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {

@@ -104,6 +104,10 @@ func hasSession(n *world.Node, session string) bool {
 func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
+			if !reads {
+				check.E2E(t)
+			}
+
 			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				replicas := w.Nodes("a")[3:]
 				liar, victim := replicas[0], replicas[1]

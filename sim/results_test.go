@@ -26,6 +26,8 @@ func checkVerdict(t *testing.T, rep *report.Report, name, want string) {
 // The tests of Verdict give each target a run that has to miss it.
 
 func TestVerdict_GossipDependsOnDistance(t *testing.T) {
+	check.E2E(t)
+
 	// The node without power is not waiting for gossip.
 	near := simulate(t, planOf(t, `{nodes: 12, rate: 20, duration: 2s, locations: [paris, milan, dublin],
 		faults: [{kind: crash, target: read-replicas}]}`))

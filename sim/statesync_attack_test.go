@@ -75,6 +75,7 @@ func TestStateSync_StaleRegionDoesNotSpreadFalseState(t *testing.T) {
 
 // The real voter of a returns with the true ledger, and needs the vote of b.
 func TestStateSync_StaleRegionReplacesFalseState(t *testing.T) {
+	check.E2E(t)
 	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		a.stop()
 		w.partitionAFrom()
@@ -304,6 +305,10 @@ func TestStateSync_InitialRegionCannotRewriteLedger(t *testing.T) {
 
 	for _, others := range [][]string{{"b"}, {"b", "c", "d"}} {
 		t.Run(fmt.Sprint(1+len(others), " regions"), func(t *testing.T) {
+			if len(others) > 1 {
+				check.E2E(t)
+			}
+
 			withTestbed(t, initialRegionAlone, func(t *testing.T, w *testbed) {
 				first := w.Fed.Document
 				w.addRegions(t, others...)
@@ -404,6 +409,10 @@ func (w *testbed) wantSnapshotAlarm(t *testing.T, by, about string) {
 func TestStateSync_SurvivesLiarRetiringSnapshotSigners(t *testing.T) {
 	for name, losesMirror := range map[string]bool{"b has its mirror": false, "b has only its votes": true} {
 		t.Run(name, func(t *testing.T) {
+			if !losesMirror {
+				check.E2E(t)
+			}
+
 			withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 				w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 				check.NoError(t, w.Nodes("c")[0].Stop())

@@ -155,6 +155,10 @@ func (w *testbed) submitConfirmation(t *testing.T, region, origin string, data m
 func TestStateSync_RegionJoinsPrunedFederation(t *testing.T) {
 	for _, regions := range []int{1, 2} {
 		t.Run(fmt.Sprint("of ", regions), func(t *testing.T) {
+			if regions > 1 {
+				check.E2E(t)
+			}
+
 			withTestbed(t, pruningRegions(regions), func(t *testing.T, w *testbed) {
 				w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 				w.appendAndPruneTile(t, 6)
@@ -209,6 +213,7 @@ func TestStateSync_ReadmitsPrunedRegion(t *testing.T) {
 
 // When the region returns, every certificate needs its vote, and one signer of the latest snapshot has left.
 func TestStateSync_RegionAwayDuringRemovalCosignsAgain(t *testing.T) {
+	check.E2E(t)
 	withTestbed(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, time.Minute, "a", w.mustSubmit(t, "a", 1))
 		away := w.Nodes("c")
@@ -279,6 +284,7 @@ func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 
 // The operators choose the kept entries before a writes its next snapshot, and a offers only the latest one.
 func TestStateSync_ReadmitsPrunedRegionWithLaterSnapshot(t *testing.T) {
+	check.E2E(t)
 	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.appendAndPruneTile(t, 6)
@@ -294,6 +300,7 @@ func TestStateSync_ReadmitsPrunedRegionWithLaterSnapshot(t *testing.T) {
 // No signer of the snapshot of a still has its key, and the readmission ends all mirrors of a and all votes for it.
 // Besides a, only the set-aside mirrors know the state.
 func TestStateSync_ReadmitsPrunedRegionAfterOthersRotatedKeys(t *testing.T) {
+	check.E2E(t)
 	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.appendAndPruneTile(t, 6)
@@ -318,6 +325,7 @@ func TestStateSync_ReadmitsPrunedRegionAfterOthersRotatedKeys(t *testing.T) {
 // Region b has voted under the new keys, but a has no certificate under them. So b needs the old snapshot, for which a
 // and c can vouch.
 func TestStateSync_RebuildsMirrorLostAfterFirstVoteUnderNewKeys(t *testing.T) {
+	check.E2E(t)
 	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.appendAndPruneTile(t, 6)

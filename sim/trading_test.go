@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestTrading_DependsOnSeed runs one market for two epochs. With these seeds, the first one also needs the limit
 // on scarce resources.
 func TestTrading_DependsOnSeed(t *testing.T) {
+	check.E2E(t)
 	seen := map[float64]bool{}
 	for _, seed := range []string{"4", "5"} {
 		rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 100, trading: true, seed: "+seed+"}"))

@@ -149,6 +149,10 @@ func TestTree_ReplaysSharesAndRejectsDamagedOnes(t *testing.T) {
 			l.Regions["a"] = r
 		},
 	} {
+		if want == "invalid share file" && !check.E2EEnabled() {
+			continue // it encodes and parses 32 MiB
+		}
+
 		var s shareFile
 		check.NoError(t, json.Unmarshal(good, &s))
 		damage(&s, s.Leaves["leaf-1"])

@@ -119,6 +119,10 @@ func (g *grownRegion) wantWorkstationFindsVoter() {
 func TestVoterChange_RegionOutlivesBootstrapVoter(t *testing.T) {
 	for name, lose := range map[string]func(*grownRegion){"removed": (*grownRegion).removeBootstrapVoter, "down": (*grownRegion).stopBootstrapVoter} {
 		t.Run(name, func(t *testing.T) {
+			if name == "down" {
+				check.E2E(t)
+			}
+
 			withGrownRegion(t, 1, func(t *testing.T, g *grownRegion) {
 				lose(g)
 				g.wantAllRegionsAttested(t)
@@ -192,6 +196,10 @@ func TestVoterChange_ReplacesOnlyVoter(t *testing.T) {
 func TestVoterChange_StaleVoterAcceptsUnknownLeader(t *testing.T) {
 	for name, stopped := range map[string][]int{"follows": {0, 1}, "votes": {0, 1, 3}} {
 		t.Run(name, func(t *testing.T) {
+			if name == "follows" {
+				check.E2E(t)
+			}
+
 			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				a := slices.Clone(w.Nodes("a"))
 				sleeper := a[2]
@@ -260,6 +268,10 @@ func TestVoterChange_RemovedBootstrapVoterCannotRead(t *testing.T) {
 func TestVoterChange_ClientsOutliveAllVoters(t *testing.T) {
 	for _, regions := range []int{1, 2} {
 		t.Run(fmt.Sprint(regions, " regions"), func(t *testing.T) {
+			if regions > 1 {
+				check.E2E(t)
+			}
+
 			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = regions, 1 }, outliveAllVoters)
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
@@ -29,6 +30,12 @@ import (
 // nearRegions places all nodes 1 ms apart.
 func nearRegions(c *world.Config) {
 	c.Latency = func(string, string) time.Duration { return time.Millisecond }
+}
+
+// smallNearRegions is like nearRegions, with one voter in each region in the first tier.
+func smallNearRegions(c *world.Config) {
+	nearRegions(c)
+	fewerVotersInFirstTier(c)
 }
 
 // submitAndWait returns how long a client of a node waits for the certificate of a proof.
@@ -76,6 +83,7 @@ func (w *testbed) warmUp(t *testing.T) {
 }
 
 func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
+	clients := check.ByTier(15, 50)
 	var directWrites, gossiped atomic.Int64
 	configure := func(c *world.Config) {
 		nearRegions(c)
@@ -102,16 +110,16 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		began := time.Now()
 		gossiped.Store(0)
 
-		if took := w.longestWait(t, leader, 100); took > 20*time.Millisecond {
+		if took := w.longestWait(t, leader, 2*clients); took > 20*time.Millisecond {
 			t.Errorf("a client of the leader waited %v, want a few round trips", took)
 		}
 		if computed := countSeals(t, replica); computed > countSeals(t, leader)*3/4 {
 			t.Errorf("a read replica computed %d of %d seals, want two of each frame interval", computed, countSeals(t, leader))
 		}
-		if took := w.longestWait(t, w.followerOf("a"), 50); took > 30*time.Millisecond {
+		if took := w.longestWait(t, w.followerOf("a"), clients); took > 30*time.Millisecond {
 			t.Errorf("a client of a follower waited %v, want a few round trips", took)
 		}
-		if took := w.longestWait(t, replica, 50); took > 120*time.Millisecond {
+		if took := w.longestWait(t, replica, clients); took > 120*time.Millisecond {
 			t.Errorf("a client of a read replica waited %v, want at most two frame intervals", took)
 		}
 
@@ -128,7 +136,7 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 			t.Errorf("an idle region added %d Raft entries and %d direct messages", more, directWrites.Load())
 		}
 
-		for range 50 {
+		for range clients {
 			w.mustSubmit(t, "a", 1)
 			<-time.After(100 * time.Millisecond)
 		}
@@ -140,7 +148,7 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 }
 
 func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
-	withTestbed(t, nearRegions, func(t *testing.T, w *testbed) {
+	withTestbed(t, smallNearRegions, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 			if world.CarriesSignatures(proto) {
@@ -157,7 +165,8 @@ func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
 }
 
 func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
-	const gap, duration = 100 * time.Millisecond, 10 * time.Second
+	const gap = 100 * time.Millisecond
+	duration := time.Duration(check.ByTier(3, 10)) * time.Second
 
 	configure := func(c *world.Config) {
 		nearRegions(c)
@@ -183,7 +192,8 @@ func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
 
 // Region d ignores the gap, and floods the direct streams of the others with messages that each need a signature check.
 func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
-	const gap, duration = 20 * time.Millisecond, 3 * time.Second
+	const gap = 20 * time.Millisecond
+	duration := time.Duration(check.ByTier(1, 3)) * time.Second
 
 	var flooded, votes atomic.Int64
 	configure := func(c *world.Config) {
@@ -264,8 +274,10 @@ func floodDirectStream(ctx context.Context, from, to *world.Node) {
 	}
 	context.AfterFunc(ctx, func() { _ = stream.Reset() })
 
+	// The flood first fills the stream's window, which takes seconds of CPU time with the smallest messages.
+	padding := make([]byte, check.ByTier(checkpoint.NoteBytesMax/2, 0))
 	for i := 0; err == nil; i++ {
-		forgery := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: fmt.Append(nil, i)}
+		forgery := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: fmt.Append(padding, i)}
 		frame := &attester.DirectMessage{Region: from.Region, Message: forgery.Encode()}
 		err = p2p.WriteMessage(stream, attester.DirectBytesMax, frame)
 	}
@@ -352,7 +364,7 @@ func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
 
 // Votes are cast in order, so a lost checkpoint blocks the later ones until it is sent again.
 func TestWaitingClient_IsServedUnderLoadWithoutDirectPath(t *testing.T) {
-	withTestbed(t, nearRegions, func(t *testing.T, w *testbed) {
+	withTestbed(t, smallNearRegions, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 			if world.CarriesSignatures(proto) {
@@ -372,7 +384,7 @@ func TestWaitingClient_IsServedUnderLoadWithoutDirectPath(t *testing.T) {
 		defer load.Wait()
 		defer cancel()
 
-		if took := w.longestWait(t, w.Leader("a"), 20); took > 3*time.Second {
+		if took := w.longestWait(t, w.Leader("a"), check.ByTier(10, 20)); took > 3*time.Second {
 			t.Errorf("the longest wait was %v, want a few turns of gossip", took)
 		}
 		w.Impair("only gossip", nil)

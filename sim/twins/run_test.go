@@ -8,57 +8,75 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each
-// schedule that `bizra-sim --scenario twins` finds. The last column is what a run must reach, so that it cannot pass by
-// doing nothing.
+// keptSchedule is an attack that once succeeded, or one that must raise an alarm.
+type keptSchedule struct {
+	name, schedule string
+	reaches        string // what the run must reach, so that it cannot pass by doing nothing
+}
+
+// TestKeptSchedules runs the regression schedules. Add a line for each one that `bizra-sim --scenario twins` finds.
 func TestKeptSchedules(t *testing.T) {
-	for _, kept := range []struct{ name, schedule, reaches string }{
+	quick := []keptSchedule{
 		{"equivocation", "initial:4 twin:0 write:0:1 write:1:1 show:1:b", "alarm: evidence"},
 		{"a ledger begins again", "initial:4 write:0:2 fork:0 write:1:1 age:1 show:1:all wait:15", "alarm: refuses"},
 		{"the initial region certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
-		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
 		{"a region loses its mirror after a vote", "initial:4 twin:0 write:1:1 twin:0 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a Byzantine region was readmitted"},
-		{"a region of three voters requests readmission", "initial:4 voters:3 write:0:1 backup:0 readmit catchup show:0:all", "a Byzantine region was readmitted"},
 		{"a clock runs ahead", "initial:4 age:0", "a copy pruned"},
 		{"an operator uses the keys of others", "fork:0 operate:1:b:3 operate:0:b:3", "a Byzantine operator changed its ledger"},
 		{"a region is reverted", "initial:4 revert:b", "a reverted region stopped"},
-		{"three voters are reverted", "initial:4 voters:3 revert:b", "a reverted region stopped"},
 		{"one voter is reverted", "initial:4 voters:3 stale:b", "a stale voter stayed down"},
 		{"a liar serves a false mirror to a recovery", "initial:4 twin:0 write:1:10 recover:b:1", "a liar served a false mirror"},
+		{"a region leaves", "initial:4 join leave:b", "a region left"},
+		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
+		{"a liar adds entries after the approvals", "initial:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
+		{"a liar demands certificates for two forks", "initial:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region sent messages directly"},
+		{"honest regions prune", "initial:4 keep:3 away:c days:6", "an honest region pruned"},
+	}
+
+	// These are more expensive variants of the schedules above.
+	secondTier := []keptSchedule{
+		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
+		{"a region of three voters requests readmission", "initial:4 voters:3 write:0:1 backup:0 readmit catchup show:0:all", "a Byzantine region was readmitted"},
+		{"three voters are reverted", "initial:4 voters:3 revert:b", "a reverted region stopped"},
 		{"a recovery follows the documents", "fork:0 age:1 rekey:c recover:b:1", "a recovery restored the attested entries"},
 		{"a recovery finds only pruned mirrors", "initial:4 keep:3 days:6 recover:b:0", "a recovery imported a snapshot"},
-		{"a region leaves", "initial:4 join leave:b", "a region left"},
 		{"a region misses three changes", "liar:d away:a join leave:c join", "a region left"},
 		{"a liar withholds the report that it needs", "away:d join leave:e hide:all", "a region left"},
 		{"a liar withholds its votes too", "serve:0:all away:d join leave:e hide:all", "a region left"},
 		{"a certificate replaces that report", "away:d join leave:b wait:10 hide:all", "a region left"},
-		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
 		{"a region is partitioned during two changes", "cut:c rekey:b rekey:d join leave:e", "a region left"},
-		{"a liar adds entries after the approvals", "initial:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
 		{"a region finds its disks again", "liar:d recover:b:0 join leave:a", "a recovery restored the attested entries"},
 		{"a region loses its disks", "regions:7 initial:7 delays:2 recover:b:0 rekey:c", "a recovered region was readmitted"},
-		{"a liar demands certificates for two forks", "initial:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region sent messages directly"},
 		{"clients wait while a liar hides", "initial:4 voters:3 read-replicas:1 hide:all await:b:30", "an honest region sent messages directly"},
-		{"honest regions prune", "initial:4 keep:3 away:c days:6", "an honest region pruned"},
-	} {
+	}
+
+	for _, kept := range quick {
+		t.Run(kept.name, kept.run)
+	}
+	for _, kept := range secondTier {
 		t.Run(kept.name, func(t *testing.T) {
-			schedule, err := ParseSchedule(kept.schedule)
-			check.NoError(t, err)
-
-			result, err := Run(schedule, nil)
-			t.Logf("bizra-sim --scenario twins --schedule '%s'\n%s", schedule, strings.Join(result.Steps, "\n"))
-			check.NoError(t, err)
-
-			for _, v := range result.Violations {
-				t.Errorf("violated: %s: %s", v.Invariant, v.What)
-			}
-			if kept.reaches != reachedConfirmation && slices.Contains(result.Reached, reachedConfirmation) {
-				t.Errorf("the run reached %q, want it to need no operators", reachedConfirmation)
-			}
-			if !slices.Contains(result.Reached, kept.reaches) {
-				t.Errorf("the run reached %q, want %q among them", result.Reached, kept.reaches)
-			}
+			check.E2E(t)
+			kept.run(t)
 		})
+	}
+}
+
+func (k keptSchedule) run(t *testing.T) {
+	schedule, err := ParseSchedule(k.schedule)
+	check.NoError(t, err)
+
+	result, err := Run(schedule, nil)
+	t.Logf("bizra-sim --scenario twins --schedule '%s'\n%s", schedule, strings.Join(result.Steps, "\n"))
+	check.NoError(t, err)
+
+	for _, v := range result.Violations {
+		t.Errorf("violated: %s: %s", v.Invariant, v.What)
+	}
+	if k.reaches != reachedConfirmation && slices.Contains(result.Reached, reachedConfirmation) {
+		t.Errorf("the run reached %q, want it to need no operators", reachedConfirmation)
+	}
+	if !slices.Contains(result.Reached, k.reaches) {
+		t.Errorf("the run reached %q, want %q among them", result.Reached, k.reaches)
 	}
 }

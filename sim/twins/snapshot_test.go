@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // statusOfA returns what a node reports about region a.
@@ -37,6 +38,10 @@ func TestSnapshot_VoteIsNeverReportedAsCertificate(t *testing.T) {
 		"b": "rekey:c @lose catchup serve:1:b",
 	} {
 		t.Run(victim, func(t *testing.T) {
+			if victim == "b" {
+				check.E2E(t)
+			}
+
 			var fork checkpoint.TreeHead
 			line := "initial:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
 				" wait:60 @check"
@@ -112,6 +117,7 @@ func snapshotWithVoteOfB(r *runner, fork *world.Twin) (head checkpoint.TreeHead,
 // and still trusts version 2, under which the signature of a is enough. It must not import a's invented snapshot, or
 // vouch for it when region e joins.
 func TestSnapshot_StaleVoterImportsNoForgery(t *testing.T) {
+	check.E2E(t)
 	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join wait:0 join write:0:1 " +
 		"@start wait:60 @check @reconnect show:0:b wait:30 catchup fresh:1 join catchup wait:60 @check"
 
