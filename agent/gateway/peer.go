@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// The region takes no text above [attachment.TextBytesMax], so the newest longer receipts stay on this machine.
+// The region takes no attachment above [attachment.TextBytesMax], so the newest longer receipts stay on this machine.
 const (
 	dirReceipts = "receipts"
 	receiptsMax = 100

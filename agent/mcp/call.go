@@ -130,10 +130,10 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 			return nil, denial(req, "The user declined this call.")
 		case asked:
 			// The question was the proxy's own, so the server must not get the response.
-			members := only(req.all, func(string) bool { return true })
-			members["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
+			fields := only(req.all, func(string) bool { return true })
+			fields["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
 			p.mu.Lock()
-			req.line = encode(members)
+			req.line = encode(fields)
 			p.mu.Unlock()
 		}
 	}

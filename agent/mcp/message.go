@@ -156,13 +156,13 @@ func names(v pci.Value) (all []string) {
 
 // only returns the fields of an object for which keep is true.
 func only(v pci.Value, keep func(name string) bool) object {
-	members := object{}
-	for _, m := range v.Fields() {
-		if keep(m.Name) {
-			members[m.Name] = m.Value
+	fields := object{}
+	for _, field := range v.Fields() {
+		if keep(field.Name) {
+			fields[field.Name] = field.Value
 		}
 	}
-	return members
+	return fields
 }
 
 // eachLine calls each with every line, without its line feed, until the input ends or each returns false.

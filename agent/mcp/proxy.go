@@ -387,9 +387,9 @@ func skim(line []byte) (id pci.Value, method string, isRPC bool) {
 }
 
 // encode returns a message of the proxy's own.
-func encode(members object) []byte {
-	members["jsonrpc"] = "2.0"
-	line, _ := json.Marshal(members) //nolint:errchkjson // it has only JSON values
+func encode(fields object) []byte {
+	fields["jsonrpc"] = "2.0"
+	line, _ := json.Marshal(fields) //nolint:errchkjson // it has only JSON values
 	return line
 }
 

@@ -57,7 +57,7 @@ const maxOutputDefault = 4096
 // Options configure a [Registry].
 type Options struct {
 	Dir    string                              // the home, which has the cache
-	Config func() (*Config, error)             // returns the configuration in force; it is called for each request
+	Config func() (*Config, error)             // returns the active configuration; it is called for each request
 	Peer   func(addr string) http.RoundTripper // returns the transport to a peer; nil if this process reaches no peers
 }
 

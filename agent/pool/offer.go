@@ -75,9 +75,9 @@ func (o *Offer) send(ctx context.Context, api dialect.API, body []byte) (*http.R
 	return o.RoundTrip(r)
 }
 
-// allowedMembers lists the fields that a request of an API may have. Backends have many more, with which a caller
+// allowedFields lists the fields that a request of an API may have. Backends have many more, with which a caller
 // could load an adapter, run a template of its own, or take the slot of another caller.
-func allowedMembers(api dialect.API) []string {
+func allowedFields(api dialect.API) []string {
 	const generate = "model stream temperature top_p top_k tools tool_choice metadata service_tier "
 	const openAI = generate + "user safety_identifier prompt_cache_key store parallel_tool_calls "
 	return strings.Fields(map[dialect.API]string{
@@ -92,19 +92,19 @@ func allowedMembers(api dialect.API) []string {
 
 // prepare returns what the backend gets for the request in a receipt, or refuses that request.
 func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *reply) {
-	var members map[string]json.RawMessage
+	var fields map[string]json.RawMessage
 	var all map[string]any
 	body := []byte(signed.Request)
 	req, err := dialect.Read(api, body)
 	if err == nil {
-		err = cmp.Or(json.Unmarshal(body, &members), json.Unmarshal(body, &all))
+		err = cmp.Or(json.Unmarshal(body, &fields), json.Unmarshal(body, &all))
 	}
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%.200v", err)
 	}
 
-	allowed := allowedMembers(api)
-	for name := range members {
+	allowed := allowedFields(api)
+	for name := range fields {
 		if !slices.Contains(allowed, name) {
 			return nil, refuse(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
 				name)
@@ -114,7 +114,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	switch {
 	case req.Model != o.Model:
 		return nil, refuse(http.StatusNotFound, "this provider only shares model %q", o.Model)
-	case req.NamesURLOrFile() || hasMember(all, refersOutside):
+	case req.NamesURLOrFile() || hasField(all, refersOutside):
 		return nil, refuse(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
 			"send the content inline")
 	case req.Pinned || req.NamesStoredObject():
@@ -122,10 +122,10 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 			"stored or signed: start a new conversation")
 	case req.Choices > 1:
 		return nil, refuse(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
-	case !fewCandidates(members["top_logprobs"]) || !fewCandidates(members["logprobs"]):
+	case !fewCandidates(fields["top_logprobs"]) || !fewCandidates(fields["logprobs"]):
 		return nil, refuse(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
 			"lower %q", candidatesMax, "top_logprobs")
-	case !callersTools(members["tools"]):
+	case !callersTools(fields["tools"]):
 		return nil, refuse(http.StatusBadRequest, "shared models do not run tools on the provider: "+
 			"declare only functions")
 	case hasRegexp(all):
@@ -177,7 +177,7 @@ func hasRegexp(request map[string]any) bool {
 		if name == "messages" || name == "input" || name == "metadata" {
 			matches = declaresRegexp // the arguments of an earlier call, such as a pattern for grep, are only text
 		}
-		if hasMember(value, matches) {
+		if hasField(value, matches) {
 			return true
 		}
 	}
@@ -186,7 +186,7 @@ func hasRegexp(request map[string]any) bool {
 
 // declaresRegexp reports whether a field of a message declares tools that have a regular expression.
 func declaresRegexp(name string, value any) bool {
-	return strings.EqualFold(name, "tools") && hasMember(value, isRegexp)
+	return strings.EqualFold(name, "tools") && hasField(value, isRegexp)
 }
 
 // isRegexp reports whether a field of a schema or a format has a regular expression, or a grammar, which can contain
@@ -208,14 +208,14 @@ func isRegexp(name string, value any) bool {
 	return false
 }
 
-// hasMember reports whether an object in v has a field that matches.
-func hasMember(v any, matches func(name string, value any) bool) bool {
+// hasField reports whether an object in v has a field that matches.
+func hasField(v any, matches func(name string, value any) bool) bool {
 	switch v := v.(type) {
 	case []any:
-		return slices.ContainsFunc(v, func(item any) bool { return hasMember(item, matches) })
+		return slices.ContainsFunc(v, func(item any) bool { return hasField(item, matches) })
 	case map[string]any:
-		for name, member := range v {
-			if matches(name, member) || hasMember(member, matches) {
+		for name, value := range v {
+			if matches(name, value) || hasField(value, matches) {
 				return true
 			}
 		}

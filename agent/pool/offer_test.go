@@ -179,7 +179,7 @@ func FuzzRequest(f *testing.F) {
 			n, isNumber := value.(float64)
 			isLimit := isNumber && strings.HasPrefix(name, "max_")
 			limited = limited || isLimit
-			if !slices.Contains(allowedMembers(dialect.Chat), name) || isLimit && (n < 1 || n > 64) {
+			if !slices.Contains(allowedFields(dialect.Chat), name) || isLimit && (n < 1 || n > 64) {
 				t.Errorf("%s reaches the backend with %s: %v", body, name, value)
 			}
 		}

@@ -169,7 +169,7 @@ func (t *tab) pay(ctx context.Context, show func(payment) (reply, error)) (reply
 	bank := t.Wallet.connect()
 	defer bank.Close()
 
-	// If the region refuses an earlier call's payment for good, a new one takes its place.
+	// If the region permanently refuses an earlier call's payment, a new one takes its place.
 	envelope, err := t.submitPending(ctx, bank)
 	if _, void := errors.AsType[unpaidError](err); err != nil && !void {
 		return reply{}, err

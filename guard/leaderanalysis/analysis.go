@@ -36,8 +36,8 @@ func New(policy *constitution.Policy) *Analyzer {
 
 // Analyze analyzes payload.data of a session.transition with its attachments. It returns nil if the step is not a tool
 // call, or if its input is private. Conditions read signedMicros, the envelope's timestamp, as now.
-func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Attachment, signedMicros int64) *outcome.Analysis {
-	return a.engine.Analyze(a.policy, data, texts, signedMicros, nil)
+func (a *Analyzer) Analyze(data pci.Value, attachments []attachment.Attachment, signedMicros int64) *outcome.Analysis {
+	return a.engine.Analyze(a.policy, data, attachments, signedMicros, nil)
 }
 
 // Engine analyzes calls under changing policies, for a leader or an auditor. It is safe for concurrent use.
@@ -49,16 +49,16 @@ type Engine struct {
 func NewEngine() *Engine { return &Engine{conditions: condition.NewCache()} }
 
 // Applies reports whether [Engine.Analyze] would return an analysis. It runs in linear time.
-func (*Engine) Applies(data pci.Value, texts []attachment.Attachment) bool {
-	return readStep(data, texts).isDisclosedCall()
+func (*Engine) Applies(data pci.Value, attachments []attachment.Attachment) bool {
+	return readStep(data, attachments).isDisclosedCall()
 }
 
 // Analyze is like [Analyzer.Analyze] but uses the given policy. If yield is non-nil, it is called frequently and may
 // block to let other work run. Yielding does not affect the result.
 func (e *Engine) Analyze(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64, yield func(),
+	policy *constitution.Policy, data pci.Value, attachments []attachment.Attachment, signedMicros int64, yield func(),
 ) (result *outcome.Analysis) {
-	signed := readStep(data, texts)
+	signed := readStep(data, attachments)
 	if !signed.isDisclosedCall() {
 		return nil
 	}

@@ -20,7 +20,7 @@ type step struct {
 	attachments                 map[[sha256.Size]byte]string
 }
 
-func readStep(data pci.Value, texts []attachment.Attachment) *step {
+func readStep(data pci.Value, attachments []attachment.Attachment) *step {
 	const usualFields = 12
 
 	signed := &step{data: data}
@@ -39,9 +39,9 @@ func readStep(data pci.Value, texts []attachment.Attachment) *step {
 		}
 	}
 
-	signed.attachments = make(map[[sha256.Size]byte]string, len(texts))
-	for i := range texts {
-		signed.attachments[texts[i].Sum()] = texts[i].Text
+	signed.attachments = make(map[[sha256.Size]byte]string, len(attachments))
+	for i := range attachments {
+		signed.attachments[attachments[i].Sum()] = attachments[i].Text
 	}
 	return signed
 }

@@ -33,12 +33,12 @@ var ErrDiffers = errors.New("the leader's analysis does not match the call")
 func IsDifferent(result string) bool { return strings.HasPrefix(result, "NOT CONFIRMED") }
 
 // Replay verifies the analysis recorded in a tool call's ledger entry. recorded is nil if the entry has no analysis,
-// and texts holds the available attachments. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
+// and attachments holds those that are available. The result is a phrase such as [Confirmed]. Errors wrap [ErrDiffers].
 func (e *Engine) Replay(
-	policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64,
+	policy *constitution.Policy, data pci.Value, attachments []attachment.Attachment, signedMicros int64,
 	recorded *outcome.Analysis,
 ) (result string, err error) {
-	signed := readStep(data, texts)
+	signed := readStep(data, attachments)
 	switch {
 	case attachment.IsPrivate(signed.input) && recorded == nil:
 		return Private, nil
@@ -51,12 +51,13 @@ func (e *Engine) Replay(
 	if !signed.isDisclosedCall() {
 		return Unavailable, nil
 	}
-	if attached := attachment.Find(texts, signed.input); attached != nil && attachment.HidesArguments(attached.Text) {
+	if attached := attachment.Find(attachments, signed.input); attached != nil &&
+		attachment.HidesArguments(attached.Text) {
 		return "", fmt.Errorf("%w: the leader accepted an input that contains a digest", ErrDiffers)
 	}
 
 	_, hasDirectories := signed.jsonOf(signed.folders)
-	repeated := e.Analyze(policy, data, texts, signedMicros, nil)
+	repeated := e.Analyze(policy, data, attachments, signedMicros, nil)
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case factsOf(repeated) == factsOf(recorded):

@@ -62,7 +62,7 @@ type Response struct {
 	Truncated    bool // a limit of tokens cut the answer or the prompt
 	BadArguments bool // the arguments of a tool call are not valid JSON
 
-	// Receipt is a peer's signed receipt as JSON, or nil. The region keeps it as an erasable text, up to
+	// Receipt is a peer's signed receipt as JSON, or nil. The region keeps it as an erasable attachment, up to
 	// [attachment.TextBytesMax].
 	Receipt       []byte
 	ReceiptDigest string

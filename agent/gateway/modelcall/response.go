@@ -78,7 +78,7 @@ func (t *Ticket) describe(current *homedir.Home, response *Response, facts *wire
 	facts.Request = *t.digest
 	facts.Response = result.response.Digest
 
-	// One submission must have room for all three texts.
+	// One submission must have room for all three attachments.
 	receiptSize := len(pci.AppendString(nil, string(response.Receipt)))
 	if receiptSize <= receiptEscapedMax {
 		result.receipt = string(response.Receipt)

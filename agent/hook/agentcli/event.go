@@ -145,18 +145,18 @@ func (e *Event) HistoryFile() string {
 	return cli.transcriptOf(cli, env, e.Session)
 }
 
-func (e *Event) read(members fields) error {
-	if err := e.readNames(members); err != nil {
+func (e *Event) read(object fields) error {
+	if err := e.readNames(object); err != nil {
 		return err
 	}
 	if e.CLI == "" {
-		e.CLI = recognize(members)
+		e.CLI = recognize(object)
 	}
 	if e.Kind == Prompt {
-		e.readPrompt(members)
+		e.readPrompt(object)
 	}
 	if e.Kind == SessionBegin {
-		source, _ := members.text("source") // what is no text names no earlier session
+		source, _ := object.text("source") // what is no text names no earlier session
 		e.Continues = source == "resume" || source == "fork"
 	}
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
@@ -166,7 +166,7 @@ func (e *Event) read(members fields) error {
 		return fmt.Errorf("%s requires tool_name", e.Name)
 	}
 
-	input := members.raw("tool_input")
+	input := object.raw("tool_input")
 	if input == nil {
 		input = []byte("{}")
 	}
@@ -176,7 +176,7 @@ func (e *Event) read(members fields) error {
 		return fmt.Errorf("tool_input: %w", err)
 	}
 	if e.Kind == AfterTool {
-		e.readResult(members)
+		e.readResult(object)
 	}
 	return nil
 }

@@ -210,10 +210,10 @@ type answer struct {
 // encoding/json would also fill a struct from a field "Delta", which no client reads.
 func readAnswer(body []byte) (a answer) {
 	events := []string{"data:" + string(body)}
-	member := "message"
+	field := "message"
 	if !json.Valid(body) {
 		events = strings.Split(strings.ReplaceAll(string(body), "\r", "\n"), "\n")
-		member = "delta"
+		field = "delta"
 	}
 
 	var text strings.Builder
@@ -234,7 +234,7 @@ func readAnswer(body []byte) (a answer) {
 		choices, _ := chunk["choices"].([]any)
 		for _, c := range choices {
 			choice, _ := c.(map[string]any)
-			a.readChoice(choice, member, &text)
+			a.readChoice(choice, field, &text)
 			a.other = a.other || len(choices) > 1
 		}
 	}

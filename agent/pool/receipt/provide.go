@@ -29,14 +29,14 @@ const (
 // plan returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
 // allows no audit. The auditor calls it too, so a provider cannot choose either.
 func (r *Receipt) plan() (Sampling, map[string]any, error) {
-	var members map[string]json.RawMessage
-	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &members) != nil {
+	var fields map[string]json.RawMessage
+	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &fields) != nil {
 		return Sampling{}, nil, errors.New("llama.cpp reports log probabilities only for Chat Completions")
 	}
 
 	body := map[string]any{}
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		value := string(members[name])
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		value := string(fields[name])
 		oneChoice := name == "n" && value == "1"
 		noPenalty := strings.HasSuffix(name, "_penalty") && value == "0"
 
@@ -47,15 +47,15 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 		if !slices.Contains(strings.Fields(auditable), name) {
 			return Sampling{}, nil, fmt.Errorf("the request contains the field %.40q", name)
 		}
-		body[name] = members[name]
+		body[name] = fields[name]
 	}
 
-	if !onlyText(members["messages"]) {
+	if !onlyText(fields["messages"]) {
 		return Sampling{}, nil, errors.New("the request contains a message with non-text content")
 	}
 
 	number := func(name string, otherwise float64) float64 {
-		_ = json.Unmarshal(members[name], &otherwise)
+		_ = json.Unmarshal(fields[name], &otherwise)
 		return otherwise
 	}
 

@@ -30,7 +30,7 @@ import (
 
 const (
 	// BytesMax is the size limit of a receipt. It needs about 1.5 KB, the request, 6 bytes for each token of the
-	// prompt, and 120 for each token of the answer. So a receipt can be larger than one text beside a proof.
+	// prompt, and 120 for each token of the answer. So a receipt can be larger than one attachment.
 	BytesMax = 4 << 20
 
 	domain = "bizra-inference-receipt-v1:"
@@ -198,10 +198,10 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *wire.C
 			"or check `bizra status`")
 	}
 
-	texts, err := region.Attachments(ctx, call.ResponseDigest, token)
+	attachments, err := region.Attachments(ctx, call.ResponseDigest, token)
 	hasDigest := func(a attachment.Attachment) bool { return Digest([]byte(a.Text)) == digest }
-	if i := slices.IndexFunc(texts, hasDigest); i >= 0 {
-		return []byte(texts[i].Text), nil
+	if i := slices.IndexFunc(attachments, hasDigest); i >= 0 {
+		return []byte(attachments[i].Text), nil
 	} else if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return nil, err
 	}
