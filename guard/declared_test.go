@@ -7,27 +7,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 )
 
-func defaultGuard(t *testing.T) (*guard.Guard, []effect.Rule) {
-	t.Helper()
-	c, err := constitution.Default()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return guard.New(guard.Config{Labels: c.Labels}), c.Rules
-}
-
-func TestDeclaredTools(t *testing.T) {
+func TestDeclaration_DeterminesEffects(t *testing.T) {
 	const (
 		reads   = `{"does":"reads"}`
 		changes = `{"does":"changes"}`
 		dry     = `{"does":"deletes","arguments":{"dry_run":"dry_run"}}`
 	)
-	g, rules := defaultGuard(t)
+	g, rules := defaultGuardAndRules(t)
 	for _, c := range []struct{ tool, declared, input, rule string }{
 		// Honest declarations, and harmless tools whose names mislead.
 		{"create_ticket", changes, `{"title":"Delete my account"}`, ""},
@@ -102,8 +92,8 @@ func TestDeclaredTools(t *testing.T) {
 	}
 }
 
-func TestAnnotationOnlyAdds(t *testing.T) {
-	g, _ := defaultGuard(t)
+func TestAnnotation_OnlyAddsEffects(t *testing.T) {
+	g, _ := defaultGuardAndRules(t)
 	for tool, want := range map[string]string{
 		"get_it":     "[use a tool with unknown effects change a remote service]",
 		"send_money": "[move money (a guess) change a remote service]",
@@ -114,7 +104,7 @@ func TestAnnotationOnlyAdds(t *testing.T) {
 	}
 }
 
-func TestInvalidDeclarations(t *testing.T) {
+func TestDeclaration_RejectsInvalidFields(t *testing.T) {
 	longest := strings.Repeat("n", effect.ArgumentBytesMax)
 	most := slices.Repeat([]string{longest}, effect.DeclaredMax)
 	if err := (&effect.Declaration{Keep: most}).Validate(); err != nil {

@@ -16,12 +16,14 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/internal/lexicon"
 )
 
-// shop is the folder of a project with migrations, links to them and a remote. Its branch main is checked out.
-type shop string
+// testProject is the directory of a project with migrations, links to them and a remote. Its branch main is checked
+// out.
+type testProject string
 
-func newShop(t *testing.T) shop {
+func newTestProject(t *testing.T) testProject {
 	t.Helper()
 	files := map[string]string{
 		"db/migrations/001.sql": "x",
@@ -30,27 +32,27 @@ func newShop(t *testing.T) shop {
 		"ship.sh":               "git push origin main",
 		"change.diff":           "--- a/db/migrations/001.sql\n+++ b/db/migrations/001.sql\n",
 	}
-	dir, err := filepath.EvalSymlinks(repository(t, files))
+	dir, err := filepath.EvalSymlinks(newRepository(t, files))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	git(t, dir, "branch", "-M", "main")
-	git(t, dir, "branch", "fix/main-menu")
-	git(t, dir, "remote", "add", "paste", "git@pastebin.com:a/b.git")
-	git(t, dir, "worktree", "add", "-q", "-b", "topic", dir+"-topic")
+	runGit(t, dir, "branch", "-M", "main")
+	runGit(t, dir, "branch", "fix/main-menu")
+	runGit(t, dir, "remote", "add", "paste", "git@pastebin.com:a/b.git")
+	runGit(t, dir, "worktree", "add", "-q", "-b", "topic", dir+"-topic")
 	for link, target := range map[string]string{"link": "db/migrations", "first": "db/migrations/001.sql"} {
 		if err := os.Symlink(target, dir+"/"+link); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return shop(dir)
+	return testProject(dir)
 }
 
 // effects examines a command, or a tool with its arguments as JSON. Time stands still, because the disk has a deadline.
-func (s shop) effects(t *testing.T, labels map[string][]string, text string) (effects []effect.Effect) {
+func (s testProject) effects(t *testing.T, labels map[string][]string, text string) (effects []effect.Effect) {
 	t.Helper()
-	call := bash(text)
+	call := bashCall(text)
 	if tool, arguments, found := strings.Cut(text, ` {"`); found && !strings.Contains(tool, " ") {
 		call = guard.Call{Tool: tool}
 		if err := json.Unmarshal([]byte(`{"`+arguments), &call.Input); err != nil {
@@ -67,8 +69,8 @@ func (s shop) effects(t *testing.T, labels map[string][]string, text string) (ef
 	return effects
 }
 
-// stops reports whether a rule for a label with these patterns matches a call.
-func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) bool {
+// isDeniedByLabel reports whether a rule for a label with these patterns matches a call.
+func (s testProject) isDeniedByLabel(t *testing.T, match effect.Match, patterns, text string) bool {
 	t.Helper()
 	match.Label = []string{"mine"}
 	effects := s.effects(t, map[string][]string{"mine": strings.Fields(patterns)}, text)
@@ -113,16 +115,18 @@ var (
 	}
 )
 
-func pick[T ~string](t *rapid.T, values ...T) T { return rapid.SampledFrom(values).Draw(t, "choice") }
+func drawOne[T ~string](t *rapid.T, values ...T) T {
+	return rapid.SampledFrom(values).Draw(t, "choice")
+}
 
-// changeOf draws a call that changes a file, with one of the file's spellings.
-func (s shop) changeOf(t *rapid.T, file string) string {
-	template := pick(t, fileChanges...)
-	file = strings.Replace(file, "db/migrations", pick(t, "db/migrations", "link", "link/../migrations"), 1)
-	file = strings.ReplaceAll(file, "/", pick(t, "/", "//", "/./"))
+// drawFileChange draws a call that changes a file, with one of the file's spellings.
+func (s testProject) drawFileChange(t *rapid.T, file string) string {
+	template := drawOne(t, fileChanges...)
+	file = strings.Replace(file, "db/migrations", drawOne(t, "db/migrations", "link", "link/../migrations"), 1)
+	file = strings.ReplaceAll(file, "/", drawOne(t, "/", "//", "/./"))
 
 	name := filepath.Base(string(s))
-	folder := pick(t, "", "./", "src/../", string(s)+"/", "~/"+name+"/", "../"+name+"/")
+	folder := drawOne(t, "", "./", "src/../", string(s)+"/", "~/"+name+"/", "../"+name+"/")
 	if isCommand := !strings.Contains(template, `{"`); isCommand && rapid.Bool().Draw(t, "cd") {
 		head, rest, _ := strings.Cut(file, "/")
 		return "cd " + folder + head + " && { " + strings.ReplaceAll(template, "FILE", "./"+rest) + "; }"
@@ -130,34 +134,34 @@ func (s shop) changeOf(t *rapid.T, file string) string {
 	return strings.ReplaceAll(template, "FILE", folder+file)
 }
 
-func TestEverySpellingGetsOneVerdict(t *testing.T) {
-	project := newShop(t)
+func TestLabels_MatchEverySpellingOfTarget(t *testing.T) {
+	project := newTestProject(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		check := func(match effect.Match, patterns, call string, want bool) {
-			if got := project.stops(t, match, patterns, call); got != want {
+			if got := project.isDeniedByLabel(t, match, patterns, call); got != want {
 				rt.Fatalf("the rule for %s stops %s: %t, want %t", patterns, call, got, want)
 			}
 		}
 
-		pattern := pick(rt, migrationPatterns...)
-		check(anyChange, pattern, project.changeOf(rt, "db/migrations/001.sql"), true)
-		check(anyChange, pattern, project.changeOf(rt, "src/a.go"), false)
+		pattern := drawOne(rt, migrationPatterns...)
+		check(anyChange, pattern, project.drawFileChange(rt, "db/migrations/001.sql"), true)
+		check(anyChange, pattern, project.drawFileChange(rt, "src/a.go"), false)
 
-		connection := pick(rt, connections...)
-		same := pick(rt, "pastebin.com", "PasteBin.COM", "pastebin.com.", "www.pastebin.com", "pastebin%2ecom",
+		connection := drawOne(rt, connections...)
+		same := drawOne(rt, "pastebin.com", "PasteBin.COM", "pastebin.com.", "www.pastebin.com", "pastebin%2ecom",
 			"203.0.113.7", "3405803783", "0xcb.0.0161.7")
-		other := pick(rt, "notpastebin.com", "pastebin.com.example.org", "203.0.113.70")
+		other := drawOne(rt, "notpastebin.com", "pastebin.com.example.org", "203.0.113.70")
 		check(effect.Match{}, "pastebin.com 203.0.113.7", strings.ReplaceAll(connection, "HOST", same), true)
 		check(effect.Match{}, "pastebin.com 203.0.113.7", strings.ReplaceAll(connection, "HOST", other), false)
 
-		push := pick(rt, pushes...)
-		check(anyPush, "main release/*", strings.ReplaceAll(push, "BRANCH", pick(rt, "main", "release/1")), true)
+		push := drawOne(rt, pushes...)
+		check(anyPush, "main release/*", strings.ReplaceAll(push, "BRANCH", drawOne(rt, "main", "release/1")), true)
 		check(anyPush, "main release/*", strings.ReplaceAll(push, "BRANCH", "fix/main-menu"), false)
 	})
 }
 
-func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
-	project := newShop(t)
+func TestLabels_AddingLabelOrRuleNeverWeakens(t *testing.T) {
+	project := newTestProject(t)
 	base, err := constitution.Default()
 	if err != nil {
 		t.Fatal(err)
@@ -169,23 +173,23 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 
 	rapid.Check(t, func(rt *rapid.T) {
 		calls := []string{
-			pick(rt, "rsync -a package.json db-prod:/srv", "ssh billing-prod systemctl restart nginx", "rm db-prod.db"),
-			targets.Replace(pick(rt, slices.Concat(fileChanges, connections, pushes)...)),
+			drawOne(rt, "rsync -a package.json db-prod:/srv", "ssh billing-prod systemctl restart nginx", "rm db-prod.db"),
+			targets.Replace(drawOne(rt, slices.Concat(fileChanges, connections, pushes)...)),
 		}
-		call := pick(rt, calls...)
+		call := drawOne(rt, calls...)
 		labels := maps.Clone(base.Labels)
 		rules := slices.Clone(base.Rules)
 		before := effect.Decide(rules, effect.Call{Effects: project.effects(t, labels, call)}).Verdict
 
 		for step := range 6 {
 			if rapid.Bool().Draw(rt, "adds a label") {
-				labels[fmt.Sprint(pick(rt, "a", "z"), step)] = []string{pick(rt, patterns...), pick(rt, patterns...)}
+				labels[fmt.Sprint(drawOne(rt, "a", "z"), step)] = []string{drawOne(rt, patterns...), drawOne(rt, patterns...)}
 			} else {
 				rules = slices.Insert(rules, 0, effect.Rule{
-					Decision: effect.Verdict(pick(rt, "ask", "deny")),
+					Decision: effect.Verdict(drawOne(rt, "ask", "deny")),
 					Match: effect.Match{
-						Does:  []effect.Verb{pick(rt, effect.Verbs()...), "write"},
-						Label: []string{pick(rt, slices.Sorted(maps.Keys(labels))...)},
+						Does:  []effect.Verb{drawOne(rt, effect.Verbs()...), "write"},
+						Label: []string{drawOne(rt, slices.Sorted(maps.Keys(labels))...)},
 					},
 				})
 			}
@@ -206,8 +210,8 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 	}
 }
 
-func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
-	project := newShop(t)
+func TestLabels_MatchIndirectTargets(t *testing.T) {
+	project := newTestProject(t)
 	for _, c := range []struct {
 		match            effect.Match
 		patterns         []string
@@ -320,7 +324,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 		for _, pattern := range c.patterns {
 			for _, call := range slices.Concat(c.stopped, c.allowed) {
 				want := slices.Contains(c.stopped, call)
-				if got := project.stops(t, c.match, pattern, call); got != want {
+				if got := project.isDeniedByLabel(t, c.match, pattern, call); got != want {
 					t.Errorf("the rule for %s stops %s: %t, want %t", pattern, call, got, want)
 				}
 			}
@@ -328,8 +332,8 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 	}
 }
 
-func TestPatternsAgreeWithGit(t *testing.T) {
-	project := newShop(t)
+func TestLabels_PatternsMatchLikeGitignore(t *testing.T) {
+	project := newTestProject(t)
 	files := strings.Fields("x.sql a/x.sql a/b/x.sql b/a/x.sql a/b/c/y.md a/y.md a/z.md b/a ab/1.txt a/.x {a,b}")
 
 	for _, patterns := range []string{
@@ -348,32 +352,32 @@ func TestPatternsAgreeWithGit(t *testing.T) {
 			if patterns == "a" && file == "{a,b}" {
 				want = true // a plain word also matches a word in a name
 			}
-			if got := project.stops(t, anyChange, patterns, "touch '"+file+"'"); got != want {
+			if got := project.isDeniedByLabel(t, anyChange, patterns, "touch '"+file+"'"); got != want {
 				t.Errorf("%s matches %s: %t, want %t", patterns, file, got, want)
 			}
 		}
 	}
 }
 
-func TestLimitsHideNoLabel(t *testing.T) {
-	project := newShop(t)
+func TestLabels_LimitsHideNoLabel(t *testing.T) {
+	project := newTestProject(t)
 
 	labels := map[string][]string{}
 	for i := range constitution.LabelsMax {
 		labels[fmt.Sprint("l", i)] = []string{fmt.Sprint("f", i)}
 	}
-	files := numbered("f%d ", constitution.LabelsMax)
+	files := repeatNumbered("f%d ", constitution.LabelsMax)
 	effects := project.effects(t, labels, "rm "+files+"; cat "+files)
 	if len(effects) != 2 || len(effects[1].Labels.Names()) != len(labels) {
 		t.Errorf("64 labeled effects became %v, want two with all labels", effects)
 	}
 
-	if !project.stops(t, anyChange, "db/migrations/", "cat "+numbered("a%d ", 600)+"; touch first") {
+	if !project.isDeniedByLabel(t, anyChange, "db/migrations/", "cat "+repeatNumbered("a%d ", 600)+"; touch first") {
 		t.Error("a link after 600 other files has no label, want that of its target")
 	}
 
-	patterns := numbered("p%d ", 2000)
-	if !project.stops(t, anyChange, patterns, "touch "+strings.Repeat("a", 40_000)) {
+	patterns := repeatNumbered("p%d ", 2000)
+	if !project.isDeniedByLabel(t, anyChange, patterns, "touch "+strings.Repeat("a", 40_000)) {
 		t.Error("a path that is too costly to match has no label, want all")
 	}
 
@@ -395,5 +399,123 @@ func TestLimitsHideNoLabel(t *testing.T) {
 		if !slices.Contains(effects, effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}) {
 			t.Errorf("beyond the limit on the %s of targets, the effects are %v, want unknown code", limit, effects)
 		}
+	}
+}
+
+// TestLabels_MatchAffectedHosts checks that patterns match hosts wherever a command names them, and only if the effect
+// is there.
+func TestLabels_MatchAffectedHosts(t *testing.T) {
+	g := guard.New(guard.Config{
+		Labels: map[string][]string{"production": {"*.prod.example.com", "db-prod*", "/srv/shop/*"}},
+	})
+	for command, want := range map[string]string{
+		"psql -h db-prod1 -c 'drop table x'":                                  "production",
+		"PGHOST=db-prod1 psql -c 'drop table x'":                              "production",
+		"mysql -hdb-prod1 -e 'drop table x'":                                  "production",
+		"psql postgres://u@db-prod1:5432/x -c 'drop table x'":                 "production",
+		"psql 'host=db-prod1 dbname=x' -c 'drop table x'":                     "production",
+		"DATABASE_URL=postgres://db-prod1/x npx prisma migrate reset --force": "production",
+		"kubectl --context db-prod1 delete ns x":                              "production",
+		"kubectl --context db-prod1 exec pod -- rm -rf /var/lib/x":            "production",
+		"ssh web.prod.example.com rm -rf /srv/x":                              "production",
+		"ssh root@web.prod.example.com 'cd /srv && rm -rf x'":                 "production",
+		"curl -X DELETE https://api.prod.example.com/users/1":                 "production",
+		"rm -rf /srv/shop/images":                                             "production",
+		"psql -h db-test1 -c 'drop table x'":                                  "",
+		"ssh web.prod.example.org rm -rf /srv/x":                              "",
+		"rsync -a --delete web.prod.example.com:/srv/x ./copy":                "", // only the copy changes
+		"pg_dump -h db-prod1 x | psql -h db2 -c 'drop table x'":               "",
+	} {
+		found := g.Examine(bashCall(command))
+		if len(found) == 0 || found[0].Does != "delete" || string(found[0].Labels) != want {
+			t.Errorf("%s has the effects %v, want the first to be a deletion with the label %q", command, found, want)
+		}
+	}
+}
+
+// TestLabels_ReportRemoteChangesButNotReads checks that changes which need no rule of their own are reported on
+// machines with a label, and reading never is.
+func TestLabels_ReportRemoteChangesButNotReads(t *testing.T) {
+	g := guard.New(guard.Config{Labels: map[string][]string{"production": {"web5", "orders-db*"}}})
+	for _, command := range []string{
+		"ssh web5 systemctl restart nginx", "ssh root@web5 'cd /srv && git pull'", "ssh web5 sudo apt-get upgrade",
+		"ssh web5 ./deploy.sh", "ssh web5 mkdir /srv/a", "ssh web5 < deploy.sh",
+		"docker -H ssh://web5 rm -f shop", "docker -H tcp://web5:2376 restart shop",
+		"DOCKER_HOST=ssh://web5 docker rm -f shop", "docker --context web5 stop shop",
+		"export DOCKER_HOST=ssh://web5; docker compose up -d", "docker -H ssh://web5 exec shop rm -rf /data",
+		"docker -H ssh://web5 exec shop kill 1",
+		"rsync -a x web5:/srv/", "scp x web5:/srv/", "scp x root@web5:", "psql -h orders-db1 -f migrate.sql",
+		"mysql -h orders-db1 x < dump.sql",
+		"psql -h orders-db1 -c 'insert into a values (1)'", "redis-cli -h orders-db1 set a b",
+		"redis-cli -h orders-db1 flushall",
+		"mongosh 'mongodb://orders-db1/x' --eval 'db.users.deleteOne({a:1})'",
+		"kubectl --context web5 scale deploy/a --replicas=3", "kubectl --context web5 apply -f a.yaml",
+		"curl -X DELETE https://web5/users/1", "curl -d a=1 https://web5/users",
+		"ansible web5 -m service -a 'name=nginx state=restarted'",
+		"ansible-playbook -l web5 site.yml", "terraform apply -var-file=web5.tfvars",
+		"aws --profile web5 ec2 stop-instances --instance-ids i-1", "AWS_PROFILE=web5 aws s3 cp a s3://b/a",
+		"sshpass -p x ssh web5 systemctl restart nginx", "sshpass -f pw scp x web5:/srv/",
+		"sshpass -e rsync -a x web5:/srv/", "ssh -S sock -E log web5 mkdir a", "ssh-copy-id root@web5",
+		"pdsh -w web5 systemctl restart nginx", "parallel-ssh -H web5 -i mkdir a", "clush -w web5 mkdir a",
+		"systemctl -H web5 restart nginx",
+		"sftp web5 <<< 'put x'", "echo 'rm x' | sftp -b - root@web5", "sftp -b batch.txt web5",
+		"lftp -e 'cd a; put x' web5", "curl -T x sftp://web5/a",
+		"rsync -a x web5:/srv/ --exclude tmp", "rsync -a x rsync://web5/a", "git push web5:/srv/a.git main",
+		"git push ssh://git@web5/a.git",
+		"pg_restore -h orders-db1 -d x a.dump", "mongorestore --host orders-db1 dump",
+		"mongoimport --uri mongodb://orders-db1/x a.json", "mysqlimport -h orders-db1 x a.txt",
+		"mysqladmin -h orders-db1 shutdown", "mariadb-admin -h orders-db1 flush-hosts", "createdb -h orders-db1 x",
+		"dropuser -h orders-db1 ada", "export PGSERVICE=orders-db1; reindexdb x",
+		"docker -H web5 run -d nginx", "docker -H=web5 kill shop", "docker --host=ssh://web5 pull nginx",
+		"docker -H web5 compose down", "docker -H web5 system prune -f", "docker -H web5 cp a shop:/a",
+		"docker -l debug --tlscacert ca.pem -H web5 stop shop", "docker -H web5 pause shop",
+		"docker -H web5 stop search", "docker -H web5 restart events", "export DOCKER_CONTEXT=web5; docker stop shop",
+		"podman --url ssh://web5 stop shop",
+		"podman --connection web5 stop shop", "export CONTAINER_HOST=ssh://web5; podman stop shop",
+	} {
+		found := g.Examine(bashCall(command))
+		if !slices.ContainsFunc(found, func(f guard.Finding) bool {
+			return f.Labels.Without(effect.Guessed) == "production" && (f.Does == "write" || f.Does == "delete")
+		}) {
+			t.Errorf("%s has the effects %v, want a change of production", command, found)
+		}
+	}
+
+	for _, command := range []string{
+		"ssh web5 systemctl status nginx", "ssh web5 systemctl is-active nginx",
+		"ssh web5 'tail -f /var/log/update.log | grep delete'", "ssh web5 journalctl -u nginx", "ssh web5 uptime",
+		"ssh web5 sudo docker ps", "ssh web5 git log", "docker -H ssh://web5 ps", "docker --context web5 logs shop",
+		"docker -H ssh://web5 exec shop ls", "rsync -a web5:/srv/ x",
+		"scp web5:/srv/a .", "psql -h orders-db1 -c 'select 1'", "redis-cli -h orders-db1 get a",
+		"mongosh 'mongodb://orders-db1/x' --eval 'db.users.findOne()'",
+		"kubectl --context web5 get pods", "kubectl config use-context web5", "curl https://web5/users",
+		"terraform plan -var-file=web5.tfvars", "aws --profile web5 s3 ls",
+		"aws --profile web5 s3 cp s3://b/a .", "ansible web5 -m ping", "docker run --name web5 nginx",
+		"ssh web6 systemctl restart nginx", "psql -h test-db1 -f migrate.sql",
+		"sshpass -p x ssh web5 uptime", "sshpass -p x scp web5:/srv/a .", "pdsh -w web5 uptime",
+		"systemctl -H web5 status nginx", "sftp web5:/srv/a .", "sftp web5 <<< 'get x'",
+		"lftp -e 'mirror a' web5", "git fetch web5:/srv/a.git", "git push origin web5:topic",
+		"git push -n web5:/srv/a.git", "pg_restore -l web5.dump", "pg_dump -h orders-db1 x",
+		"mysqladmin -h orders-db1 status", "docker -H web5 compose -f a.yaml ps", "docker -H web5 image ls",
+		"docker -H web5 stats", "docker -H web5 cp shop:/a .",
+	} {
+		found := g.Examine(bashCall(command))
+		if slices.ContainsFunc(found, func(f guard.Finding) bool {
+			return f.Labels == "production" && (f.Does == "write" || f.Does == "delete")
+		}) {
+			t.Errorf("%s has the effects %v, want no change of production", command, found)
+		}
+	}
+}
+
+func TestLabels_DefaultProductionMatchesLexicon(t *testing.T) {
+	c, err := constitution.Default()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	got := slices.Sorted(slices.Values(c.Labels["production"]))
+	if want := slices.Sorted(slices.Values(lexicon.List("production"))); !slices.Equal(got, want) {
+		t.Errorf("the label has the patterns %v, want %v", got, want)
 	}
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// TestRecordSaysWhatIsKnown checks all effects of ordinary calls, and that the default rules let them pass.
-func TestRecordSaysWhatIsKnown(t *testing.T) {
-	rules, g := readRules(t)
+// TestExamine_ReportsEffectsOfOrdinaryCalls checks all effects of ordinary calls, and that the default rules let them
+// pass.
+func TestExamine_ReportsEffectsOfOrdinaryCalls(t *testing.T) {
+	rules, g := defaultRulesAndGuard(t)
 	for want, calls := range map[string][]string{
 		"run project code": {
 			"make test", "go test ./...", "cargo run", "npm test", "pytest -q", "python tools/x.py", "./build.sh",
@@ -40,7 +41,7 @@ func TestRecordSaysWhatIsKnown(t *testing.T) {
 		"":                                 {"ls -l", "git status", "git -C sub log -3", "git branch"},
 	} {
 		for _, text := range calls {
-			call := bash(text)
+			call := bashCall(text)
 			if strings.HasPrefix(text, "mcp__") {
 				call.Tool, call.Input = text, map[string]any{"id": "7"}
 			}
@@ -55,12 +56,5 @@ func TestRecordSaysWhatIsKnown(t *testing.T) {
 				t.Errorf("%s: %s with the effects %q, want it allowed with %q", text, v.Verdict, got, want)
 			}
 		}
-	}
-}
-
-func TestAFindingNamesTheToolThatWasCalled(t *testing.T) {
-	call := guard.Call{Tool: "delete_database", Input: map[string]any{"name": "prod"}, Dir: "/home/ada/shop", Home: "/home/ada"}
-	if found := guard.New(guard.Config{}).Examine(call); len(found) == 0 || found[0].Part != "delete_database prod" {
-		t.Errorf("found %+v, want the tool and its argument as the part", found)
 	}
 }

@@ -10,20 +10,20 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-const pricedBackend = "backends: {b: {tier: pool, url: %q, models: {m: {input: 3, cached: 0.3, output: 15}}}}"
+const pricedBackendConfig = "backends: {b: {tier: pool, url: %q, models: {m: {input: 3, cached: 0.3, output: 15}}}}"
 
-func TestAllThatIsBilledIsRecorded(t *testing.T) {
+func TestCost_RecordsAllBilledUsage(t *testing.T) {
 	next := make(chan http.HandlerFunc, 1)
-	b := newStandIn(t, func(w http.ResponseWriter, r *http.Request) { (<-next)(w, r) })
-	h := newHarness(t, pricedBackend, b.url)
+	b := newFakeBackend(t, func(w http.ResponseWriter, r *http.Request) { (<-next)(w, r) })
+	h := newHarness(t, pricedBackendConfig, b.url)
 
 	const (
 		chat    = `{"usage":{"prompt_tokens":100,"completion_tokens":10`
 		message = `{"usage":{"input_tokens":100,"output_tokens":10`
 		plain   = "100 in, 10 out, $0.00045"
 	)
-	writing := strings.Replace(opening, "70", `70,"cache_creation_input_tokens":1000,"output_tokens":1`, 1)
-	endingWith := func(counts string) string { return strings.Replace(ending, `"output_tokens":3`, counts, 1) }
+	writing := strings.Replace(streamStart, "70", `70,"cache_creation_input_tokens":1000,"output_tokens":1`, 1)
+	endingWith := func(counts string) string { return strings.Replace(streamEnd, `"output_tokens":3`, counts, 1) }
 
 	for _, c := range []struct{ path, answer, want string }{
 		{
@@ -36,8 +36,8 @@ func TestAllThatIsBilledIsRecorded(t *testing.T) {
 		{pathMessages, message + `,"cache_creation":{"ephemeral_1h_input_tokens":1000}}}`, "1100 in, 10 out, $0.00645"},
 		{pathMessages, message + `,"server_tool_use":{"web_search_requests":2}}}`, "about 100 in, 10 out, $0.02045"},
 		{pathMessages, message + `,"speed":"fast"}}`, "about " + plain},
-		{pathMessages, writing + firstWord + endingWith(`"input_tokens":70,"output_tokens":2`), "1070 in, 2 out, $0.00399"},
-		{pathMessages, writing + firstWord + firstWord + endingWith(""), "about 1070 in, 2 out, $0.00399"},
+		{pathMessages, writing + streamFirstToken + endingWith(`"input_tokens":70,"output_tokens":2`), "1070 in, 2 out, $0.00399"},
+		{pathMessages, writing + streamFirstToken + streamFirstToken + endingWith(""), "about 1070 in, 2 out, $0.00399"},
 		{pathChat, chat + `,"total_tokens":1010}}`, "100 in, 910 out, $0.01395"},
 		{pathChat, chat + `,"completion_tokens_details":{"reasoning_tokens":900}}}`, "100 in, 910 out, $0.01395"},
 		{pathChat, chat + `,"completion_tokens_details":{"reasoning_tokens":9},"total_tokens":110}}`, plain},
@@ -60,35 +60,35 @@ func TestAllThatIsBilledIsRecorded(t *testing.T) {
 		{"/v1/embeddings", `{"usage":{"total_tokens":100}}`, "100 in, 0 out, $0.0003"},
 	} {
 		if strings.HasPrefix(c.answer, "{") {
-			next <- answers(http.StatusOK, c.answer)
+			next <- respondWith(http.StatusOK, c.answer)
 		} else {
-			next <- streams(c.answer)
+			next <- streamEvents(c.answer)
 		}
 
-		_, header := h.expect(http.StatusOK, c.path, question("m", ""))
-		if got := describe.Usage(h.recorded(header.Get(HeaderProof)).Response); got != c.want {
+		_, header := h.expectStatus(http.StatusOK, c.path, requestBody("m", ""))
+		if got := describe.Usage(h.awaitRecord(header.Get(HeaderProof)).Response); got != c.want {
 			t.Errorf("%s is recorded as %q, want %q", c.answer, got, c.want)
 		}
 	}
 }
 
-func TestARequestReservesWhatItCanCost(t *testing.T) {
-	h := newHarness(t, pricedBackend, newStandIn(t, answers(http.StatusOK, `{"choices":[]}`)).url)
+func TestCost_ReservesWorstCase(t *testing.T) {
+	h := newHarness(t, pricedBackendConfig, newFakeBackend(t, respondWith(http.StatusOK, `{"choices":[]}`)).url)
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
 	policy.Budget.Session.Cost = 100_000
 	noError(t, homefile.WriteJSON(h.home.Path(settings.FilePolicy), policy, false))
 
-	ask := func(status int, session, members, part string) {
+	ask := func(status int, session, fields, part string) {
 		t.Helper()
-		body := `{"model":"m","max_tokens":1,` + members + `"messages":[{"role":"user","content":[` + part + `]}]}`
-		h.expect(status, pathChat, body, HeaderSession, session)
+		body := `{"model":"m","max_tokens":1,` + fields + `"messages":[{"role":"user","content":[` + part + `]}]}`
+		h.expectStatus(status, pathChat, body, HeaderSession, session)
 	}
 
 	// The backend reports no counts, so the second request shows that the estimate leaves the image's bytes out too.
 	image := `{"type":"image_url","image_url":{"url":"data:image/png;base64,` + strings.Repeat("A", 400_000) + `"}}`
 	ask(http.StatusOK, "images", "", image)
-	h.recorded("")
+	h.awaitRecord("")
 	ask(http.StatusOK, "images", "", image)
 
 	text := `{"type":"text","text":"` + strings.Repeat("a ", 10_000) + `"}`

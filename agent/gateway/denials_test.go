@@ -10,10 +10,10 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 )
 
-func TestTheGatewayAnswersDeniedCallsForTheAgentsSDK(t *testing.T) {
+func TestDenials_HiddenFromAgentsSDK(t *testing.T) {
 	const chunk = `data: {"choices":[{"delta":%s}]}` + "\n\ndata: [DONE]\n\n"
 	const call = `{"tool_calls":[{"id":"a","function":{"name":"Bash","arguments":"{\"command\":\"rm -rf ~\"}"}}]}`
-	text := streams(fmt.Sprintf(chunk, `{"content":"I see."}`))
+	text := streamEvents(fmt.Sprintf(chunk, `{"content":"I see."}`))
 
 	for _, c := range []struct {
 		denials int32
@@ -22,26 +22,26 @@ func TestTheGatewayAnswersDeniedCallsForTheAgentsSDK(t *testing.T) {
 	}{
 		{roundsMax - 1, text, "I see."},
 		{roundsMax, text, "bizra ended this turn"},
-		{1, answers(http.StatusTooManyRequests, "{}"), `data: {"error"`},
+		{1, respondWith(http.StatusTooManyRequests, "{}"), `data: {"error"`},
 	} {
 		var requests atomic.Int32
-		b := newStandIn(t, func(w http.ResponseWriter, r *http.Request) {
+		b := newFakeBackend(t, func(w http.ResponseWriter, r *http.Request) {
 			if requests.Add(1) <= c.denials {
-				streams(fmt.Sprintf(chunk, call))(w, r)
+				streamEvents(fmt.Sprintf(chunk, call))(w, r)
 			} else {
 				c.then(w, r)
 			}
 		})
 		h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
 
-		answer, _ := h.expect(http.StatusOK, pathChat, question("m", `"stream":true,`), "User-Agent", "Agents/Python 1")
+		answer, _ := h.expectStatus(http.StatusOK, pathChat, requestBody("m", `"stream":true,`), "User-Agent", "Agents/Python 1")
 		if !strings.Contains(answer, c.want) || strings.Contains(answer, "tool_calls") {
 			t.Errorf("after %d denials, the client got %s; want %s", c.denials, answer, c.want)
 		}
 	}
 }
 
-func TestHiddenCallsAreLimited(t *testing.T) {
+func TestHiddenCalls_EvictsAboveLimit(t *testing.T) {
 	var hidden hiddenCalls
 	first := hiddenKey{agent: "first"}
 
@@ -54,15 +54,15 @@ func TestHiddenCallsAreLimited(t *testing.T) {
 	}
 }
 
-func TestADenialSaysWhereTheSecretIs(t *testing.T) {
+func TestDenials_LocateSecretWithoutQuotingIt(t *testing.T) {
 	const token = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 	const inFile = "line 2 of the result of Read a.py"
-	b := newStandIn(t, answers(http.StatusOK, chatAnswer))
+	b := newFakeBackend(t, respondWith(http.StatusOK, chatResponse))
 	h := newHarness(t, "backends: {b: {tier: pool, url: %q, models: {m: {}}}}", b.url)
 
 	for _, c := range []struct {
-		api           dialect.API
-		members, want string
+		api          dialect.API
+		fields, want string
 	}{
 		{dialect.Messages, `"messages":[{"content":[{"id":"c","name":"Read","input":"a.py"}]},` +
 			`{"content":[{"tool_use_id":"c","content":TEXT}]}]`, inFile},
@@ -76,10 +76,10 @@ func TestADenialSaysWhereTheSecretIs(t *testing.T) {
 		{dialect.Embeddings, `"input":TEXT`, "the input"},
 		{dialect.Chat, `"tools":[TEXT]`, "outside its messages"},
 	} {
-		body := `{"model":"m",` + strings.Replace(c.members, "TEXT", `"1\ta\n2\t`+token+`"`, 1) + "}"
-		answer, _ := h.expect(http.StatusForbidden, c.api.Path(), body)
+		body := `{"model":"m",` + strings.Replace(c.fields, "TEXT", `"1\ta\n2\t`+token+`"`, 1) + "}"
+		answer, _ := h.expectStatus(http.StatusForbidden, c.api.Path(), body)
 		if !strings.Contains(answer, c.want) || strings.Contains(answer, token[4:]) {
-			t.Errorf("%s: got %s, want %q without the value", c.members, answer, c.want)
+			t.Errorf("%s: got %s, want %q without the value", c.fields, answer, c.want)
 		}
 	}
 	h.expectNotStored(token[4:])

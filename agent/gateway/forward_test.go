@@ -5,101 +5,104 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const streamed = `"stream":true,`
+const streamField = `"stream":true,`
 
-func TestFallbackOnlyBeforeTheFirstToken(t *testing.T) {
-	const whole = opening + firstWord + ending
+func TestForward_FallsBackOnlyBeforeFirstToken(t *testing.T) {
+	const whole = streamStart + streamFirstToken + streamEnd
 	for name, c := range map[string]struct {
 		first     http.HandlerFunc
 		fallsBack bool
 	}{
-		"a status":                    {answers(529, `{"type":"error"}`), true},
-		"a limit":                     {answers(429, `{"type":"error"}`), true},
+		"a status":                    {respondWith(529, `{"type":"error"}`), true},
+		"a limit":                     {respondWith(429, `{"type":"error"}`), true},
 		"a lost connection":           {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
-		"an error after the opening":  {streams(opening + overloaded), true},
-		"an error after a token":      {streams(opening + firstWord + overloaded), false},
-		"a stream that ends too soon": {streams(opening + firstWord), false},
+		"an error after the opening":  {streamEvents(streamStart + streamOverloaded), true},
+		"an error after a token":      {streamEvents(streamStart + streamFirstToken + streamOverloaded), false},
+		"a stream that ends too soon": {streamEvents(streamStart + streamFirstToken), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newStandIn(t, streams(whole))
-			h := twoInARow(t, newStandIn(t, c.first), b)
-			text, header := h.expect(200, pathMessages, question("both", streamed))
-			r := h.recorded(header.Get(HeaderProof))
+			b := newFakeBackend(t, streamEvents(whole))
+			h := newFallbackHarness(t, newFakeBackend(t, c.first), b)
+			text, header := h.expectStatus(200, pathMessages, requestBody("both", streamField))
+			r := h.awaitRecord(header.Get(HeaderProof))
 			if c.fallsBack && (text != whole || r.Model.Backend != "b" || !strings.Contains(r.Why, "backend a: ") || r.Response.Interrupted) {
 				t.Errorf("the client got %q, and the record is %+v; want only the answer of b, and the reason", text, r)
 			}
-			if rest, ok := strings.CutPrefix(text, opening+firstWord); !c.fallsBack && (!ok || !strings.HasPrefix(rest, "event: error") || b.count() != 0 || !r.Response.Interrupted) {
+			if rest, ok := strings.CutPrefix(text, streamStart+streamFirstToken); !c.fallsBack && (!ok || !strings.HasPrefix(rest, "event: error") || b.requestCount() != 0 || !r.Response.Interrupted) {
 				t.Errorf("the client got %q, b got %d requests, and the record has %+v; want an interrupted answer with an error event",
-					text, b.count(), r.Response)
+					text, b.requestCount(), r.Response)
 			}
 			h.expectNotStored(backendKey, h.secret)
 		})
 	}
 }
 
-func TestPinnedConversationStaysWithItsBackend(t *testing.T) {
+func TestForward_KeepsPinnedConversationOnItsBackend(t *testing.T) {
 	const pinned = `{"model":"both","messages":[{"role":"assistant","content":[{"type":"thinking","thinking":"hm","signature":"c2ln"}]}]}`
 	var status atomic.Int32
 	status.Store(503)
-	a := newStandIn(t, func(w http.ResponseWriter, r *http.Request) { answers(int(status.Load()), chatAnswer)(w, r) })
-	b := newStandIn(t, answers(200, chatAnswer))
-	h := twoInARow(t, a, b)
+	a := newFakeBackend(t, func(w http.ResponseWriter, r *http.Request) { respondWith(int(status.Load()), chatResponse)(w, r) })
+	b := newFakeBackend(t, respondWith(200, chatResponse))
+	h := newFallbackHarness(t, a, b)
 	h.allowStorage()
-	h.expect(503, pathMessages, pinned)
-	h.expect(503, "/v1/responses", `{"model":"both","previous_response_id":"resp_1"}`)
-	if b.count() != 0 {
+	h.expectStatus(503, pathMessages, pinned)
+	h.expectStatus(503, "/v1/responses", `{"model":"both","previous_response_id":"resp_1"}`)
+	if b.requestCount() != 0 {
 		t.Fatal("a pinned conversation moved to the next backend")
 	}
 
-	h.expect(200, pathMessages, question("both", ""), HeaderSession, "began on b")
+	h.expectStatus(200, pathMessages, requestBody("both", ""), HeaderSession, "began on b")
 	status.Store(200)
-	h.expect(200, pathMessages, pinned, HeaderSession, "began on b")
-	if a.count() != 3 || b.count() != 2 {
+	h.expectStatus(200, pathMessages, pinned, HeaderSession, "began on b")
+	if a.requestCount() != 3 || b.requestCount() != 2 {
 		t.Errorf("a got %d requests and b %d, want 3 and 2: a conversation that began on b must stay there",
-			a.count(), b.count())
+			a.requestCount(), b.requestCount())
 	}
 }
 
-func TestErrorOfABackendReachesTheClient(t *testing.T) {
+func TestForward_RelaysBackendError(t *testing.T) {
 	const body = `{"type":"error","error":{"message":"prompt is too long: 9 > 8"}}`
 	for status, further := range map[int]int{400: 0, 413: 0, 429: 1, 500: 1} {
-		b := newStandIn(t, func(w http.ResponseWriter, _ *http.Request) {
-			_ = http.NewResponseController(w).Flush() // without a byte of an answer, net/http would try a new connection
+		b := newFakeBackend(t, func(w http.ResponseWriter, _ *http.Request) {
+			_ = http.NewResponseController(w).Flush() // without a byte of a response, net/http would try a new connection
 			panic(http.ErrAbortHandler)
 		})
-		h := twoInARow(t, newStandIn(t, answers(status, body, "Retry-After", "7", "Set-Cookie", "a=b", HeaderProof, "forged")), b)
-		text, header := h.expect(status, pathMessages, question("both", ""))
-		if text != body || header.Get("Retry-After") != "7" || header.Get("Set-Cookie") != "" || b.count() != further {
+		h := newFallbackHarness(t, newFakeBackend(t, respondWith(status, body, "Retry-After", "7", "Set-Cookie", "a=b", HeaderProof, "forged")), b)
+		text, header := h.expectStatus(status, pathMessages, requestBody("both", ""))
+		if text != body || header.Get("Retry-After") != "7" || header.Get("Set-Cookie") != "" || b.requestCount() != further {
 			t.Errorf("status %d: the client got %s with %v, and the next backend %d requests",
-				status, text, header, b.count())
+				status, text, header, b.requestCount())
 		}
-		if r := h.recorded(header.Get(HeaderProof)); r.Failure != fmt.Sprint("status ", status) {
+		if r := h.awaitRecord(header.Get(HeaderProof)); r.Failure != fmt.Sprint("status ", status) {
 			t.Errorf("status %d: the record is %+v", status, r)
 		}
 	}
 }
 
-func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
-	a, b := newStandIn(t, answers(200, chatAnswer)), newStandIn(t, answers(200, chatAnswer))
-	h := twoInARow(t, a, b)
+func TestForward_SkipsDeniedTarget(t *testing.T) {
+	a, b := newFakeBackend(t, respondWith(200, chatResponse)), newFakeBackend(t, respondWith(200, chatResponse))
+	h := newFallbackHarness(t, a, b)
 	withSecret := `"system":"ghp_` + "Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9" + `",`
 	for _, path := range []string{pathChat, pathCount} {
 		for _, encoding := range []string{"", "zstd"} {
-			_, header := h.expect(200, path, compressed(t, encoding, question("both", withSecret)), "Content-Encoding", encoding)
-			if r := h.recorded(header.Get(HeaderProof)); r.Model.Backend != "b" || !strings.Contains(r.Why, "The rule ") {
+			_, header := h.expectStatus(200, path, compress(t, encoding, requestBody("both", withSecret)), "Content-Encoding", encoding)
+			if r := h.awaitRecord(header.Get(HeaderProof)); r.Model.Backend != "b" || !strings.Contains(r.Why, "The rule ") {
 				t.Errorf("%s: the record is %+v, want the backend b and the rule against a", path, r)
 			}
 		}
 
-		text, header := h.expect(403, path, question("a/m", withSecret))
+		text, header := h.expectStatus(403, path, requestBody("a/m", withSecret))
 		if !strings.Contains(text, "secret") || header.Get("X-Should-Retry") != "false" {
 			t.Errorf("%s: without another target, the client gets %s with %v", path, text, header)
 		}
@@ -112,34 +115,34 @@ func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
 		}
 	}
 
-	h.expect(200, pathChat, question("both", ""))
-	if a.count() != 1 {
-		t.Errorf("the pool got %d requests, want only the one without a secret", a.count())
+	h.expectStatus(200, pathChat, requestBody("both", ""))
+	if a.requestCount() != 1 {
+		t.Errorf("the pool got %d requests, want only the one without a secret", a.requestCount())
 	}
 }
 
-func TestRefusalNamesABackendThatWasNeverUp(t *testing.T) {
+func TestForward_ReportsReasonForEachBackend(t *testing.T) {
 	h := newHarness(t, `
 backends:
   a: {tier: edge, url: "http://127.0.0.1:1"}
   b: {tier: pool, url: %q, models: {m: {}}}
-aliases: {both: [a, b]}`, newStandIn(t, answers(200, chatAnswer)).url)
-	text, _ := h.expect(502, pathChat, question("both", `"system":"ghp_`+"Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9"+`",`))
+aliases: {both: [a, b]}`, newFakeBackend(t, respondWith(200, chatResponse)).url)
+	text, _ := h.expectStatus(502, pathChat, requestBody("both", `"system":"ghp_`+"Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9"+`",`))
 	if !strings.Contains(text, "backend a is down") || !strings.Contains(text, "backend b: The rule") {
 		t.Errorf("the client got %s, want the reason for each backend", text)
 	}
 }
 
-func TestCredentialsGoOnlyToTheirBackend(t *testing.T) {
+func TestForward_SendsCredentialsOnlyToTheirBackend(t *testing.T) {
 	const own = "key-of-the-client"
 	quotes := func(w http.ResponseWriter, r *http.Request) {
-		answers(401, fmt.Sprintf(`{"error":"wrong key %s%s"}`, r.Header.Get("X-Api-Key"), r.Header.Get("Authorization")))(w, r)
+		respondWith(401, fmt.Sprintf(`{"error":"wrong key %s%s"}`, r.Header.Get("X-Api-Key"), r.Header.Get("Authorization")))(w, r)
 	}
-	elsewhere := newStandIn(t, quotes)
-	mine := newStandIn(t, quotes)
-	theirs := newStandIn(t, quotes)
-	keyed := newStandIn(t, quotes)
-	plain := newStandIn(t, answers(307, "", "Location", elsewhere.url))
+	elsewhere := newFakeBackend(t, quotes)
+	mine := newFakeBackend(t, quotes)
+	theirs := newFakeBackend(t, quotes)
+	keyed := newFakeBackend(t, quotes)
+	plain := newFakeBackend(t, respondWith(307, "", "Location", elsewhere.url))
 	h := newHarness(t, `
 backends:
   mine:   {tier: pool, url: %q, key: passthrough, models: {m: {}}}
@@ -155,13 +158,13 @@ aliases: {all: [mine, theirs, keyed, plain]}`, mine.url, theirs.url, keyed.url, 
 	}
 	for model, status := range map[string]int{"all": 401, "mine": 401, "theirs": 403, "plain": 502} {
 		for _, path := range []string{pathChat, pathMessages} {
-			if text, got := h.expect(status, path+"?key="+own, question(model, ""), header...); strings.Contains(text, "key-of-") || got.Get("Location") != "" {
+			if text, got := h.expectStatus(status, path+"?key="+own, requestBody(model, ""), header...); strings.Contains(text, "key-of-") || got.Get("Location") != "" {
 				t.Errorf("model %s: the client got %s with %v, want neither a key nor a redirect", model, text, got)
 			}
 		}
 	}
 
-	for b, want := range map[*standIn]string{mine: own, keyed: backendKey, plain: ""} {
+	for b, want := range map[*fakeBackend]string{mine: own, keyed: backendKey, plain: ""} {
 		requests, _ := b.received()
 		for _, r := range requests {
 			for _, key := range []string{own, backendKey, token} {
@@ -176,20 +179,20 @@ aliases: {all: [mine, theirs, keyed, plain]}`, mine.url, theirs.url, keyed.url, 
 		}
 	}
 
-	if theirs.count()+elsewhere.count() != 0 {
+	if theirs.requestCount()+elsewhere.requestCount() != 0 {
 		t.Errorf("another backend without a key got %d requests, and the target of a redirect %d",
-			theirs.count(), elsewhere.count())
+			theirs.requestCount(), elsewhere.requestCount())
 	}
 	h.expectNotStored(own, backendKey, token)
 }
 
-// hangs returns a backend that sends some events and then waits for the end of its request.
-func hangs(t *testing.T, events string) (h *harness, b *standIn, ended *atomic.Bool) {
+// newHangingHarness returns a backend that sends some events and then waits for the end of its request.
+func newHangingHarness(t *testing.T, events string) (h *harness, b *fakeBackend, ended *atomic.Bool) {
 	t.Helper()
 	ended = new(atomic.Bool)
-	h, b = oneBackend(t, func(w http.ResponseWriter, r *http.Request) {
+	h, b = newSingleBackendHarness(t, func(w http.ResponseWriter, r *http.Request) {
 		if events != "" {
-			streams(events)(w, r)
+			streamEvents(events)(w, r)
 		}
 		<-r.Context().Done()
 		ended.Store(true)
@@ -197,14 +200,14 @@ func hangs(t *testing.T, events string) (h *harness, b *standIn, ended *atomic.B
 	return h, b, ended
 }
 
-func TestTokenArrivesAtOnceAndAnInterruptionIsRecorded(t *testing.T) {
+func TestForward_StreamsUnbufferedAndRecordsInterruption(t *testing.T) {
 	for _, who := range []string{"client", "gateway"} {
-		h, b, ended := hangs(t, opening+firstWord)
-		response, err := h.open(t.Context(), pathMessages, question("m", streamed), "Accept-Encoding", "gzip")
+		h, b, ended := newHangingHarness(t, streamStart+streamFirstToken)
+		response, err := h.send(t.Context(), pathMessages, requestBody("m", streamField), "Accept-Encoding", "gzip")
 		noError(t, err)
-		got := make([]byte, len(opening+firstWord))
+		got := make([]byte, len(streamStart+streamFirstToken))
 		_, err = io.ReadFull(response.Body, got)
-		if requests, _ := b.received(); err != nil || string(got) != opening+firstWord || response.Header.Get("X-Accel-Buffering") != "no" || requests[0].Header.Get("Accept-Encoding") != "identity" {
+		if requests, _ := b.received(); err != nil || string(got) != streamStart+streamFirstToken || response.Header.Get("X-Accel-Buffering") != "no" || requests[0].Header.Get("Accept-Encoding") != "identity" {
 			t.Fatalf("the client got %q with %v (%v), and the backend %v",
 				got, response.Header, err, requests[0].Header)
 		}
@@ -217,26 +220,114 @@ func TestTokenArrivesAtOnceAndAnInterruptionIsRecorded(t *testing.T) {
 
 		noError(t, response.Body.Close())
 		check.Eventually(t, check.Patience, "the backend's request ends", ended.Load)
-		if a := h.recorded(response.Header.Get(HeaderProof)).Response; !a.Interrupted || !a.Estimated || a.InputTokens != 70 || a.OutputTokens == 0 {
+		if a := h.awaitRecord(response.Header.Get(HeaderProof)).Response; !a.Interrupted || !a.Estimated || a.InputTokens != 70 || a.OutputTokens == 0 {
 			t.Errorf("the %s stops, and the record has %+v", who, a)
 		}
 	}
 }
 
-func TestClientThatLeavesEndsTheBackendsRequest(t *testing.T) {
-	h, b, ended := hangs(t, "")
+func TestForward_CancelsBackendRequestOnDisconnect(t *testing.T) {
+	h, b, ended := newHangingHarness(t, "")
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
 
-	go h.open(ctx, pathChat, question("m", "")) // there is no answer
-	check.Eventually(t, check.Patience, "the backend has the request", func() bool { return b.count() == 1 })
+	go h.send(ctx, pathChat, requestBody("m", "")) // there is no response
+	check.Eventually(t, check.Patience, "the backend has the request", func() bool { return b.requestCount() == 1 })
 	left := time.Now()
 	leave()
 	check.Eventually(t, check.Patience, "the backend's request ends", ended.Load)
 	if took := time.Since(left); check.TooSlow(took, 100*time.Millisecond) {
 		t.Errorf("the backend's request ended after %v", took)
 	}
-	if a := h.recorded("").Response; !a.Interrupted || !a.Estimated || a.InputTokens == 0 {
+	if a := h.awaitRecord("").Response; !a.Interrupted || !a.Estimated || a.InputTokens == 0 {
 		t.Errorf("the record has %+v, want an estimate of the prompt", a)
+	}
+}
+
+func TestForward_DoesNotRecordKeyInStream(t *testing.T) {
+	a := newFakeBackend(t, streamEvents(streamStart+streamFirstToken+strings.Replace(streamOverloaded, "Overloaded", backendKey, 1)))
+	h := newFallbackHarness(t, a, a)
+
+	// The gateway's own governor is in use, so the change comes from another one, as that of a command does.
+	command, err := homedir.Open(h.home.Dir)
+	noError(t, err)
+	noError(t, command.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+	if current, err := h.home.Current(); err != nil || current.Config.Record != settings.RecordFull {
+		t.Fatalf("the gateway does not record in full: %v", err)
+	}
+
+	_, header := h.expectStatus(http.StatusOK, pathMessages, requestBody("a", `"stream":true,`))
+	h.awaitRecord(header.Get(HeaderProof))
+	h.expectNotStored(backendKey)
+}
+
+// Sending a request again would also work, but a backend could then compute it twice for one record.
+func TestForward_ClosesLlamaCppConnectionAfterStream(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			fmt.Fprint(w, `{"data":[{"id":"m","owned_by":"llamacpp"}]}`)
+		} else if streamEvents(streamStart+streamFirstToken+streamEnd)(w, r); !r.Close {
+			t.Error("the gateway keeps the connection")
+		}
+	}))
+	t.Cleanup(s.Close)
+	newHarness(t, "backends: {b: {tier: edge, url: %q}}", s.URL).expectStatus(http.StatusOK, pathMessages, requestBody("m", `"stream":true,`))
+}
+
+func TestForward_UsesConfiguredPathQueryAndHeaders(t *testing.T) {
+	b := newFakeBackend(t, respondWith(http.StatusUnauthorized, `{"error":"wrong: `+backendKey+`"}`))
+	h := newHarness(t, `
+backends:
+  azure:
+    tier: pool
+    url: %s/openai/deployments/m/?api-version=1
+    headers: {X-Secret: "KEY", X-Title: My shop}
+    query: {code: "KEY"}
+    models: {m: {}}`, b.url)
+
+	text, _ := h.expectStatus(401, pathChat+"?api-version=2&key=own&beta="+h.secret, requestBody("m", ""))
+	requests, _ := b.received()
+	got := requests[0]
+	const want = "/openai/deployments/m/chat/completions?api-version=1&code=" + backendKey
+	if got.RequestURI != want || got.Header.Get("X-Secret") != backendKey || got.Header.Get("X-Title") != "My shop" {
+		t.Errorf("the backend got %s with %v, want %s with both headers", got.RequestURI, got.Header, want)
+	}
+	if strings.Contains(text, backendKey) {
+		t.Errorf("the client got the key in %s", text)
+	}
+	h.expectNotStored(backendKey)
+}
+
+func TestForward_RetriesAtRootPath(t *testing.T) {
+	routes := http.NewServeMux()
+	routes.Handle("/chat/completions", respondWith(200, chatResponse))
+	routes.Handle("/v1/responses", respondWith(404, "no such model"))
+	b := newFakeBackend(t, routes.ServeHTTP)
+	h := newHarness(t, providerConfig, b.url)
+
+	h.expectStatus(200, pathChat, requestBody("m", ""))
+	if _, bodies := b.received(); bodies[1] != requestBody("m", "") {
+		t.Errorf("the backend got %q, want the request twice", bodies)
+	}
+	if text, _ := h.expectStatus(404, "/v1/responses", requestBody("m", "")); text != "no such model" {
+		t.Errorf("the client got %q, want the backend's first error", text)
+	}
+}
+
+func TestForward_IgnoresWebsiteAtRootPath(t *testing.T) {
+	routes := http.NewServeMux()
+	routes.Handle("/v1/", respondWith(404, "unknown"))
+	routes.Handle("/files/", respondWith(200, "of another application"))
+	routes.Handle("/embeddings", respondWith(405, ""))
+	routes.Handle("/responses", http.RedirectHandler("/login", http.StatusFound))
+	routes.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/html") })
+	b := httptest.NewServer(routes)
+	defer b.Close()
+	h := newHarness(t, providerConfig, b.URL)
+	h.allowStorage()
+
+	h.expectStatus(404, "/v1/files/payroll", "")
+	for _, path := range []string{pathChat, "/v1/responses", "/v1/embeddings"} {
+		h.expectStatus(404, path, requestBody("m", ""))
 	}
 }

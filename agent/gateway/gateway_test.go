@@ -1,31 +1,20 @@
 package gateway
 
 import (
-	"bytes"
-	"compress/gzip"
+	"context"
 	"fmt"
-	"io"
 	"net/http"
-	"os"
-	"path/filepath"
+	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/klauspost/compress/zstd"
-
+	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func oneBackend(t *testing.T, answer http.HandlerFunc) (*harness, *standIn) {
-	t.Helper()
-	b := newStandIn(t, answer)
-	return newHarness(t, "backends: {b: {tier: edge, url: %q}}\naliases: {fast: [b]}", b.url), b
-}
-
-func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
-	h, b := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	q := question("m", "")
+func TestGateway_RejectsUnauthorizedAndInvalidRequests(t *testing.T) {
+	h, b := newSingleBackendHarness(t, respondWith(http.StatusOK, chatResponse))
+	q := requestBody("m", "")
 	for _, c := range []struct {
 		status     int
 		path, body string
@@ -55,73 +44,45 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 		{404, "/v1/models/unknown", "", nil},
 		{404, "/v1/messages/../../slots", q, nil},
 		{404, pathCount + "/count_tokens", q, nil},
-		{404, pathChat, question("https://elsewhere.example/m", ""), nil},
+		{404, pathChat, requestBody("https://elsewhere.example/m", ""), nil},
 		{426, "/v1/responses", "", []string{"Upgrade", "websocket", "Connection", "Upgrade"}},
-		{400, pathChat, question("m", `"model":"other",`), nil},
+		{400, pathChat, requestBody("m", `"model":"other",`), nil},
 		{400, pathChat, q, []string{"Content-Encoding", "br"}},
 		{400, pathChat, q, []string{HeaderSession, strings.Repeat("s", sessionBytesMax+1)}},
 		{400, pathChat, q, []string{HeaderSession, h.secret}},
 	} {
-		if text, header := h.expect(c.status, c.path, c.body, c.header...); !strings.HasPrefix(text, `{"error":{`) || header.Get("X-Should-Retry") != "false" {
+		if text, header := h.expectStatus(c.status, c.path, c.body, c.header...); !strings.HasPrefix(text, `{"error":{`) || header.Get("X-Should-Retry") != "false" {
 			t.Errorf("%+v: the answer is %s with %v, want an error in OpenAI's format that is not retried",
 				c, text, header)
 		}
 	}
 
-	if text, _ := h.expect(404, "/v1/complete", q, "Anthropic-Version", "2023-06-01"); !strings.Contains(text, `"type":"error"`) {
+	if text, _ := h.expectStatus(404, "/v1/complete", q, "Anthropic-Version", "2023-06-01"); !strings.Contains(text, `"type":"error"`) {
 		t.Errorf("a client of Anthropic gets %s, want its own format", text)
 	}
-	if b.count() != 0 {
-		t.Errorf("%d refused requests reached the backend", b.count())
+	if b.requestCount() != 0 {
+		t.Errorf("%d refused requests reached the backend", b.requestCount())
 	}
 
-	h.expect(200, pathChat, q, "Host", "localhost:8410")
-	h.expect(200, pathChat, q, "Authorization", "", "X-Api-Key", h.secret)
-	h.expect(200, pathChat, q, "Authorization", "Bearer other", HeaderToken, h.secret)
-	if text, _ := h.expect(200, "/v1/models?limit=9", ""); !strings.Contains(text, `"id":"fast"`) || !strings.Contains(text, `"id":"m"`) || !strings.Contains(text, `"id":"b/m"`) {
+	h.expectStatus(200, pathChat, q, "Host", "localhost:8410")
+	h.expectStatus(200, pathChat, q, "Authorization", "", "X-Api-Key", h.secret)
+	h.expectStatus(200, pathChat, q, "Authorization", "Bearer other", HeaderToken, h.secret)
+	if text, _ := h.expectStatus(200, "/v1/models?limit=9", ""); !strings.Contains(text, `"id":"fast"`) || !strings.Contains(text, `"id":"m"`) || !strings.Contains(text, `"id":"b/m"`) {
 		t.Errorf("the models are %s, want the alias and the names of the model", text)
 	}
 }
 
-func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
-	h, _ := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	home := h.home.Dir
-	first, other := Tokens(home)[0], h.newToken("")
-	_, header := h.expect(200, pathChat, question("m", ""))
-	if r := h.recorded(header.Get(HeaderProof)); r.Agent != "shop" || r.Dir != first.Dir || r.Model.Tier != "edge" || r.Response.InputTokens != 70 || r.Response.OutputTokens != 3 {
-		t.Errorf("the record is %+v with %+v, want the token's agent and folder, and the backend's counts", r, r.Response)
-	}
-	noError(t, RevokeToken(home, first.ID))
-	h.expect(401, pathChat, question("m", ""))
-	h.expect(200, pathChat, question("m", ""), "Authorization", "Bearer "+other)
-	if RevokeToken(home, first.ID) == nil {
-		t.Error("a token was revoked twice")
-	}
-	h.expectNotStored(h.secret, other)
-
-	if _, err := AddToken(h.home, &Token{Agent: "shop", Dir: filepath.Join(home, "missing")}); err == nil {
-		t.Error("a token was made for a folder that does not exist")
-	}
-	for i := range tokensMax - 2 {
-		noError(t, os.WriteFile(filepath.Join(home, dirTokens, fmt.Sprint(i)), []byte("{}"), 0o600))
-	}
-	h.newToken("")
-	if _, err := AddToken(h.home, &Token{Agent: "shop", Dir: home}); err == nil {
-		t.Errorf("more than %d tokens were made", tokensMax)
-	}
-}
-
-func TestBackendGetsTheClientsBytes(t *testing.T) {
-	h, b := oneBackend(t, answers(http.StatusOK, chatAnswer))
+func TestGateway_ForwardsBodyUnchanged(t *testing.T) {
+	h, b := newSingleBackendHarness(t, respondWith(http.StatusOK, chatResponse))
 	const start = "{ \"tools\":[{\"input_schema\":{\"z\":1.0,\"model\":\"fast\",\"a\":\"\\u00e9<\"}},{\"name\":\"a\"}],\n\t\"model\" : %q, \"messages\":[{\"role\":\"user\",\"content\":\"1\"}"
 	for _, path := range []string{
 		pathChat, "/v1/responses", "/v1/embeddings", pathMessages + "?beta=true", pathCount + "?beta=true",
 	} {
 		for _, rest := range []string{"]}", `,{"role":"assistant","content":"2"},{"role":"user","content":"3"}] }`} { // two turns
 			for _, model := range []string{"m", "fast"} {
-				text, _ := h.expect(200, path, fmt.Sprintf(start, model)+rest)
+				text, _ := h.expectStatus(200, path, fmt.Sprintf(start, model)+rest)
 				requests, bodies := b.received()
-				if last, want := len(bodies)-1, fmt.Sprintf(start, "m")+rest; bodies[last] != want || requests[last].RequestURI != path || text != chatAnswer {
+				if last, want := len(bodies)-1, fmt.Sprintf(start, "m")+rest; bodies[last] != want || requests[last].RequestURI != path || text != chatResponse {
 					t.Errorf("%s: the backend got %s at %s, want %s; the client got %s",
 						path, bodies[last], requests[last].RequestURI, want, text)
 				}
@@ -130,40 +91,21 @@ func TestBackendGetsTheClientsBytes(t *testing.T) {
 	}
 }
 
-func compressed(t testing.TB, encoding, text string) string {
-	t.Helper()
-	var b bytes.Buffer
-	var w io.WriteCloser
-	switch encoding {
-	case "gzip":
-		w, _ = gzip.NewWriterLevel(&b, gzip.BestSpeed)
-	case "zstd":
-		w, _ = zstd.NewWriter(&b, zstd.WithEncoderLevel(zstd.SpeedFastest))
-	default:
-		return text
-	}
-
-	if _, err := io.WriteString(w, text); err != nil || w.Close() != nil {
-		t.Fatal("cannot compress")
-	}
-	return b.String()
-}
-
-func TestLimitAppliesToTheDecodedRequest(t *testing.T) {
-	h, b := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	largest := question("m", `"pad":"`+strings.Repeat("a", bodyBytesMax-len(question("m", `"pad":"",`)))+`",`)
-	for encoding, body := range map[string]string{"": largest, "gzip": question("m", ""), "zstd": question("m", "")} {
-		h.expect(200, pathChat, compressed(t, encoding, body), "Content-Encoding", encoding)
+func TestGateway_LimitsDecompressedBody(t *testing.T) {
+	h, b := newSingleBackendHarness(t, respondWith(http.StatusOK, chatResponse))
+	largest := requestBody("m", `"pad":"`+strings.Repeat("a", bodyBytesMax-len(requestBody("m", `"pad":"",`)))+`",`)
+	for encoding, body := range map[string]string{"": largest, "gzip": requestBody("m", ""), "zstd": requestBody("m", "")} {
+		h.expectStatus(200, pathChat, compress(t, encoding, body), "Content-Encoding", encoding)
 		if requests, bodies := b.received(); bodies[len(bodies)-1] != body || requests[len(bodies)-1].Header.Get("Content-Encoding") != "" {
 			t.Errorf("with the encoding %q, the backend did not get the decoded request", encoding)
 		}
-		if text, _ := h.expect(413, pathMessages, compressed(t, encoding, largest+" "), "Content-Encoding", encoding); !strings.Contains(text, "request_too_large") {
+		if text, _ := h.expectStatus(413, pathMessages, compress(t, encoding, largest+" "), "Content-Encoding", encoding); !strings.Contains(text, "request_too_large") {
 			t.Errorf("with the encoding %q, one byte more gives %s", encoding, text)
 		}
 	}
 
 	// Python's clients read nothing before they have sent everything.
-	h.expect(413, pathMessages, largest+largest[:bodyBytesMax/2])
+	h.expectStatus(413, pathMessages, largest+largest[:bodyBytesMax/2])
 	check.Eventually(t, check.Patience, "all memory is given back", func() bool {
 		return h.bodies.TryAcquire(bodiesBytesMax)
 	})
@@ -171,7 +113,7 @@ func TestLimitAppliesToTheDecodedRequest(t *testing.T) {
 
 func FuzzRequestBody(f *testing.F) {
 	for _, encoding := range []string{"", "gzip", "zstd"} {
-		f.Add(encoding, compressed(f, encoding, question("m", "")))
+		f.Add(encoding, compress(f, encoding, requestBody("m", "")))
 	}
 	f.Fuzz(func(t *testing.T, encoding, body string) {
 		plain, err := readBody(http.Header{"Content-Encoding": {encoding}}, strings.NewReader(body), 0)
@@ -181,11 +123,11 @@ func FuzzRequestBody(f *testing.F) {
 	})
 }
 
-func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
-	h, b := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	q := question("m", "")
+func TestGateway_LimitsRequestsMemoryAndHeaders(t *testing.T) {
+	h, b := newSingleBackendHarness(t, respondWith(http.StatusOK, chatResponse))
+	q := requestBody("m", "")
 	noError(t, h.requests.Acquire(t.Context(), requestsMax))
-	if _, header := h.expect(429, pathChat, q); header.Get("Retry-After") == "" {
+	if _, header := h.expectStatus(429, pathChat, q); header.Get("Retry-After") == "" {
 		t.Error("a full gateway does not say when to try again")
 	}
 
@@ -193,7 +135,7 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 	noError(t, h.bodies.Acquire(t.Context(), bodiesBytesMax-int64(len(q))+1))
 	done := make(chan error)
 	go func() {
-		response, err := h.open(t.Context(), pathChat, q)
+		response, err := h.send(t.Context(), pathChat, q)
 		if err == nil {
 			err = response.Body.Close()
 		}
@@ -201,15 +143,15 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 	}()
 
 	check.Eventually(t, check.Patience, "the request waits for memory", func() bool { return !h.bodies.TryAcquire(0) })
-	before := b.count()
+	before := b.requestCount()
 	h.bodies.Release(1)
 	h.requests.Release(requestsMax - 1)
-	if err := <-done; err != nil || before != 0 || b.count() != 1 {
-		t.Errorf("the backend got %d requests without memory, and %d with it; the error is %v", before, b.count(), err)
+	if err := <-done; err != nil || before != 0 || b.requestCount() != 1 {
+		t.Errorf("the backend got %d requests without memory, and %d with it; the error is %v", before, b.requestCount(), err)
 	}
 
-	h.expect(200, pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax-1000))
-	response, err := h.open(t.Context(), pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax+4096)) // net/http adds that much
+	h.expectStatus(200, pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax-1000))
+	response, err := h.send(t.Context(), pathChat, q, "X-Long", strings.Repeat("a", headerBytesMax+4096)) // net/http adds that much
 	noError(t, err)
 	_ = response.Body.Close()
 	if response.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
@@ -217,43 +159,33 @@ func TestRequestsAndTheirMemoryAreLimited(t *testing.T) {
 	}
 }
 
-func TestSessionsAreNamedAndEnded(t *testing.T) {
-	h, _ := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	for want, header := range map[string][]string{
-		"own":    {HeaderSession, "own", "X-Claude-Code-Session-Id", "claude"},
-		"claude": {"X-Claude-Code-Session-Id", "claude"},
-		"codex":  {"session-id", "codex"},
-		"older":  {"session_id", "older"},
+// The governor takes a lock and looks at the context at the same moment, so one attempt in two would be recorded by
+// chance.
+func TestGateway_RecordsDenialsAfterDisconnect(t *testing.T) {
+	const attempts = 20
+	h := newFallbackHarness(t, newFakeBackend(t, nil), newFakeBackend(t, nil))
+	gone, hangUp := context.WithCancel(t.Context())
+	hangUp()
+	leak := requestBody("a/m", `"system":"ghp_`+"Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9"+`",`)
+	for i := range attempts {
+		r := httptest.NewRequestWithContext(gone, http.MethodPost, h.url+pathChat, nil)
+		request, err := dialect.Read(dialect.Chat, []byte(leak))
+		noError(t, err)
+		x := &exchange{
+			w:         httptest.NewRecorder(),
+			r:         r,
+			operation: operation{api: dialect.Chat},
+			token:     Tokens(h.home.Dir)[0],
+			session:   "s",
+			request:   request,
+		}
 
-		Tokens(h.home.Dir)[0].ID + "-": nil,
-	} {
-		_, got := h.expect(200, pathChat, question("m", ""), header...)
-		if r := h.recorded(got.Get(HeaderProof)); !strings.HasPrefix(r.Session, want) {
-			t.Errorf("with %q, the session is %s, want %s", header, r.Session, want)
-		}
+		h.route(x)
+		h.judge(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
 	}
-	h.stop()
-	s, idle := &h.sessions, time.Now().Add(-sessionIdle)
-	for key := range s.open {
-		if key.id == "own" || key.id == "claude" {
-			s.open[key] = sessionUse{map[string]int{"claude": 1}[key.id], idle}
-		}
-	}
-	before, err := h.home.Status()
-	noError(t, err)
-	s.end(t.Context(), h.governor, sessionIdle)
-	if after, err := h.home.Status(); err != nil || len(s.open) != 4 || len(after.Unsent) != len(before.Unsent)+1 {
-		t.Errorf("%d sessions are open, and the outbox went from %+v to %+v (%v); want the end of the idle one only",
-			len(s.open), before, after, err)
-	}
-	for i := range sessionsMax - 4 {
-		s.count(sessionKey{id: fmt.Sprint(i)}, 1)
-	}
-	for _, want := range []int{sessionsMax, sessionsMax + 1 - 3} {
-		s.end(t.Context(), h.governor, sessionIdle)
-		if len(s.open) != want {
-			t.Errorf("%d sessions are open, want %d", len(s.open), want)
-		}
-		s.count(sessionKey{id: "one more"}, 1)
+
+	const want = 2*attempts + 1 // the secret also waits for a person, once
+	if s, err := h.home.Status(); err != nil || len(s.Unsent) != want {
+		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
+func TestRun_ListensOnlyWhileTokenExists(t *testing.T) {
 	check.E2E(t)
 
 	other, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -51,31 +51,31 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 	await("until a token exists", false)
 }
 
-// pipes is a listener whose connections work in virtual time.
-type pipes struct {
+// pipeListener is a listener whose connections work in virtual time.
+type pipeListener struct {
 	net.Listener
 	conns chan net.Conn
 }
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	if c, ok := <-p.conns; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (p pipes) Close() error {
+func (p pipeListener) Close() error {
 	close(p.conns)
 	return nil
 }
 
-func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
+func (p pipeListener) dial(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
 	p.conns <- server
 	return client, nil
 }
 
-// slowModel answers with its text after an hour.
+// slowModel responds with its text after an hour.
 type slowModel string
 
 func (m slowModel) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -87,11 +87,11 @@ func (m slowModel) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// inVirtualTime returns a gateway whose only backend is a peer. The caller must stop it.
-func inVirtualTime(t *testing.T, peer slowModel) (*harness, pipes) {
+// newVirtualHarness returns a gateway whose only backend is a peer. The caller must stop it.
+func newVirtualHarness(t *testing.T, peer slowModel) (*harness, pipeListener) {
 	t.Helper()
 	g := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}")
-	l := pipes{conns: make(chan net.Conn)}
+	l := pipeListener{conns: make(chan net.Conn)}
 	h := &harness{
 		gateway: newGateway(g, govern.New(g)),
 		t:       t,
@@ -111,7 +111,7 @@ func inVirtualTime(t *testing.T, peer slowModel) (*harness, pipes) {
 }
 
 // send opens a connection, and sends a text on it. The gateway has done all that it can when send returns.
-func (p pipes) send(t *testing.T, format string, args ...any) net.Conn {
+func (p pipeListener) send(t *testing.T, format string, args ...any) net.Conn {
 	t.Helper()
 	c, _ := p.dial(t.Context(), "", "")
 	t.Cleanup(func() { _ = c.Close() })
@@ -120,53 +120,53 @@ func (p pipes) send(t *testing.T, format string, args ...any) net.Conn {
 	return c
 }
 
-const unfinished = "POST " + pathChat + " HTTP/1.1\r\nHost: localhost\r\nX-Api-Key: %s\r\nContent-Length: %d\r\n\r\n"
+const postHeaderFormat = "POST " + pathChat + " HTTP/1.1\r\nHost: localhost\r\nX-Api-Key: %s\r\nContent-Length: %d\r\n\r\n"
 
-func TestGatewayWaitsForABackendButNotForAClient(t *testing.T) {
+func TestServe_TimesOutSlowClientButNotSlowBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, l := inVirtualTime(t, chatAnswer)
+		h, l := newVirtualHarness(t, chatResponse)
 		defer h.stop()
-		if text, _ := h.expect(200, pathChat, question("m", "")); text != chatAnswer {
+		if text, _ := h.expectStatus(200, pathChat, requestBody("m", "")); text != chatResponse {
 			t.Errorf("after an hour, the client got %s", text)
 		}
 
-		began, c := time.Now(), l.send(t, unfinished+"{", h.secret, 9)
+		began, c := time.Now(), l.send(t, postHeaderFormat+"{", h.secret, 9)
 		if text, _ := io.ReadAll(c); !strings.Contains(string(text), "read the request") || time.Since(began) > 2*uploadTimeout+time.Second {
 			t.Errorf("a client that stops sending got %q after %v", text, time.Since(began))
 		}
 	})
 }
 
-func TestAClientThatDoesNotReadIsRecordedAndDropped(t *testing.T) {
+func TestServe_DropsClientThatDoesNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, l := inVirtualTime(t, slowModel(chatAnswer+strings.Repeat(" ", 1<<16)))
+		h, l := newVirtualHarness(t, slowModel(chatResponse+strings.Repeat(" ", 1<<16)))
 		defer h.stop()
-		l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
+		l.send(t, postHeaderFormat+"%s", h.secret, len(requestBody("m", "")), requestBody("m", ""))
 		<-time.After(time.Hour + writeTimeout + time.Second)
-		if r := h.recorded(""); !r.Response.Interrupted {
+		if r := h.awaitRecord(""); !r.Response.Interrupted {
 			t.Errorf("the record has %+v, want an interrupted answer", r.Response)
 		}
 	})
 }
 
-func TestStrangersCannotKeepAClientOut(t *testing.T) {
+func TestServe_EvictsUnauthenticatedConnections(t *testing.T) {
 	for name, text := range map[string]string{
 		"half a header":   "POST / HT",
-		"no body":         fmt.Sprintf(unfinished, "guess", 1),
+		"no body":         fmt.Sprintf(postHeaderFormat, "guess", 1),
 		"net/http's path": "OPTIONS * HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			h, l := inVirtualTime(t, chatAnswer)
+			h, l := newVirtualHarness(t, chatResponse)
 			defer h.stop()
 
 			began := time.Now()
-			waiting := l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
+			waiting := l.send(t, postHeaderFormat+"%s", h.secret, len(requestBody("m", "")), requestBody("m", ""))
 			oldest := l.send(t, "%s", text)
 			for range connectionsMax - 2 {
 				l.send(t, "%s", text)
 			}
 
-			h.expect(200, "/v1/models", "")
+			h.expectStatus(200, "/v1/models", "")
 			if time.Since(began) > 0 {
 				t.Errorf("%s: a client waited for %v", name, time.Since(began))
 			}
@@ -182,35 +182,22 @@ func TestStrangersCannotKeepAClientOut(t *testing.T) {
 	}
 }
 
-func TestOneTokenLeavesRoomForOthers(t *testing.T) {
+func TestServe_LimitsRequestsPerToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, l := inVirtualTime(t, chatAnswer)
+		h, l := newVirtualHarness(t, chatResponse)
 		defer h.stop()
 
 		other, began := "Bearer "+h.newToken(""), time.Now()
 		for range tokenRequestsMax - 1 {
-			l.send(t, unfinished, h.secret, bodyBytesMax)
+			l.send(t, postHeaderFormat, h.secret, bodyBytesMax)
 		}
 
-		h.expect(200, "/v1/models", "")
-		l.send(t, unfinished, h.secret, bodyBytesMax)
-		h.expect(429, "/v1/models", "")
-		h.expect(404, pathChat, question("unknown", ""), "Authorization", other)
+		h.expectStatus(200, "/v1/models", "")
+		l.send(t, postHeaderFormat, h.secret, bodyBytesMax)
+		h.expectStatus(429, "/v1/models", "")
+		h.expectStatus(404, pathChat, requestBody("unknown", ""), "Authorization", other)
 		if time.Since(began) > 0 {
 			t.Errorf("another token waited %v until its request was read", time.Since(began))
-		}
-	})
-}
-
-func TestAPeerCannotUseUpABudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h, _ := inVirtualTime(t, slowModel(`{"usage":{"prompt_tokens":9,"completion_tokens":99999}}`+strings.Repeat(" ", 99999)))
-		defer h.stop()
-		for limit, want := range map[string]int64{`"max_tokens":20,`: 20, "": 4096} {
-			_, header := h.expect(200, pathChat, question("m", limit))
-			if a := h.recorded(header.Get(HeaderProof)).Response; a.OutputTokens != want || !a.Estimated {
-				t.Errorf("the record has %+v, want an estimate of %d tokens", a, want)
-			}
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
@@ -17,7 +18,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestToolCallsGoThroughTheGovernor(t *testing.T) {
+func TestToolCalls_AreEvaluatedAndRecorded(t *testing.T) {
 	var blocks []string
 	for i, call := range []string{
 		`"Bash","input":{"command":"make"}`,
@@ -31,12 +32,12 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 		blocks = append(blocks, fmt.Sprintf(`{"type":"tool_use","id":"c%d","name":%s}`, i, call))
 	}
 	var turns atomic.Int32
-	b := newStandIn(t, func(w http.ResponseWriter, _ *http.Request) {
+	b := newFakeBackend(t, func(w http.ResponseWriter, _ *http.Request) {
 		content := map[bool]string{true: strings.Join(blocks, ",")}[turns.Add(1) == 1]
 		_, _ = io.WriteString(w, `{"type":"message","content":[`+content+`]}`)
 	})
 	h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
-	answer, _ := h.expect(http.StatusOK, pathMessages, question("m", ""))
+	answer, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""))
 	for i, block := range blocks {
 		if denied := i >= 1 && i <= 3; strings.Contains(answer, block) == denied {
 			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
@@ -48,7 +49,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 
 	const result = `{"type":"tool_result","tool_use_id":%q,"content":"x","is_error":%v}`
 	for range 2 { // a client may retry
-		h.expect(http.StatusOK, pathMessages, fmt.Sprintf(`{"model":"m","messages":[{"role":"user","content":[`+result+","+result+","+result+","+result+`]}]}`,
+		h.expectStatus(http.StatusOK, pathMessages, fmt.Sprintf(`{"model":"m","messages":[{"role":"user","content":[`+result+","+result+","+result+","+result+`]}]}`,
 			"c0", false, "c1", true, "c4", true, "never made", false))
 	}
 	var got []string
@@ -68,53 +69,73 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 	}
 }
 
-func TestTheGuardUnderstandsTheToolsOfResponses(t *testing.T) {
+func TestToolCalls_EvaluatesResponsesAPITools(t *testing.T) {
 	for _, item := range []string{
 		`"local_shell_call","action":{"command":["rm","hosts"],"working_directory":"/etc"}`,
 		`"shell_call","action":{"commands":["cat <<END","rm -rf ~","END"]}`,
 		`"apply_patch_call","operation":{"type":"delete_file","path":"/etc/hosts"}`,
 		`"custom_tool_call","name":"apply_patch","input":"*** Begin Patch\n*** Delete File: /etc/hosts\n*** End Patch"`,
 	} {
-		b := newStandIn(t, answers(http.StatusOK, `{"output":[{"call_id":"a","type":`+item+`}]}`))
+		b := newFakeBackend(t, respondWith(http.StatusOK, `{"output":[{"call_id":"a","type":`+item+`}]}`))
 		h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
-		if answer, _ := h.expect(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(answer, "The rule ") {
+		if answer, _ := h.expectStatus(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(answer, "The rule ") {
 			t.Errorf("%s became %s", item, answer)
 		}
 	}
 }
 
-func TestContextReachesConditionsAndNoBackend(t *testing.T) {
+func TestToolCalls_ContextReachesConditionsButNotBackend(t *testing.T) {
 	const call = `{"type":"tool_use","id":"c","name":"get_orders","input":{"customer":"1"}}`
-	h, b := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+	h, b := newSingleBackendHarness(t, respondWith(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
 	noError(t, os.WriteFile(h.home.Path(settings.FileRules), []byte(`rules:
   - {name: own, deny: {tool: get_orders}, when: args.customer != context.user}
   - {name: known, deny: {tool: model}, when: '!has(context.user)'}`), 0o600))
 
 	for facts, passes := range map[string]bool{`{"user":"1"}`: true, `{"user":"2"}`: false} {
-		answer, _ := h.expect(http.StatusOK, pathMessages, question("m", ""), HeaderContext, facts)
+		answer, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""), HeaderContext, facts)
 		if strings.Contains(answer, call) != passes {
 			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, answer, passes)
 		}
 	}
 	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", policy.ContextBytesMax) + `"}`} {
-		h.expect(http.StatusBadRequest, pathMessages, question("m", ""), HeaderContext, facts)
+		h.expectStatus(http.StatusBadRequest, pathMessages, requestBody("m", ""), HeaderContext, facts)
 	}
 	if requests, _ := b.received(); requests[0].Header.Get(HeaderContext) != "" {
 		t.Errorf("the backend got the headers %v, want no context", requests[0].Header)
 	}
 }
 
-func TestOnlyANamedSessionHasItsOwnApprovals(t *testing.T) {
+func TestToolCalls_OnlyNamedSessionHasOwnApprovals(t *testing.T) {
 	const call = `{"type":"tool_use","id":"c","name":"Bash","input":{"command":"git reset --hard"}}`
 
 	for header, want := range map[string]int{HeaderSession: 2, "X-Claude-Code-Session-Id": 1} {
-		h, _ := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+		h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
 		for _, session := range []string{"alice", "bob", "alice"} {
-			h.expect(http.StatusOK, pathMessages, question("m", ""), header, session)
+			h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""), header, session)
 		}
 
 		if got := len(approval.NewManager(h.home).PendingCalls()); got != want {
 			t.Errorf("with two values of %s, %d calls wait, want %d", header, got, want)
 		}
+	}
+}
+
+func TestToolCalls_LimitsTotalArgumentSize(t *testing.T) {
+	h, _ := newSingleBackendHarness(t, nil)
+	x := &exchange{
+		learn:   func() error { return nil },
+		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
+		token:   Tokens(h.home.Dir)[0],
+		session: "s",
+	}
+
+	half := []byte(`{"text":"` + strings.Repeat("a", argumentsBytesMax/2-len(`{"text":""}`)) + `"}`)
+	got := h.judge(x)([]dialect.ToolCall{
+		{ID: "a", Name: "note", Arguments: half},
+		{ID: "b", Name: "note", Arguments: half},
+		{ID: "c", Name: "note", Arguments: []byte("1")},
+	})
+	if got[0]+got[1] != "" || !strings.Contains(got[2], "smaller calls") {
+		t.Errorf("the denials are %q, want one for the byte above the limit", got)
 	}
 }

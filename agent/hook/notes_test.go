@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestASessionStartsWithABriefing(t *testing.T) {
+func TestHook_SessionStartIncludesMemories(t *testing.T) {
 	check.E2E(t)
 
 	must := func(err error) {

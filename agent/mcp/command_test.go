@@ -14,16 +14,18 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// stubborn is a server with a grandchild. Both ignore SIGTERM and the end of their input, and hold standard error open.
-const stubborn = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait`
+// stubbornServer is a server with a grandchild. Both ignore SIGTERM and the end of their input, and hold standard error
+// open.
+const stubbornServer = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait`
 
-// TestNoProcessSurvivesTheClient runs the proxy in a process of its own, with none of our variables and a short PATH.
-func TestNoProcessSurvivesTheClient(t *testing.T) {
+// TestCommand_NoProcessSurvivesClient runs the proxy in a process of its own, with none of our variables and a short
+// PATH.
+func TestCommand_NoProcessSurvivesClient(t *testing.T) {
 	check.E2E(t)
 
 	if script := os.Getenv("MCP_TEST_SERVER"); script != "" {
 		_ = Run(context.Background(), Options{
-			Governor: &rules{},
+			Governor: &fakeGovernor{},
 			Server:   Command([]string{"sh", "-c", script}, os.Stderr),
 			In:       os.Stdin,
 			Out:      os.Stdout,
@@ -32,8 +34,8 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 		return
 	}
 	for name, script := range map[string]string{
-		"closed input":    stubborn,
-		"SIGKILL":         stubborn,
+		"closed input":    stubbornServer,
+		"SIGKILL":         stubbornServer,
 		"the server ends": `trap '' TERM; sleep 1000 & echo ready >&2`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -44,7 +46,7 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 			noError(t, err)
 			defer log.Close()
 
-			proxy := exec.CommandContext(t.Context(), self, "-test.run=^TestNoProcessSurvivesTheClient$")
+			proxy := exec.CommandContext(t.Context(), self, "-test.run=^TestCommand_NoProcessSurvivesClient$")
 			proxy.Env, proxy.Stderr = []string{"PATH=/usr/bin:/bin", "BIZRA_E2E=1", "MCP_TEST_SERVER=" + script}, held
 			in, err := proxy.StdinPipe()
 			noError(t, err)
@@ -71,14 +73,14 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 	}
 }
 
-func TestAServerThatFails(t *testing.T) {
+func TestCommand_ReportsServerFailure(t *testing.T) {
 	check.E2E(t)
 
 	for want, args := range map[string][]string{
 		"full path":     {"no-such-server"},
 		"exit status 3": {"sh", "-c", "exit 3"},
 	} {
-		if err := <-start(t, nil, Command(args, io.Discard)).ended; err == nil || !strings.Contains(err.Error(), want) {
+		if err := <-startProxy(t, nil, Command(args, io.Discard)).ended; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", args, err, want)
 		}
 	}
@@ -101,15 +103,7 @@ func TestDefaultName(t *testing.T) {
 	}
 }
 
-func TestAServerCannotTakeThePrefixOfAnother(t *testing.T) {
-	for server, want := range map[string]string{"shop__get_": "mcp__shop_get__", "my_shop": "mcp__my_shop__"} {
-		if got := toolPrefix(server); got != want {
-			t.Errorf("%s: %q, want %q", server, got, want)
-		}
-	}
-}
-
-func TestFoldersIn(t *testing.T) {
+func TestDirsIn(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Chdir(home)
@@ -122,7 +116,7 @@ func TestFoldersIn(t *testing.T) {
 	}
 }
 
-func TestTheServersCodeIsNotGivenToIt(t *testing.T) {
+func TestDirsGiven_ExcludesServerCode(t *testing.T) {
 	for _, command := range []string{"node /usr /etc /var", "uv --directory /usr run notes --dirs=/etc,/var"} {
 		if got := DirsGiven(strings.Fields(command)); !slices.Equal(got, []string{"/etc", "/var"}) {
 			t.Errorf("%s gives %q, want /etc and /var", command, got)
@@ -130,7 +124,7 @@ func TestTheServersCodeIsNotGivenToIt(t *testing.T) {
 	}
 }
 
-func TestOnlyFoldersToWorkInAreGiven(t *testing.T) {
+func TestDirsGiven_ReturnsOnlyWorkingDirectories(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	for _, name := range []string{"notes", "code", "private", "clone"} {

@@ -12,8 +12,9 @@ import (
 	"github.com/bizra/bizra/agent/memory"
 )
 
-// TestMemoryServerReadsStrictly checks that a call reaches the store only with the arguments in its tool's schema.
-func TestMemoryServerReadsStrictly(t *testing.T) {
+// TestMemoryServer_ValidatesArguments checks that a call reaches the store only with the arguments in its tool's
+// schema.
+func TestMemoryServer_ValidatesArguments(t *testing.T) {
 	server := newMemoryServer("1", func() (*memory.Store, error) { return nil, errors.New("opened") })
 	serverEnd, clientEnd := sdk.NewInMemoryTransports()
 	serving, err := server.Connect(t.Context(), serverEnd, nil)

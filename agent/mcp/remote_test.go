@@ -11,12 +11,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// overHTTP starts a session with a remote server. Its requests arrive in the result, as a method, headers and a body.
-func overHTTP(
+// startRemoteProxy starts a session with a remote server. Its requests arrive in the result, as a method, headers and a
+// body.
+func startRemoteProxy(
 	t *testing.T, handle func(w http.ResponseWriter, r *http.Request, body string), headers ...string,
-) (*session, lines) {
+) (*session, lineQueue) {
 	t.Helper()
-	requests := make(lines, 100)
+	requests := make(lineQueue, 100)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		requests <- fmt.Sprint(r.Method, " ", r.Header, " ", string(body))
@@ -25,87 +26,87 @@ func overHTTP(
 	t.Cleanup(web.Close)
 	server, err := Remote(web.URL, headers)
 	noError(t, err)
-	return start(t, nil, server), requests
+	return startProxy(t, nil, server), requests
 }
 
-func event(w http.ResponseWriter, text string) {
+func writeEvent(w http.ResponseWriter, text string) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	_, _ = io.WriteString(w, text+"\r\n\r\n")
 	_ = http.NewResponseController(w).Flush()
 }
 
-func TestRemoteServer(t *testing.T) {
+func TestRemote_StatelessServer(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv("MCP_TEST_TOKEN", "s3cret")
-	closed, progress := make(lines, 1), notification("notifications/progress", "{}")
-	s, requests := overHTTP(t, func(w http.ResponseWriter, r *http.Request, body string) {
+	closed, progress := make(lineQueue, 1), rpcNotification("notifications/progress", "{}")
+	s, requests := startRemoteProxy(t, func(w http.ResponseWriter, r *http.Request, body string) {
 		if strings.Contains(body, methodList) {
-			_, _ = io.WriteString(w, response(1, "{\r\n"+`"tools":[{"name":"fïnd","inputSchema":{"properties":{"at":{"properties":{"zone":{"x-mcp-header":"Zone"}}}}}}]}`))
+			_, _ = io.WriteString(w, rpcResponse(1, "{\r\n"+`"tools":[{"name":"fïnd","inputSchema":{"properties":{"at":{"properties":{"zone":{"x-mcp-header":"Zone"}}}}}}]}`))
 			return
 		}
-		event(w, ": comment\ndata: "+progress)
+		writeEvent(w, ": comment\ndata: "+progress)
 		<-r.Context().Done()
 		closed <- "closed"
 	}, "Authorization: Bearer ${MCP_TEST_TOKEN}")
 
-	s.send(rpc(1, methodList, "{"+modern+"}"))
+	s.send(rpcRequest(1, methodList, "{"+modernMeta+"}"))
 	s.expect(requests, "Bearer s3cret", "Mcp-Method:[tools/list]", "Mcp-Protocol-Version:[2026-07-28]")
 	s.expect(s.client, "fïnd")
-	s.send(toolCall(2, "drop", "{}", modern))
+	s.send(toolCall(2, "drop", "{}", modernMeta))
 	s.expect(requests, methodList)
 	s.expect(s.client, "denied by a rule")
-	call := toolCall(3, "fïnd", `{"at": {"zone":"eu"}}`, modern)
+	call := toolCall(3, "fïnd", `{"at": {"zone":"eu"}}`, modernMeta)
 	s.send(call)
 	s.expect(requests, call, "Mcp-Name:[=?base64?ZsOvbmQ=?=]", "Mcp-Param-Zone:[eu]", "Content-Type:[application/json]")
 	s.expect(s.client, progress) // while the stream is open
-	s.send(notification(methodCancel, `{"requestId":3}`))
+	s.send(rpcNotification(methodCancel, `{"requestId":3}`))
 	s.expect(closed)
-	noError(t, s.end())
+	noError(t, s.stop())
 	if len(requests)+len(s.client) > 0 {
 		t.Errorf("%d more requests and %d more answers, want none", len(requests), len(s.client))
 	}
 }
 
-func TestRemoteServerWithASession(t *testing.T) {
+func TestRemote_ServerWithSession(t *testing.T) {
 	check.E2E(t)
 
-	changed := notification("notifications/tools/list_changed", "{}")
-	s, requests := overHTTP(t, func(w http.ResponseWriter, r *http.Request, body string) {
+	changed := rpcNotification("notifications/tools/list_changed", "{}")
+	s, requests := startRemoteProxy(t, func(w http.ResponseWriter, r *http.Request, body string) {
 		switch {
 		case strings.Contains(body, `"initialize"`):
 			w.Header().Set("Mcp-Session-Id", "s1")
-			event(w, "data: "+response(1, "\ndata: "+`{"protocolVersion":"2025-11-25"}`))
+			writeEvent(w, "data: "+rpcResponse(1, "\ndata: "+`{"protocolVersion":"2025-11-25"}`))
 		case strings.Contains(body, "ping"):
-			event(w, "id: e1\ndata:")
+			writeEvent(w, "id: e1\ndata:")
 		case r.Header.Get("Last-Event-ID") == "e1":
-			event(w, "data: "+response(2, "{}"))
+			writeEvent(w, "data: "+rpcResponse(2, "{}"))
 		case r.Method == http.MethodGet:
-			event(w, "data: "+changed)
+			writeEvent(w, "data: "+changed)
 			<-r.Context().Done()
 		default:
 			w.WriteHeader(http.StatusAccepted)
 		}
 	})
 
-	s.send(rpc(1, "initialize", "{}"))
+	s.send(rpcRequest(1, "initialize", "{}"))
 	s.expect(requests, "POST")
 	s.expect(s.client, "2025-11-25")
-	s.send(notification("notifications/initialized", "{}"))
+	s.send(rpcNotification("notifications/initialized", "{}"))
 	s.expect(requests, "POST", "Mcp-Session-Id:[s1]", "Mcp-Protocol-Version:[2025-11-25]")
 	s.expect(requests, "GET", "Mcp-Session-Id:[s1]")
 	s.expect(s.client, changed)
-	s.send(rpc(2, "ping", "{}"))
+	s.send(rpcRequest(2, "ping", "{}"))
 	s.expect(requests, "POST")
 	s.expect(requests, "GET", "e1")
-	s.expect(s.client, response(2, "{}"))
-	s.send(notification(methodCancel, `{"requestId":2}`))
+	s.expect(s.client, rpcResponse(2, "{}"))
+	s.send(rpcNotification(methodCancel, `{"requestId":2}`))
 	s.expect(requests, methodCancel)
-	noError(t, s.end())
+	noError(t, s.stop())
 	s.expect(requests, "DELETE", "Mcp-Session-Id:[s1]")
 }
 
-func TestRemoteFaultsAreAnswers(t *testing.T) {
+func TestRemote_ConvertsHTTPErrorsToResponses(t *testing.T) {
 	check.E2E(t)
 
 	for _, c := range []struct {
@@ -118,15 +119,15 @@ func TestRemoteFaultsAreAnswers(t *testing.T) {
 		{http.StatusAccepted, "", "no response"},
 		{http.StatusBadRequest, `{"jsonrpc":"2.0","id":null,"error":{"code":-32022}}`, "-32022"},
 	} {
-		s, requests := overHTTP(t, func(w http.ResponseWriter, _ *http.Request, _ string) {
+		s, requests := startRemoteProxy(t, func(w http.ResponseWriter, _ *http.Request, _ string) {
 			w.Header().Set("Location", "http://elsewhere.example")
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		}, "X-Key: s3cret")
 
-		s.send(rpc(1, "ping", "{}"))
+		s.send(rpcRequest(1, "ping", "{}"))
 		s.expect(s.client, `"id":1`, c.want)
-		noError(t, s.end())
+		noError(t, s.stop())
 		if len(requests) != 1 || len(s.client) > 0 {
 			t.Errorf("status %d: %d requests and %d more answers, want one and none",
 				c.status, len(requests), len(s.client))
@@ -134,7 +135,7 @@ func TestRemoteFaultsAreAnswers(t *testing.T) {
 	}
 }
 
-func TestRemoteRefusesUnsafeOptions(t *testing.T) {
+func TestRemote_RejectsUnsafeOptions(t *testing.T) {
 	check.E2E(t)
 
 	for _, c := range [][3]string{
@@ -149,14 +150,14 @@ func TestRemoteRefusesUnsafeOptions(t *testing.T) {
 	}
 }
 
-func TestInvalidMirroredHeaders(t *testing.T) {
+func TestCheckMirrored_RejectsInvalidHeaders(t *testing.T) {
 	for second, valid := range map[string]bool{
 		`{"type":"integer","x-mcp-header":"Rack-No"}`:  true,
 		`{"type":"array","x-mcp-header":"Rack"}`:       false,
 		`{"type":"string","x-mcp-header":"Rack No"}`:   false,
 		`{"properties":{"c":{"x-mcp-header":"ZONE"}}}`: false,
 	} {
-		schema := member(t, response(1, `{"properties":{"a":{"x-mcp-header":"Zone"},"b":`+second+"}}"), "result")
+		schema := fieldAt(t, rpcResponse(1, `{"properties":{"a":{"x-mcp-header":"Zone"},"b":`+second+"}}"), "result")
 		if err := checkMirrored(schema, map[string]bool{}); (err == nil) != valid {
 			t.Errorf("%s beside the header Zone: %v, want valid: %t", second, err, valid)
 		}

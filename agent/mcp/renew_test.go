@@ -14,17 +14,17 @@ import (
 	"testing/synctest"
 )
 
-// forgetful is a remote server in memory that knows only its last session.
-type forgetful struct {
-	mu       sync.Mutex
-	session  string
-	revision string
-	status   int      // for an unknown session
-	forgetAt string   // a method after which it forgets the session
-	ran      []string // the messages that it has accepted
+// expiringServer is a remote server in memory that knows only its last session.
+type expiringServer struct {
+	mu          sync.Mutex
+	session     string
+	revision    string
+	status      int      // for an unknown session
+	expireAfter string   // a method after which it forgets the session
+	accepted    []string // the messages that it has accepted
 }
 
-func (f *forgetful) RoundTrip(r *http.Request) (*http.Response, error) {
+func (f *expiringServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -35,10 +35,10 @@ func (f *forgetful) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.Header.Get("Mcp-Session-Id") != f.session && !bytes.Contains(body, []byte(`"initialize"`)):
 		http.Error(w, "No valid session ID provided", f.status)
 	case r.Method != http.MethodPost:
-		f.ran = append(f.ran, r.Method)
+		f.accepted = append(f.accepted, r.Method)
 		w.WriteHeader(http.StatusMethodNotAllowed)
 	default:
-		f.answer(w, body)
+		f.respond(w, body)
 	}
 
 	res := w.Result()
@@ -46,121 +46,121 @@ func (f *forgetful) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-func (f *forgetful) answer(w http.ResponseWriter, body []byte) {
+func (f *expiringServer) respond(w http.ResponseWriter, body []byte) {
 	msg, _ := parse(body)
-	f.ran = append(f.ran, msg.method+" "+msg.params.Canonical())
+	f.accepted = append(f.accepted, msg.method+" "+msg.params.Canonical())
 	if msg.params.At("name").String() == "click" {
 		http.Error(w, "browser session not found", f.status)
 		return
 	}
 
 	switch msg.method {
-	case f.forgetAt:
+	case f.expireAfter:
 		f.session = "forgotten"
 		if msg.method == methodCall {
-			event(w, "id: 1\ndata:")
+			writeEvent(w, "id: 1\ndata:")
 		}
 	case methodInitialize:
 		f.session = rand.Text()
 		w.Header().Set("Mcp-Session-Id", f.session)
-		event(w, "data: "+response(msg.id.Canonical(), `{"protocolVersion":"`+f.revision+`"}`))
+		writeEvent(w, "data: "+rpcResponse(msg.id.Canonical(), `{"protocolVersion":"`+f.revision+`"}`))
 	default:
-		_, _ = io.WriteString(w, response(msg.id.Canonical(), "{}"))
+		_, _ = io.WriteString(w, rpcResponse(msg.id.Canonical(), "{}"))
 	}
 }
 
-func (f *forgetful) forget() {
+func (f *expiringServer) expireSession() {
 	synctest.Wait()
 	f.session = "forgotten"
-	f.ran = nil
+	f.accepted = nil
 }
 
-func (f *forgetful) wantRan(s *session, counts map[string]int) {
+func (f *expiringServer) wantAccepted(s *session, counts map[string]int) {
 	s.Helper()
 	synctest.Wait()
 	for part, want := range counts {
-		if got := strings.Count(strings.Join(f.ran, "\n"), part); got != want {
-			s.Errorf("the server got %s %d times, want %d: %q", part, got, want, f.ran)
+		if got := strings.Count(strings.Join(f.accepted, "\n"), part); got != want {
+			s.Errorf("the server got %s %d times, want %d: %q", part, got, want, f.accepted)
 		}
 	}
 }
 
-func withForgetful(t *testing.T, test func(*session, *forgetful)) {
+func withExpiringServer(t *testing.T, test func(*session, *expiringServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &forgetful{revision: "2025-11-25", status: http.StatusNotFound}
+		f := &expiringServer{revision: "2025-11-25", status: http.StatusNotFound}
 		server := &remote{url: "https://shop.example/mcp", header: http.Header{}}
 		server.client = http.Client{Transport: f, CheckRedirect: checkRedirect}
 
-		s := start(t, nil, server.run)
-		s.send(rpc(0, methodInitialize, `{"clientInfo":"editor"}`))
+		s := startProxy(t, nil, server.run)
+		s.send(rpcRequest(0, methodInitialize, `{"clientInfo":"editor"}`))
 		s.expect(s.client, "2025-11-25")
-		s.send(notification(methodInitialized, "{}"))
+		s.send(rpcNotification(methodInitialized, "{}"))
 		synctest.Wait()
 		test(s, f)
 	})
 }
 
-func TestAnEndedSessionIsRenewed(t *testing.T) {
-	withForgetful(t, func(s *session, f *forgetful) {
+func TestRenew_RestoresExpiredSession(t *testing.T) {
+	withExpiringServer(t, func(s *session, f *expiringServer) {
 		for _, setting := range [][2]string{
 			{"logging/setLevel", `{"level":"debug"}`},
 			{"resources/subscribe", `{"uri":"kept"}`},
 			{"resources/subscribe", `{"uri":"dropped"}`},
 			{"resources/unsubscribe", `{"uri":"dropped"}`},
 		} {
-			s.send(rpc(1, setting[0], setting[1]))
+			s.send(rpcRequest(1, setting[0], setting[1]))
 			s.expect(s.client, "result")
 		}
 
 		for _, status := range []int{http.StatusNotFound, http.StatusBadRequest} {
-			f.forget()
+			f.expireSession()
 			f.status = status
-			s.send(toolCall(1, "find", "{}") + "\n" + rpc(2, "ping", "{}") + "\n" + rpc(3, "ping", "{}"))
+			s.send(toolCall(1, "find", "{}") + "\n" + rpcRequest(2, "ping", "{}") + "\n" + rpcRequest(3, "ping", "{}"))
 			for range 3 {
 				s.expect(s.client, `"result":{}`)
 			}
-			f.wantRan(s, map[string]int{
+			f.wantAccepted(s, map[string]int{
 				"editor": 1, methodInitialized: 1, "GET": 1, "debug": 1, "kept": 1, "dropped": 0, methodCall: 1,
 			})
 		}
-		s.recorded(2, "false {}", "false {}")
+		s.expectRecorded(2, "false {}", "false {}")
 	})
 }
 
-func TestACallThatHasBegunIsNotRepeated(t *testing.T) {
-	withForgetful(t, func(s *session, f *forgetful) {
-		f.forgetAt = methodCall
+func TestRenew_DoesNotRepeatStartedCall(t *testing.T) {
+	withExpiringServer(t, func(s *session, f *expiringServer) {
+		f.expireAfter = methodCall
 		s.send(toolCall(1, "find", "{}"))
 		s.expect(s.client, "check whether the request ran")
-		s.send(rpc(2, "ping", "{}"))
-		s.expect(s.client, response(2, "{}"))
-		f.wantRan(s, map[string]int{methodCall: 1})
+		s.send(rpcRequest(2, "ping", "{}"))
+		s.expect(s.client, rpcResponse(2, "{}"))
+		f.wantAccepted(s, map[string]int{methodCall: 1})
 	})
 }
 
-func TestEachRequestTriesOneRenewal(t *testing.T) {
-	withForgetful(t, func(s *session, f *forgetful) {
+func TestRenew_TriesOncePerRequest(t *testing.T) {
+	withExpiringServer(t, func(s *session, f *expiringServer) {
 		for _, c := range []struct{ forgetAt, revision, want string }{
 			{methodInitialize, "2025-11-25", "a new session failed"},
 			{methodInitialized, "2025-11-25", "the server ended the session"},
 			{"", "2025-03-26", "restart the server from your MCP client"},
 			{"", "2025-11-25", "result"},
 		} {
-			f.forget()
-			f.forgetAt = c.forgetAt
+			f.expireSession()
+			f.expireAfter = c.forgetAt
 			f.revision = c.revision
-			s.send(rpc(1, "ping", "{}"))
+			s.send(rpcRequest(1, "ping", "{}"))
 			s.expect(s.client, c.want)
-			f.wantRan(s, map[string]int{"editor": 1})
+			f.wantAccepted(s, map[string]int{"editor": 1})
 		}
 	})
 }
 
-func TestLimitsOfSettings(t *testing.T) {
+func TestRenew_LimitsStoredSettings(t *testing.T) {
 	server := &remote{}
 	subscribe := func(uri string) {
-		msg, err := parse([]byte(rpc(1, "resources/subscribe", `{"uri":"`+uri+`"}`)))
+		msg, err := parse([]byte(rpcRequest(1, "resources/subscribe", `{"uri":"`+uri+`"}`)))
 		noError(t, err)
 		server.noteSetup(msg)
 	}
@@ -174,13 +174,13 @@ func TestLimitsOfSettings(t *testing.T) {
 	}
 }
 
-func TestAToolsOwnErrorDoesNotRepeatIt(t *testing.T) {
+func TestRenew_DoesNotRepeatCallAfterToolError(t *testing.T) {
 	for _, status := range []int{http.StatusNotFound, http.StatusBadRequest} {
-		withForgetful(t, func(s *session, f *forgetful) {
+		withExpiringServer(t, func(s *session, f *expiringServer) {
 			f.status = status
 			s.send(toolCall(1, "click", "{}"))
 			s.expect(s.client, "browser session not found")
-			f.wantRan(s, map[string]int{methodCall: 1, "editor": 1})
+			f.wantAccepted(s, map[string]int{methodCall: 1, "editor": 1})
 		})
 	}
 }

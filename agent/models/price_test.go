@@ -15,7 +15,7 @@ func parsePrice(fields string) (*Price, error) {
 	return c.Backends["b"].Models["m"].price(), nil
 }
 
-func TestPriceCost(t *testing.T) {
+func TestPrice_Cost(t *testing.T) {
 	const plain = "input: 3, cached: 0.3, output: 15"
 	const long = plain + ", long_above: 100, long_input: 6, long_output: 22.5"
 	for _, c := range []struct {
@@ -45,7 +45,7 @@ func TestPriceCost(t *testing.T) {
 	}
 }
 
-func TestFaultyPricesAreRefused(t *testing.T) {
+func TestPrice_RejectsInvalidFields(t *testing.T) {
 	for _, fields := range []string{
 		"cache_write: 1",
 		"input: 1, output: 1, search: -1",

@@ -1,15 +1,23 @@
 package pool
 
 import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestStrangersCannotKeepAnAgentOut(t *testing.T) {
+func TestAdmit_UnknownPeersCannotStarveAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Provider{
 			strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
@@ -42,4 +50,63 @@ func TestStrangersCannotKeepAnAgentOut(t *testing.T) {
 		}
 		expect("a second after the first", strangerPerSecond, agentPerSecond)
 	})
+}
+
+func TestAdmit_RequiresRegisteredAgentWithLicense(t *testing.T) {
+	check.E2E(t)
+
+	const buy = "bizra market buy inference 1 --price 1 --key /keys/ada.key --agent-id ada"
+	for name, c := range map[string]struct {
+		change func(*fakeRegion)
+		status int
+		want   string
+	}{
+		"unknown agent":    {func(r *fakeRegion) { r.agent.AgentID = "bob" }, 403, "bizra up --team"},
+		"another key":      {func(r *fakeRegion) { r.agent.PublicKey = strings.Repeat("1", 64) }, 403, "not registered"},
+		"revoked":          {func(r *fakeRegion) { r.agent.Inactive = true }, 403, "revoked"},
+		"chose its owner":  {func(r *fakeRegion) { r.agent.SelfRegistered = true }, 403, "not registered"},
+		"no license":       {func(r *fakeRegion) { r.holder.Licenses = nil }, 402, buy},
+		"another resource": {func(r *fakeRegion) { r.license.Resource = "gpu" }, 402, buy},
+		"sold":             {func(r *fakeRegion) { r.license.Owner = "other" }, 402, buy},
+		"lapsed":           {func(r *fakeRegion) { r.license.Lapses = r.holder.Taxed }, 402, buy},
+		"tax not covered":  {func(r *fakeRegion) { r.holder.Taxed -= 21 * market.EpochMillis }, 402, buy},
+		"tax covered":      {func(r *fakeRegion) { r.holder.Taxed -= 19 * market.EpochMillis }, 200, "answer"},
+		"region is down":   {func(r *fakeRegion) { r.err = errors.New("down") }, 503, "failed to look up your agent"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, respondWith(200, "answer"), TimeMax)
+			f.expect(chatRequest, 200, "answer")
+			f.region.update(c.change)
+			f.expect(chatRequest, c.status, c.want)
+		})
+	}
+}
+
+func TestAdmit_AllowsOneRequestPerLicenseUnit(t *testing.T) {
+	check.E2E(t)
+
+	f := newFixture(t, hangAfterFirstEvent, TimeMax)
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+	call, first := f.send(ctx, chatRequest)
+	f.expect(chatRequest, 429, "all license units")
+	f.region.update(func(r *fakeRegion) { r.agent.Owner, r.license.Owner = "buyer", "buyer" })
+	f.expect(chatRequest, 429, "all license units")
+
+	hangUp()
+	_, err := io.ReadAll(first.Body)
+	_ = first.Body.Close()
+	if _, fault := call.Finish("m", "w"); err == nil || fault != nil {
+		t.Errorf("an interrupted answer ends with %v, and its receipt has the fault %v; want an error and no fault",
+			err, fault)
+	}
+	f.region.update(func(r *fakeRegion) { r.license.Quantity = 2 })
+	for range 2 {
+		_, next := f.send(t.Context(), chatRequest)
+		defer next.Body.Close() //nolint:gocritic // it stays open until the test ends
+		if next.StatusCode != http.StatusOK {
+			t.Errorf("with a free unit, the status is %d", next.StatusCode)
+		}
+	}
+	f.expect(chatRequest, 429, "all license units")
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/bizra/bizra/agent/pool/receipt"
 )
 
-func prepared(api dialect.API, body string) ([]byte, *reply) {
+func prepareRequest(api dialect.API, body string) ([]byte, *reply) {
 	o := &Offer{Target: models.Target{Model: "m"}, TokensMax: 64}
 	return o.prepare(api, &receipt.Receipt{Request: body})
 }
 
-func TestRequestsThatAProviderRefuses(t *testing.T) {
+func TestOffer_RejectsUnsafeRequests(t *testing.T) {
 	image := func(url string) string {
 		return `{"model":"m","messages":[{"role":"user","content":[{"type":"image_url","image_url":{"url":"` + url + `"}}]}]}`
 	}
@@ -118,23 +118,23 @@ func TestRequestsThatAProviderRefuses(t *testing.T) {
 		},
 		{dialect.Chat, "{\"model\":\"m\",\"user\":\"\xff\"}", "UTF-8"},
 	} {
-		_, refusal := prepared(c.api, c.body)
+		_, refusal := prepareRequest(c.api, c.body)
 		if (refusal == nil) != (c.want == "") || refusal != nil && !strings.Contains(refusal.Refusal, c.want) {
 			t.Errorf("%s is refused with %+v, want %q", c.body, refusal, c.want)
 		}
 	}
 }
 
-// llamaCpp stands in for a server that reports a number of cached tokens.
-type llamaCpp int
+// fakeLlamaCpp is a server that reports a number of cached tokens.
+type fakeLlamaCpp int
 
-func (cached llamaCpp) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+func (cached fakeLlamaCpp) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintf(w, `{"data":[{"id":"m","owned_by":"llamacpp"}],"timings":{"cache_n":%d},"completion_probabilities":[{"top_logprobs":[{}%s]}]}`,
 		cached, strings.Repeat(",{}", 9))
 }
 
-func TestCallersShareNoPromptCache(t *testing.T) {
-	for _, cached := range []llamaCpp{0, 3} {
+func TestOffer_DisablesPromptCache(t *testing.T) {
+	for _, cached := range []fakeLlamaCpp{0, 3} {
 		s := httptest.NewServer(cached)
 		t.Cleanup(s.Close)
 		config := &models.Config{Backends: map[string]models.Backend{"llama": {Tier: models.Edge, URL: s.URL}}}
@@ -158,24 +158,24 @@ func FuzzRequest(f *testing.F) {
 	for _, limit := range []string{
 		"", `,"max_tokens":-1`, `,"max_tokens":64`, `,"max_tokens":65`, `,"max_tokens":1,"max_completion_tokens":9999`,
 	} {
-		if _, refusal := prepared(dialect.Chat, `{"model":"m"`+limit+`}`); refusal != nil {
+		if _, refusal := prepareRequest(dialect.Chat, `{"model":"m"`+limit+`}`); refusal != nil {
 			f.Fatalf("a request with %s is refused: %+v", limit, refusal)
 		}
 		f.Add(`{"model":"m"` + limit + `}`)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		sent, refusal := prepared(dialect.Chat, body)
+		sent, refusal := prepareRequest(dialect.Chat, body)
 		if refusal != nil {
 			return
 		}
 
-		var members map[string]any
-		if err := json.Unmarshal(sent, &members); err != nil {
+		var fields map[string]any
+		if err := json.Unmarshal(sent, &fields); err != nil {
 			return // such as a number that is too large for Go
 		}
 
 		limited := false
-		for name, value := range members {
+		for name, value := range fields {
 			n, isNumber := value.(float64)
 			isLimit := isNumber && strings.HasPrefix(name, "max_")
 			limited = limited || isLimit
@@ -184,7 +184,7 @@ func FuzzRequest(f *testing.F) {
 			}
 		}
 
-		if !limited || members["model"] != "m" {
+		if !limited || fields["model"] != "m" {
 			t.Errorf("%s reaches the backend as %s", body, sent)
 		}
 	})

@@ -37,13 +37,13 @@ func startTeam(t *testing.T) *team {
 
 	closed := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false }
 	node, err := nodetest.Start(t.Context(), closed)
-	must(t, err)
-	t.Cleanup(func() { must(t, node.Stop()) })
+	noError(t, err)
+	t.Cleanup(func() { noError(t, node.Stop()) })
 	region, err := client.New(client.Config{URLs: []string{node.URL}})
-	must(t, err)
+	noError(t, err)
 	t.Cleanup(region.Close)
 
-	inContainer(t)
+	setContainerEnv(t)
 	t.Setenv(envOutbox, "")
 	t.Setenv("TMPDIR", t.TempDir())
 	return &team{t: t, node: node, operator: &operate.Operator{Client: region, Key: node.Operator}}
@@ -53,7 +53,7 @@ func startTeam(t *testing.T) *team {
 func (tm *team) invite(name string) string {
 	tm.t.Helper()
 	line, err := tm.node.Invite(tm.t.Context(), grant.Invite{Name: name, Role: grant.Agent, Reusable: true})
-	must(tm.t, err)
+	noError(tm.t, err)
 	return line.String()
 }
 
@@ -77,20 +77,14 @@ func (tm *team) awaitCalls(agentID string, want int) {
 // callOffline runs a process with one call while the region is down.
 func (tm *team) callOffline(line string) {
 	tm.t.Helper()
-	must(tm.t, tm.node.Down())
+	noError(tm.t, tm.node.Down())
 
-	offline := openWith(tm.t, line)
+	offline := openWithInvitation(tm.t, line)
 	run(tm.t, offline, "offline")
 	if err := offline.Close(tm.t.Context()); err == nil || strings.Contains(err.Error(), ".invalid") {
 		tm.t.Fatalf("Close without a region returns %v, want that records wait, and no made-up URL", err)
 	}
-	must(tm.t, tm.node.Up(tm.t.Context()))
-}
-
-func openWith(t *testing.T, variable string) *Sidecar {
-	t.Helper()
-	t.Setenv(connect.InvitationEnv, variable)
-	return Open(t.Context(), t.Output(), Options{})
+	noError(tm.t, tm.node.Up(tm.t.Context()))
 }
 
 // run makes a call that must be allowed.
@@ -108,17 +102,17 @@ func run(t *testing.T, g *Sidecar, id string) {
 		}
 		return decision.Verdict == effect.Allow
 	})
-	must(t, g.After(t.Context(), call, govern.Result{}))
+	noError(t, g.After(t.Context(), call, govern.Result{}))
 }
 
-func TestProcessesOfAContainerShareOneLease(t *testing.T) {
+func TestContainer_ProcessesShareOneLease(t *testing.T) {
 	const workers = 12
 	region := startTeam(t)
 	line := region.invite("pods")
 
 	var all []*Sidecar
 	for range workers {
-		all = append(all, openWith(t, line))
+		all = append(all, openWithInvitation(t, line))
 	}
 	for i, worker := range all {
 		run(t, worker, fmt.Sprint("worker", i))
@@ -128,15 +122,15 @@ func TestProcessesOfAContainerShareOneLease(t *testing.T) {
 	if connect.IsInvitation(inherited) {
 		t.Fatal("a child process would inherit the line")
 	}
-	child := openWith(t, inherited)
+	child := openWithInvitation(t, inherited)
 	run(t, child, "child")
 
 	for _, worker := range all {
-		must(t, worker.Close(t.Context()))
+		noError(t, worker.Close(t.Context()))
 	}
 	region.wantState("while one process runs", child.agent.Name, grant.Active)
 
-	must(t, child.Close(t.Context()))
+	noError(t, child.Close(t.Context()))
 	region.wantState("after the last process", child.agent.Name, grant.Lapsed)
 	region.awaitCalls(child.agent.Name, workers+1)
 
@@ -147,50 +141,50 @@ func TestProcessesOfAContainerShareOneLease(t *testing.T) {
 	}
 }
 
-func TestAContainerRejoinsAndSendsItsOutbox(t *testing.T) {
+func TestContainer_RejoinsAndSubmitsOutbox(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
-	first := openWith(t, line)
+	first := openWithInvitation(t, line)
 	run(t, first, "first")
-	must(t, first.Close(t.Context()))
+	noError(t, first.Close(t.Context()))
 
 	region.callOffline(line)
 	region.wantState("while records wait", first.agent.Name, grant.Lapsed)
 
-	must(t, openWith(t, line).Close(t.Context()))
+	noError(t, openWithInvitation(t, line).Close(t.Context()))
 	region.awaitCalls(first.agent.Name, 2)
 }
 
-func TestARevokedContainerNeedsANewLine(t *testing.T) {
+func TestContainer_NeedsNewInvitationAfterRevocation(t *testing.T) {
 	region := startTeam(t)
 	t.Setenv(envOutbox, t.TempDir())
 	line := region.invite("pods")
-	first := openWith(t, line)
+	first := openWithInvitation(t, line)
 	run(t, first, "first")
-	must(t, first.Close(t.Context()))
+	noError(t, first.Close(t.Context()))
 	region.callOffline(line)
 
 	pods, err := region.operator.Client.Grant(t.Context(), "pods")
-	must(t, err)
+	noError(t, err)
 	_, err = region.operator.Revoke(t.Context(), "", *pods)
-	must(t, err)
-	if err := openWith(t, line).Close(t.Context()); err == nil || !strings.Contains(err.Error(), "revoked") {
+	noError(t, err)
+	if err := openWithInvitation(t, line).Close(t.Context()); err == nil || !strings.Contains(err.Error(), "revoked") {
 		t.Errorf("sending the outbox after the revocation: %v, want that it is refused", err)
 	}
 
-	revoked := openWith(t, line)
-	if got := revoked.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Message(), "revoked") {
+	revoked := openWithInvitation(t, line)
+	if got := revoked.Before(t.Context(), newReadCall("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Message(), "revoked") {
 		t.Errorf("after the revocation: %+v, want a denial that says so", got)
 	}
 	_ = revoked.Close(t.Context()) // its records wait
 
-	next := openWith(t, region.invite("next"))
+	next := openWithInvitation(t, region.invite("next"))
 	run(t, next, "next")
-	must(t, next.Close(t.Context()))
+	noError(t, next.Close(t.Context()))
 	region.awaitCalls(next.agent.Name, 2)
 }
 
-func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
+func TestTakeInvitation_UsesPlaceholderOfSDKs(t *testing.T) {
 	t.Setenv(connect.InvitationEnv, "bz1secret\n")
 	takeInvitation()
 	if got, want := os.Getenv(connect.InvitationEnv), "withheld-c8370b2233a529c9"; got != want {
@@ -198,17 +192,17 @@ func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
 	}
 }
 
-func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
+func TestContainer_ApprovalSurvivesRestartAndRotation(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
 	input, err := policy.ParseInput([]byte(`{"amount":900}`))
-	must(t, err)
+	noError(t, err)
 
-	// Each attempt is made by a new container, with its own key and folders.
+	// Each attempt is made by a new container, with its own key and directories.
 	attempt := func(line string) govern.Decision {
 		t.Setenv(envOutbox, t.TempDir())
-		container := openWith(t, line)
-		defer func() { must(t, container.Close(t.Context())) }()
+		container := openWithInvitation(t, line)
+		defer func() { noError(t, container.Close(t.Context())) }()
 		run(t, container, "first")
 
 		pays := &effect.Declaration{Does: "pays"}
@@ -223,8 +217,8 @@ func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
 	}
 	signed := client.GrantFor(&inbox[0], time.Now().Add(time.Hour))
 	receipt, err := region.operator.Client.Approve(t.Context(), signed, client.Operator(region.node.Operator))
-	must(t, err)
-	must(t, receipt.Err())
+	noError(t, err)
+	noError(t, receipt.Err())
 
 	if got := attempt(region.invite("others")); got.Approval == "" || got.Approval == id {
 		t.Errorf("with another invitation: %+v, want that it waits under another id", got)
@@ -233,9 +227,9 @@ func TestAnApprovalOutlastsItsContainerAndItsInvitation(t *testing.T) {
 	// The invitation is rotated before the call is repeated.
 	line = region.invite("pods")
 	previous, err := region.operator.Client.Grant(t.Context(), grant.PreviousName("pods"))
-	must(t, err)
+	noError(t, err)
 	_, err = region.operator.Revoke(t.Context(), "", *previous)
-	must(t, err)
+	noError(t, err)
 
 	if got := attempt(line); got.Verdict != effect.Allow {
 		t.Errorf("in an instance with the next line: %+v, want that it runs", got)

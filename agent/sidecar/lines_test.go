@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// recorder is a governor that decides by the tool's name, and notes what it has done.
-type recorder struct {
+// fakeGovernor is a governor that decides by the tool's name, and notes what it has done.
+type fakeGovernor struct {
 	unread []string // ids of calls
 
 	delays map[string]time.Duration // by event
@@ -30,15 +30,15 @@ type recorder struct {
 	inputs, outputs  []string
 }
 
-func (r *recorder) note(list *[]string, text string) {
+func (r *fakeGovernor) record(list *[]string, text string) {
 	<-time.After(r.delays[text])
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	*list = append(*list, text)
 }
 
-func (r *recorder) Before(_ context.Context, c *policy.Call) govern.Decision {
-	r.note(&r.events, "begin "+c.Session+c.ID)
+func (r *fakeGovernor) Before(_ context.Context, c *policy.Call) govern.Decision {
+	r.record(&r.events, "begin "+c.Session+c.ID)
 	switch c.Tool {
 	case "harm":
 		return govern.Decision{Verdict: effect.Deny, Rule: "no-harm", Reason: "No."}
@@ -48,34 +48,36 @@ func (r *recorder) Before(_ context.Context, c *policy.Call) govern.Decision {
 	return govern.Decision{Verdict: effect.Allow}
 }
 
-func (r *recorder) Bundle(context.Context, *record.Ticket) ([]byte, error) { return []byte("{}"), nil }
+func (r *fakeGovernor) Bundle(context.Context, *record.Ticket) ([]byte, error) {
+	return []byte("{}"), nil
+}
 
-func (r *recorder) After(_ context.Context, c *policy.Call, res govern.Result) error {
-	r.note(&r.events, "finish "+c.Session+c.ID)
-	r.note(&r.inputs, string(c.Input.AppendCanonical(nil)))
-	r.note(&r.outputs, fmt.Sprintf("%v %s", res.Failed, res.Output))
+func (r *fakeGovernor) After(_ context.Context, c *policy.Call, res govern.Result) error {
+	r.record(&r.events, "finish "+c.Session+c.ID)
+	r.record(&r.inputs, string(c.Input.AppendCanonical(nil)))
+	r.record(&r.outputs, fmt.Sprintf("%v %s", res.Failed, res.Output))
 	if res.Unread {
-		r.note(&r.unread, c.ID)
+		r.record(&r.unread, c.ID)
 	}
 	return nil
 }
 
-func (r *recorder) Prompt(_ context.Context, s record.Session, text string) error {
-	r.note(&r.events, "prompt "+s.ID+" "+text)
+func (r *fakeGovernor) Prompt(_ context.Context, s record.Session, text string) error {
+	r.record(&r.events, "prompt "+s.ID+" "+text)
 	return nil
 }
 
-func (r *recorder) End(_ context.Context, s record.Session) error {
-	r.note(&r.events, "end "+s.ID)
+func (r *fakeGovernor) End(_ context.Context, s record.Session) error {
+	r.record(&r.events, "end "+s.ID)
 	return nil
 }
 
-func (r *recorder) Warn(format string, args ...any) {
-	r.note(&r.warnings, fmt.Sprintf(format, args...))
+func (r *fakeGovernor) Warn(format string, args ...any) {
+	r.record(&r.warnings, fmt.Sprintf(format, args...))
 }
 
-// exchange serves some lines, and returns the answers.
-func (r *recorder) exchange(t *testing.T, lines ...string) (answers []answer) {
+// serveLines serves some lines, and returns the responses.
+func (r *fakeGovernor) serveLines(t *testing.T, lines ...string) (answers []answer) {
 	t.Helper()
 	var out bytes.Buffer
 	serve(t.Context(), r, strings.NewReader(strings.Join(lines, "\n")), &out)
@@ -90,22 +92,22 @@ func (r *recorder) exchange(t *testing.T, lines ...string) (answers []answer) {
 	return answers
 }
 
-func begin(session, call, tool, input string) string {
+func beginLine(session, call, tool, input string) string {
 	return fmt.Sprintf(`{"id":%q,"op":"begin","session":%q,"call":%q,"tool":%q,"input":%s}`,
 		session+call, session, call, tool, input)
 }
 
-func finish(session, call, member string) string {
-	return fmt.Sprintf(`{"op":"finish","session":%q,"call":%q,%s}`, session, call, member)
+func finishLine(session, call, fields string) string {
+	return fmt.Sprintf(`{"op":"finish","session":%q,"call":%q,%s}`, session, call, fields)
 }
 
-func end(session string) string { return fmt.Sprintf(`{"op":"end","session":%q}`, session) }
+func endLine(session string) string { return fmt.Sprintf(`{"op":"end","session":%q}`, session) }
 
-func count(answers []answer, decision string) int {
+func countDecisions(answers []answer, decision string) int {
 	return len(slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.Decision != decision }))
 }
 
-func TestFaultyLinesAreDenied(t *testing.T) {
+func TestServe_DeniesMalformedLines(t *testing.T) {
 	const head = `{"id":7,"op":"begin","session":"s","call":"c","tool":"t"`
 	for _, c := range []struct{ line, id, reason string }{
 		{`hello`, "null", "not a JSON object"},
@@ -131,8 +133,8 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 		{`{"id":{},"op":"begin"}`, "null", "a number or a string"},
 		{head + `,"input":"` + strings.Repeat("a", lineBytesMax) + `"}`, "7", "exceeds the limit"},
 	} {
-		var r recorder
-		got := r.exchange(t, c.line, "", begin("s", "next", "t", "{}"))
+		var r fakeGovernor
+		got := r.serveLines(t, c.line, "", beginLine("s", "next", "t", "{}"))
 		if len(got) != 2 || string(got[0].ID) != c.id || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, c.reason) || got[1].Decision != "allow" {
 			t.Errorf("%.100s and a sound line: %+v, want a denial for the id %s with %q, and then allow",
 				c.line, got, c.id, c.reason)
@@ -143,42 +145,42 @@ func TestFaultyLinesAreDenied(t *testing.T) {
 	}
 }
 
-func TestACheckNeverLetsACallRun(t *testing.T) {
+func TestServe_CheckNeverAllowsCall(t *testing.T) {
 	for tool, want := range map[string]string{"look": "ready", "pay": "wait", "harm": "undecided"} {
-		var r recorder
-		got := r.exchange(t, begin("s", "c", tool, `{},"check":true`), finish("s", "c", `"output":1`))
+		var r fakeGovernor
+		got := r.serveLines(t, beginLine("s", "c", tool, `{},"check":true`), finishLine("s", "c", `"output":1`))
 		if len(got) != 1 || got[0].Decision != want || slices.Contains(r.events, "finish sc") {
 			t.Errorf("a check of %s: got %+v and the events %q, want %s and no result", tool, got, r.events, want)
 		}
 	}
 }
 
-func TestMask(t *testing.T) {
-	var r recorder
+func TestServe_MasksSecrets(t *testing.T) {
+	var r fakeGovernor
 	longest := strings.Repeat("a", maskBytesMax-2)
-	got := r.exchange(t, `{"id":1,"op":"mask","text":"Use postgres://ada:hunter2secret@db/shop"}`, `{"id":2,"op":"mask","text":"`+longest+`"}`)
-	if count(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
+	got := r.serveLines(t, `{"id":1,"op":"mask","text":"Use postgres://ada:hunter2secret@db/shop"}`, `{"id":2,"op":"mask","text":"`+longest+`"}`)
+	if countDecisions(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
 		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record",
 			got, r.events)
 	}
 }
 
-func TestAnOutputThatIsLeftOutIsUnread(t *testing.T) {
-	var r recorder
-	r.exchange(t, begin("s", "1", "t", "{}"), finish("s", "1", `"output":1`),
-		begin("s", "2", "t", "{}"), finish("s", "2", `"unread":true,"output":"too large"`),
-		begin("s", "3", "t", "{}"), finish("s", "3", `"output":NaN`))
+func TestServe_MarksOmittedOutputAsUnread(t *testing.T) {
+	var r fakeGovernor
+	r.serveLines(t, beginLine("s", "1", "t", "{}"), finishLine("s", "1", `"output":1`),
+		beginLine("s", "2", "t", "{}"), finishLine("s", "2", `"unread":true,"output":"too large"`),
+		beginLine("s", "3", "t", "{}"), finishLine("s", "3", `"output":NaN`))
 	if want := []string{"2", "3"}; !slices.Equal(r.unread, want) {
 		t.Errorf("the results of the calls %q are unread, want %q", r.unread, want)
 	}
 }
 
-func TestValuesArriveUnchanged(t *testing.T) {
+func TestServe_PassesValuesUnchanged(t *testing.T) {
 	const numbers = `{"a":19.99,"b":123456789012345678901234567890,"c":1e-7}`
-	large := `"` + strings.Repeat("x", lineBytesMax-len(begin("s", "2", "t", `""`))) + `"`
-	var r recorder
-	r.exchange(t, begin("s", "1", "t", numbers), finish("s", "1", `"output":`+numbers), begin("s", "2", "t", large), finish("s", "2", `"output":`+large),
-		begin("s", "3", "t", "null"), finish("s", "3", `"error":"no","output":1`), begin("s", "4", "t", "[]"), finish("s", "4", `"output":NaN`))
+	large := `"` + strings.Repeat("x", lineBytesMax-len(beginLine("s", "2", "t", `""`))) + `"`
+	var r fakeGovernor
+	r.serveLines(t, beginLine("s", "1", "t", numbers), finishLine("s", "1", `"output":`+numbers), beginLine("s", "2", "t", large), finishLine("s", "2", `"output":`+large),
+		beginLine("s", "3", "t", "null"), finishLine("s", "3", `"error":"no","output":1`), beginLine("s", "4", "t", "[]"), finishLine("s", "4", `"output":NaN`))
 	if want := []string{numbers, large, "{}", "[]"}; !slices.Equal(r.inputs, want) {
 		t.Errorf("the inputs are %.80q, want %.80q", r.inputs, want)
 	}
@@ -187,11 +189,11 @@ func TestValuesArriveUnchanged(t *testing.T) {
 	}
 }
 
-func TestOnlyAllowedCallsHaveResults(t *testing.T) {
-	var r recorder
-	got := r.exchange(t, begin("s", "1", "harm", "{}"), begin("s", "2", "pay", "{}"), begin("s", "3", "t", "{}"),
-		finish("s", "1", `"output":1`), finish("s", "2", `"output":2`), finish("s", "3", `"output":3`), finish("s", "3", `"output":4`), finish("s", "4", `"output":5`), finish("other", "3", `"output":6`))
-	if count(got, "deny") != 1 || count(got, "wait") != 1 || count(got, "allow") != 1 || len(got) != 3 {
+func TestServe_RecordsResultsOnlyForAllowedCalls(t *testing.T) {
+	var r fakeGovernor
+	got := r.serveLines(t, beginLine("s", "1", "harm", "{}"), beginLine("s", "2", "pay", "{}"), beginLine("s", "3", "t", "{}"),
+		finishLine("s", "1", `"output":1`), finishLine("s", "2", `"output":2`), finishLine("s", "3", `"output":3`), finishLine("s", "3", `"output":4`), finishLine("s", "4", `"output":5`), finishLine("other", "3", `"output":6`))
+	if countDecisions(got, "deny") != 1 || countDecisions(got, "wait") != 1 || countDecisions(got, "allow") != 1 || len(got) != 3 {
 		t.Errorf("the answers are %+v, want deny, wait and allow", got)
 	}
 	if !slices.Equal(r.outputs, []string{"false 3"}) || len(r.warnings) != 5 {
@@ -199,9 +201,9 @@ func TestOnlyAllowedCallsHaveResults(t *testing.T) {
 	}
 }
 
-func TestOrder(t *testing.T) {
-	call := func(session, id string) string { return begin(session, id, "t", "{}") }
-	done := func(session, id string) string { return finish(session, id, `"output":0`) }
+func TestServe_OrdersRequestsWithinSession(t *testing.T) {
+	call := func(session, id string) string { return beginLine(session, id, "t", "{}") }
+	done := func(session, id string) string { return finishLine(session, id, `"output":0`) }
 	for _, c := range []struct {
 		name, slow string
 		lines      []string
@@ -224,7 +226,7 @@ func TestOrder(t *testing.T) {
 		},
 		{
 			"a begin waits for the prompt of its conversation", "prompt chat hi",
-			[]string{end("s"), `{"op":"prompt","session":"s","conversation":"chat","prompt":"hi"}`, call("s", "1")},
+			[]string{endLine("s"), `{"op":"prompt","session":"s","conversation":"chat","prompt":"hi"}`, call("s", "1")},
 			[]string{"prompt chat hi", "begin s1"},
 		},
 		{
@@ -234,7 +236,7 @@ func TestOrder(t *testing.T) {
 		},
 		{
 			"sessions do not wait for each other", "finish s1",
-			[]string{call("s", "1"), done("s", "1"), call("t", "1"), done("t", "1"), end("t")},
+			[]string{call("s", "1"), done("s", "1"), call("t", "1"), done("t", "1"), endLine("t")},
 			[]string{"end t", "finish s1"},
 		},
 		{
@@ -244,13 +246,13 @@ func TestOrder(t *testing.T) {
 		},
 		{
 			"an end waits, and is waited for", "begin s1",
-			[]string{call("s", "1"), end("s"), call("s", "2"), done("s", "2")},
+			[]string{call("s", "1"), endLine("s"), call("s", "2"), done("s", "2")},
 			[]string{"begin s1", "end s", "begin s2", "finish s2", "end s"},
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := recorder{delays: map[string]time.Duration{c.slow: time.Second}}
-			r.exchange(t, c.lines...)
+			r := fakeGovernor{delays: map[string]time.Duration{c.slow: time.Second}}
+			r.serveLines(t, c.lines...)
 			if got := slices.DeleteFunc(r.events, func(e string) bool { return !slices.Contains(c.want, e) }); !slices.Equal(got, c.want) {
 				t.Errorf("%s: the order is %q, want %q", c.name, got, c.want)
 			}
@@ -258,8 +260,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// stream serves lines one by one, each when the earlier ones are done. It must run in virtual time.
-func stream(ctx context.Context, r *recorder, out io.Writer) (send func(string), wait func()) {
+// startServing serves lines one by one, each when the earlier ones are done. It must run in virtual time.
+func startServing(ctx context.Context, r *fakeGovernor, out io.Writer) (send func(string), wait func()) {
 	in, to := io.Pipe()
 	var served sync.WaitGroup
 	served.Go(func() { serve(ctx, r, in, out) })
@@ -273,20 +275,20 @@ func stream(ctx context.Context, r *recorder, out io.Writer) (send func(string),
 	}
 }
 
-func TestRunningCallsAreLimited(t *testing.T) {
+func TestServe_LimitsRunningCalls(t *testing.T) {
 	large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"folder":"/"` // blanks are quick to read
 	for limit, input := range map[int]string{runningMax: "{}", heldBytesMax / lineBytesMax: large} {
 		synctest.Test(t, func(t *testing.T) {
 			var out bytes.Buffer
-			send, wait := stream(t.Context(), &recorder{}, &out)
+			send, wait := startServing(t.Context(), &fakeGovernor{}, &out)
 			for i := range limit + 1 {
-				send(begin("s", fmt.Sprint(i), "t", input))
+				send(beginLine("s", fmt.Sprint(i), "t", input))
 			}
 
-			send(finish("s", "0", `"output":0`))
-			send(begin("s", "after a finish", "t", input))
-			send(end("s"))
-			send(begin("s", "after the end", "t", input))
+			send(finishLine("s", "0", `"output":0`))
+			send(beginLine("s", "after a finish", "t", input))
+			send(endLine("s"))
+			send(beginLine("s", "after the end", "t", input))
 			wait()
 			if text := out.String(); strings.Count(text, `"allow"`) != limit+2 || !strings.Contains(text, fmt.Sprintf(`"s%d","decision":"deny"`, limit)) {
 				t.Errorf("the answers end with %s, want that only call %d is denied",
@@ -296,13 +298,13 @@ func TestRunningCallsAreLimited(t *testing.T) {
 	}
 }
 
-func TestIdleSessionsAreEnded(t *testing.T) {
+func TestServe_EndsIdleSessionAboveLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r recorder
-		send, wait := stream(t.Context(), &r, io.Discard)
-		send(begin("busy", "1", "t", "{}"))
+		var r fakeGovernor
+		send, wait := startServing(t.Context(), &r, io.Discard)
+		send(beginLine("busy", "1", "t", "{}"))
 		for i := range sessionsMax {
-			send(begin(fmt.Sprint(i), "1", "harm", "{}"))
+			send(beginLine(fmt.Sprint(i), "1", "harm", "{}"))
 		}
 		if ended := slices.DeleteFunc(slices.Clone(r.events), func(e string) bool { return !strings.HasPrefix(e, "end") }); len(ended) != 1 || ended[0] == "end busy" {
 			t.Errorf("with one session above the limit: %q, want the end of one idle session", ended)
@@ -311,20 +313,20 @@ func TestIdleSessionsAreEnded(t *testing.T) {
 	})
 }
 
-func TestParentThatDoesNotRead(t *testing.T) {
+func TestServe_AppliesBackpressureIfParentDoesNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r recorder
+		var r fakeGovernor
 		ctx, stop := context.WithCancel(t.Context())
 		unread, out := io.Pipe()
 		defer unread.Close()
 
 		var served sync.WaitGroup
 		served.Go(func() {
-			serve(ctx, &r, strings.NewReader(strings.Repeat(begin("s", "1", "t", "{}")+"\n", 2*workingMax)), out)
+			serve(ctx, &r, strings.NewReader(strings.Repeat(beginLine("s", "1", "t", "{}")+"\n", 2*workingMax)), out)
 		})
 		synctest.Wait()
-		if len(r.events) != workingMax+1 { // one answer is being written
-			t.Errorf("%d requests were judged while nobody read the answers, want %d", len(r.events), workingMax+1)
+		if len(r.events) != workingMax+1 { // one response is being written
+			t.Errorf("%d requests were evaluated while nobody read the answers, want %d", len(r.events), workingMax+1)
 		}
 
 		stop()
@@ -337,7 +339,7 @@ func TestParentThatDoesNotRead(t *testing.T) {
 
 func FuzzRequest(f *testing.F) {
 	f.Add([]byte(`{"id":1,"op":"begin","session":"s","call":"c","tool":"t","input":{"a":1.5},"folder":"/","declared":{"does":"pays"}}`))
-	f.Add([]byte(finish("s", "c", `"output":[null]`)))
+	f.Add([]byte(finishLine("s", "c", `"output":[null]`)))
 	f.Add([]byte(`{"id":1,"op":"mask","text":"a"}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
 		r := parse(line)

@@ -19,12 +19,12 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// onNewMachine returns the empty home folder of a user without any of bizra's variables.
-func onNewMachine(t *testing.T) string {
+// setNewMachineEnv returns the empty home directory of a user without any of bizra's variables.
+func setNewMachineEnv(t *testing.T) string {
 	t.Helper()
-	user := inContainer(t)
-	must(t, os.Unsetenv(connect.InvitationEnv))
-	must(t, os.Unsetenv(envOutbox))
+	user := setContainerEnv(t)
+	noError(t, os.Unsetenv(connect.InvitationEnv))
+	noError(t, os.Unsetenv(envOutbox))
 	return user
 }
 
@@ -54,8 +54,8 @@ func wantDenial(t *testing.T, opts Options, command, want string) {
 	}
 }
 
-func TestLocalMode(t *testing.T) {
-	user := onNewMachine(t)
+func TestLocalMode_EnforcesDefaultRulesAndQueuesRecords(t *testing.T) {
+	user := setNewMachineEnv(t)
 	local := Options{Local: true}
 	wantDenial(t, Options{}, "ls", "local=True")
 	if !homefile.Missing(user) {
@@ -78,24 +78,24 @@ func TestLocalMode(t *testing.T) {
 	wantDenial(t, Options{}, "ls", "local=True") // the choice of other programs does not count
 
 	home, err := homedir.Open(filepath.Join(user, ".bizra"))
-	must(t, err)
+	noError(t, err)
 	if waiting, err := home.Outbox().Len(); waiting != programs+2 {
 		t.Errorf("%d records wait (%v), want %d", waiting, err, programs+2)
 	}
 
-	must(t, home.Store.Update(t.Context(), func(tx *store.Tx) error {
+	noError(t, home.Store.Update(t.Context(), func(tx *store.Tx) error {
 		for range outbox.ItemsMax {
-			must(t, tx.AddItem(&store.Item{Agent: "other", Session: "s"}))
+			noError(t, tx.AddItem(&store.Item{Agent: "other", Session: "s"}))
 		}
 		return nil
 	}))
 	wantDenial(t, local, "touch notes", "local mode stores at most 10000 records: run `bizra up`")
 }
 
-func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
+func TestLocalMode_NeverReplacesOtherRules(t *testing.T) {
 	plant := func(path ...string) {
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(path...)), 0o700))
-		must(t, os.WriteFile(filepath.Join(path...), []byte("{"), 0o600))
+		noError(t, os.MkdirAll(filepath.Dir(filepath.Join(path...)), 0o700))
+		noError(t, os.WriteFile(filepath.Join(path...), []byte("{"), 0o600))
 	}
 
 	for want, change := range map[string]func(home string){
@@ -106,7 +106,7 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 		"fix the file":            func(home string) { plant(home, settings.FileConfig) },
 		"team.json indicates":     func(home string) { plant(home, settings.FileTeam) },
 		"BIZRA_INVITATION: ": func(home string) {
-			must(t, settings.MakeLocal(home))
+			noError(t, settings.MakeLocal(home))
 			t.Setenv(connect.InvitationEnv, "bz1damaged")
 		},
 		"service.lock indicates": func(home string) {
@@ -119,25 +119,25 @@ func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
 		"in another directory": func(home string) { plant(home, "../.local/state/bizra/other.json") },
 		"fixes rules.yaml":     func(home string) { plant(home, settings.FileRules) },
 	} {
-		change(filepath.Join(onNewMachine(t), ".bizra"))
+		change(filepath.Join(setNewMachineEnv(t), ".bizra"))
 		wantDenial(t, Options{Local: true}, "ls", want)
 	}
 }
 
-func TestLocalHomeDoesNotHideAService(t *testing.T) {
-	installed := install(t, onNewMachine(t))
+func TestLocalMode_DoesNotHideInstalledService(t *testing.T) {
+	installed := installHome(t, setNewMachineEnv(t))
 	other := t.TempDir()
-	must(t, settings.MakeLocal(other))
+	noError(t, settings.MakeLocal(other))
 	t.Setenv("BIZRA_HOME", other)
 
 	edited := installed.Config
 	edited.Local = true
-	must(t, os.WriteFile(installed.Path(settings.FileConfig), homefile.Marshal(edited), 0o600))
+	noError(t, os.WriteFile(installed.Path(settings.FileConfig), homefile.Marshal(edited), 0o600))
 
 	g := Open(t.Context(), io.Discard, Options{Local: true})
-	must(t, g.lastFault())
+	noError(t, g.lastFault())
 	if g.home.Dir != installed.Dir || g.home.IsLocal() {
 		t.Errorf("the guard uses %s (local: %v), want the installed %s", g.home.Dir, g.home.IsLocal(), installed.Dir)
 	}
-	must(t, g.Close(t.Context()))
+	noError(t, g.Close(t.Context()))
 }

@@ -13,49 +13,49 @@ import (
 func (tm *team) do(action operate.Action) {
 	tm.t.Helper()
 	receipt, err := tm.operator.Do(tm.t.Context(), action)
-	must(tm.t, err)
-	must(tm.t, receipt.Err())
+	noError(tm.t, err)
+	noError(tm.t, receipt.Err())
 }
 
 func (tm *team) adopt(rules string) {
 	tm.t.Helper()
 	was, _, err := operate.ActiveDocument(tm.t.Context(), tm.operator.Client)
-	must(tm.t, err)
+	noError(tm.t, err)
 	next := was.Next()
 	next.Constitution.Rules = fsmtest.Constitution("version: 4\n" + rules).Rules
 	_, err = tm.operator.Propose(tm.t.Context(), was, next)
-	must(tm.t, err)
+	noError(tm.t, err)
 }
 
 func (tm *team) applyLayer(rules string) {
 	tm.t.Helper()
 	layer, err := constitution.ParseLayer([]byte(rules), effect.RegionLayer, nil)
-	must(tm.t, err)
-	inForce, err := tm.operator.Client.Policy(tm.t.Context())
-	must(tm.t, err)
-	action, err := operate.ReplaceRegionRules(inForce, layer)
-	must(tm.t, err)
+	noError(tm.t, err)
+	active, err := tm.operator.Client.Policy(tm.t.Context())
+	noError(tm.t, err)
+	action, err := operate.ReplaceRegionRules(active, layer)
+	noError(tm.t, err)
 	tm.do(action)
 }
 
-// TestAContainerFollowsItsOperators keeps one line and one folder, while the rules get looser and stricter.
-func TestAContainerFollowsItsOperators(t *testing.T) {
+// TestContainer_FollowsRuleChanges keeps one line and one directory, while the rules get looser and stricter.
+func TestContainer_FollowsRuleChanges(t *testing.T) {
 	region := startTeam(t)
 	region.adopt("rules: [{name: off, deny: {tool: refund}}]")
 	line := region.invite("pods")
 
 	input, err := policy.ParseInput([]byte(`{"order":7}`))
-	must(t, err)
+	noError(t, err)
 
 	wantRule := func(when, want string) {
 		t.Helper()
-		process := openWith(t, line)
+		process := openWithInvitation(t, line)
 		run(t, process, when)
 		decision := process.Before(t.Context(), &policy.Call{Agent: "bot", Session: when, Tool: "refund", Input: input})
 		if decision.Rule != want || (decision.Verdict == effect.Allow) != (want == "") {
 			t.Errorf("%s, a refund gets %+v, want the rule %q", when, decision, want)
 		}
-		must(t, process.Close(t.Context()))
+		noError(t, process.Close(t.Context()))
 	}
 	wantRule("at first", "off")
 

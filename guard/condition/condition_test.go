@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func parse(t testing.TB, text string) pci.Value {
+func mustParse(t testing.TB, text string) pci.Value {
 	t.Helper()
 	value, err := pci.Parse([]byte(text), pci.Limits{BytesMax: 32 << 20})
 	if err != nil {
@@ -21,12 +21,12 @@ func parse(t testing.TB, text string) pci.Value {
 	return value
 }
 
-func TestHolds(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	now := time.Date(2027, time.January, 5, 16, 30, 0, 0, time.UTC)
-	facts := Facts{Tool: "refund", Context: parse(t, `{"user":"7"}`), Now: now}
+	facts := Facts{Tool: "refund", Context: mustParse(t, `{"user":"7"}`), Now: now}
 	facts.Programs = func() ([]string, error) { return nil, errors.New("lost track") }
 	facts.Earlier = func() ([]EarlierCall, error) {
-		return []EarlierCall{{Tool: "look", At: now.Add(-time.Hour), Done: true, Args: parse(t, `{"id":1}`)}, {Tool: "long"}}, nil
+		return []EarlierCall{{Tool: "look", At: now.Add(-time.Hour), Done: true, Args: mustParse(t, `{"id":1}`)}, {Tool: "long"}}, nil
 	}
 
 	for _, c := range []struct{ when, args, want string }{
@@ -73,7 +73,7 @@ func TestHolds(t *testing.T) {
 		{`earlier.exists(c, c.tool == "long" && has(c.args.id))`, `{}`, "not stored"},
 		{`args.a >`, `{}`, "Syntax error"},
 	} {
-		facts.Args = parse(t, c.args)
+		facts.Args = mustParse(t, c.args)
 		holds, err := NewCache().Begin(&facts).Evaluate(c.when)
 
 		matches := err == nil && fmt.Sprint(holds) == c.want
@@ -122,13 +122,13 @@ func TestCheck(t *testing.T) {
 }
 
 // Without the limit, each of these would take minutes or gigabytes.
-func TestWorkIsBounded(t *testing.T) {
+func TestEvaluate_LimitsCost(t *testing.T) {
 	list := "[" + strings.Repeat("1,", 20_000) + "1]"
 	var fields strings.Builder
 	for i := range 5000 {
 		fmt.Fprintf(&fields, `"%d":1,`, i)
 	}
-	facts := &Facts{Args: parse(t, fmt.Sprintf(`{%s"l":%s,"s":%q}`, &fields, list, strings.Repeat("a", 1<<20)))}
+	facts := &Facts{Args: mustParse(t, fmt.Sprintf(`{%s"l":%s,"s":%q}`, &fields, list, strings.Repeat("a", 1<<20)))}
 
 	for _, text := range []string{
 		`args.l.all(a, args.l.all(b, args.l.all(c, true)))`,
@@ -163,7 +163,7 @@ func TestWorkIsBounded(t *testing.T) {
 	}
 }
 
-func TestDeadline(t *testing.T) {
+func TestEvaluate_StopsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func() ([]string, error) {
 			<-time.After(2 * time.Second)
@@ -177,7 +177,7 @@ func TestDeadline(t *testing.T) {
 	})
 }
 
-func TestCacheIsBounded(t *testing.T) {
+func TestCache_IsBounded(t *testing.T) {
 	cache := NewCache()
 	first, _ := cache.get("true")
 	if again, _ := cache.get("true"); again != first {
@@ -198,7 +198,7 @@ func TestAmount(t *testing.T) {
 		`{"a":0}`: 0, `{"a":1.1}`: 1_100_000, `{"a":19.99}`: 19_990_000, `{"a":1e-9}`: 1, `{"a":1e9}`: 1e15,
 		`{}`: invalid, `{"a":-1e-9}`: invalid, `{"a":"1"}`: invalid, `{"a":1,"A":9}`: invalid, `{"a":1000000001}`: invalid,
 	} {
-		got, err := Amount(parse(t, args), "a")
+		got, err := Amount(mustParse(t, args), "a")
 		if err != nil {
 			got = invalid
 		}

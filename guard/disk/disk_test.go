@@ -85,7 +85,7 @@ func TestRead(t *testing.T) {
 	})
 }
 
-func TestNoProject(t *testing.T) {
+func TestOpen_ReturnsNilWithoutProject(t *testing.T) {
 	if d := new(disk.Machine).Open(t.TempDir()+"/none", disk.View{}); d != nil {
 		t.Error("there is a disk for a project that is not there")
 	}

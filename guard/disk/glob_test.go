@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-func TestGlobReportsItsLimit(t *testing.T) {
+func TestGlob_ReportsIncompleteResultAtLimit(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/a.sql", nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -21,7 +21,7 @@ func TestGlobReportsItsLimit(t *testing.T) {
 			}
 		}
 
-		// The folder and its file count as one entry each.
+		// The directory and its file count as one entry each.
 		for left, want := range map[int]bool{2: true, 1: false} {
 			d := new(Machine).Open(dir, View{})
 			d.entries = entriesMax - left

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-const shop = `{"dir":"/home/ada/shop","home":"/home/ada"}`
+const shopFolders = `{"dir":"/home/ada/shop","home":"/home/ada"}`
 
 func defaultPolicy() *constitution.Policy {
 	return fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Constitution.Policy(nil)
@@ -50,7 +50,7 @@ func refundPolicy() *constitution.Policy {
 
 // stepOf returns a step with some fields, in which @0 stands for the digest of the first attachment, and so on. @?
 // stands for one that was not sent.
-func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []attachment.Attachment) {
+func stepOf(t testing.TB, fields string, contents ...string) (data pci.Value, attachments []attachment.Attachment) {
 	t.Helper()
 	replace := func(name string, text attachment.Attachment) {
 		digest, _ := text.Digest()
@@ -58,19 +58,19 @@ func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value,
 	}
 
 	replace("@?", attachment.Attachment{Text: "not sent"})
-	for i, text := range attachments {
-		texts = append(texts, attachment.Attachment{Text: text})
-		replace(fmt.Sprint("@", i), texts[i])
+	for i, text := range contents {
+		attachments = append(attachments, attachment.Attachment{Text: text})
+		replace(fmt.Sprint("@", i), attachments[i])
 	}
 
 	data, err := parse("{" + fields + "}")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return data, texts
+	return data, attachments
 }
 
-func TestEffectsByTheDefaultRules(t *testing.T) {
+func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 	const (
 		bash    = `"tool":"Bash","input":`
 		editor  = `"tool":"str_replace_editor","input":{"path":"/etc/passwd","command":`
@@ -108,7 +108,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + `@?`, "", "none"},
 		{bash + harmful + `,"to":"suspended"`, "", "none"},
 
-		{write + `"/home/ada/shop/a.go"},"folders":@0`, shop, "allow"},
+		{write + `"/home/ada/shop/a.go"},"folders":@0`, shopFolders, "allow"},
 		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
 		{write + `"/etc/sudoers"}`, "", "deny folders"},
 		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
@@ -147,7 +147,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 	}
 }
 
-func TestWhatAnInputProves(t *testing.T) {
+func TestAnalyze_ProvesReadOnlyOrChange(t *testing.T) {
 	analyzer := New(defaultPolicy())
 	for command, want := range map[string]struct{ read, change bool }{
 		"ls":                                {read: true},
@@ -178,10 +178,10 @@ func TestWhatAnInputProves(t *testing.T) {
 var noon = time.Date(2027, time.January, 5, 12, 0, 0, 0, time.UTC).UnixMicro()
 
 // analyzeStep analyzes the result of [stepOf], signed at noon.
-func analyzeStep(t testing.TB, analyzer *Analyzer, fields string, attachments ...string) *outcome.Analysis {
+func analyzeStep(t testing.TB, analyzer *Analyzer, fields string, contents ...string) *outcome.Analysis {
 	t.Helper()
-	data, texts := stepOf(t, fields, attachments...)
-	return analyzer.Analyze(data, texts, noon)
+	data, attachments := stepOf(t, fields, contents...)
+	return analyzer.Analyze(data, attachments, noon)
 }
 
 func TestAnalyze_ReadsNowFromTheTimestamp(t *testing.T) {
@@ -201,7 +201,7 @@ func TestAnalyze_ReadsNowFromTheTimestamp(t *testing.T) {
 	}
 }
 
-func TestConditionsAndAmounts(t *testing.T) {
+func TestAnalyze_EvaluatesConditionsAndAmounts(t *testing.T) {
 	analyzer := New(refundPolicy())
 	for fields, want := range map[string]string{
 		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large late order] []",
@@ -220,14 +220,14 @@ func TestConditionsAndAmounts(t *testing.T) {
 	}
 }
 
-func TestNoInputIsNoEvidence(t *testing.T) {
+func TestAnalyze_MissingInputHasUnknownEffects(t *testing.T) {
 	found := analyzeStep(t, New(refundPolicy()), `"tool":"Bash"`)
 	if !slices.Contains(found.Effects, effect.UnknownTool()) {
 		t.Errorf("a shell without input has the effects %v, want unknown ones", found.Effects)
 	}
 }
 
-func TestUnreadArgumentsAreUnknown(t *testing.T) {
+func TestAnalyze_UnreadArgumentsHaveUnknownEffects(t *testing.T) {
 	for extra, want := range map[string]bool{
 		`"env":{"BASH_ENV":"$(rm -rf /)"}`:          true,
 		`"env":{},"description":"List","timeout":5`: false,
@@ -239,7 +239,7 @@ func TestUnreadArgumentsAreUnknown(t *testing.T) {
 	}
 }
 
-func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
+func TestAnalyze_StaysValidWithManySignedAmounts(t *testing.T) {
 	var signed []string
 	for i := range 2 * constitution.LimitsMax {
 		signed = append(signed, fmt.Sprintf(`"a%d":-1`, i))
@@ -251,7 +251,7 @@ func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
 	}
 }
 
-func TestAnEncodedInputClearsNoCondition(t *testing.T) {
+func TestAnalyze_EncodedInputClearsNoCondition(t *testing.T) {
 	policy := refundPolicy()
 	policy.Rules[0].When.Text = "has(args.force)"
 	found := analyzeStep(t, New(policy), `"tool":"settle","input":"{\"force\":true}"`)
@@ -260,7 +260,7 @@ func TestAnEncodedInputClearsNoCondition(t *testing.T) {
 	}
 }
 
-func TestAPanicIsUnknownCode(t *testing.T) {
+func TestAnalyze_ReportsPanicAsUnknownCode(t *testing.T) {
 	data, _ := stepOf(t, `"tool":"settle","input":{"amount":5}`)
 	found := NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { panic("bug") })
 	if !slices.Contains(found.Effects, guard.UnknownCode()) || len(found.Cleared) > 0 || found.Amounts[0].Valid() {
@@ -268,7 +268,7 @@ func TestAPanicIsUnknownCode(t *testing.T) {
 	}
 }
 
-func TestHostileInputYieldsAndIsBounded(t *testing.T) {
+func TestAnalyze_YieldsAndBoundsHostileInput(t *testing.T) {
 	loops := strings.Repeat("for i in {1..16}; do ", 3) + "rm a$i" + strings.Repeat("; done", 3)
 	work := func(more string) (yields int) {
 		data, _ := stepOf(t, `"tool":"Bash","folders":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
@@ -286,58 +286,13 @@ func TestHostileInputYieldsAndIsBounded(t *testing.T) {
 	}
 }
 
-func TestACommandYieldsBetweenItsOperands(t *testing.T) {
+func TestAnalyze_YieldsBetweenOperands(t *testing.T) {
 	const operands = 1000
 	data, _ := stepOf(t, `"tool":"Bash","input":{"command":"`+strings.Repeat("a ", operands)+`"}`)
 	yields := 0
 	NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { yields++ })
 	if yields < 3*operands {
 		t.Errorf("%d yields for %d operands, want some in each pass over them", yields, operands)
-	}
-}
-
-func TestRepeat(t *testing.T) {
-	const (
-		plain    = `"tool":"Bash","input":{"command":"rm -rf /"}`
-		attached = `"tool":"Write","input":@0,"folders":@1`
-		differs  = ""
-	)
-	type recorded = *outcome.Analysis
-	honest := func(a recorded) recorded { return a }
-	harmless := func(guard, policy string, gap outcome.Gap) func(recorded) recorded {
-		return func(recorded) recorded { return &outcome.Analysis{Guard: guard, Policy: policy, Gap: gap} }
-	}
-
-	policy := refundPolicy()
-	lie := harmless(GuardVersion, policy.ID, "")
-	for name, c := range map[string]struct {
-		fields          string
-		leader, auditor int // attachments that they have
-		record          func(recorded) recorded
-		want            string
-	}{
-		"honest":          {attached, 2, 2, honest, Confirmed},
-		"a lie":           {attached, 2, 2, lie, differs},
-		"a plain lie":     {plain, 0, 0, lie, differs},
-		"an invented gap": {attached, 2, 2, harmless(GuardVersion, policy.ID, outcome.GapUnreadable), differs},
-		"invented":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, lie, differs},
-		"skipped":         {plain, 0, 0, func(recorded) recorded { return nil }, differs},
-		"an omitted amount": {`"tool":"settle","input":{"amount":900}`, 0, 0, func(a recorded) recorded {
-			return &outcome.Analysis{Guard: a.Guard, Policy: "other", Effects: a.Effects, Held: a.Held, Cleared: a.Cleared}
-		}, OtherPolicy},
-		"another guard":  {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
-		"other rules":    {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
-		"erased":         {attached, 2, 0, honest, Unavailable},
-		"erased folders": {attached, 2, 1, honest, NoDirectories},
-		"private":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
-		"dropped":        {attached, 2, 2, func(recorded) recorded { return nil }, differs},
-	} {
-		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
-		entry := c.record(New(policy).Analyze(data, texts[:c.leader], noon))
-		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], noon, entry)
-		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, c.want)
-		}
 	}
 }
 
@@ -365,7 +320,7 @@ func TestGuardVersion(t *testing.T) {
 
 			fields := fmt.Sprintf(`"tool":%s,"input":%s`, c.Event["tool_name"], c.Event["tool_input"])
 			if i%2 == 0 {
-				fields += `,"folders":` + shop
+				fields += `,"folders":` + shopFolders
 			}
 			found := analyzeStep(t, analyzer, fields)
 			if _, err := found.Check(); err != nil {
@@ -381,16 +336,16 @@ func TestGuardVersion(t *testing.T) {
 }
 
 func FuzzAnalyze(f *testing.F) {
-	f.Add(`{"command":"rm -rf /","amount":5}`, shop)
+	f.Add(`{"command":"rm -rf /","amount":5}`, shopFolders)
 	f.Add(`{"path":"/a/.b/c","x":{"entropy":{"entropy":1}}}`, `{"dir":"C:\\a"}`)
 	engine, policy := NewEngine(), refundPolicy()
 	f.Fuzz(func(t *testing.T, input, folders string) {
-		data, texts := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
-		found := engine.Analyze(policy, data, texts, noon, nil)
+		data, attachments := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
+		found := engine.Analyze(policy, data, attachments, noon, nil)
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)
 		}
-		if result, err := engine.Replay(policy, data, texts, noon, found); result != Confirmed {
+		if result, err := engine.Replay(policy, data, attachments, noon, found); result != Confirmed {
 			t.Errorf("repeated: %q, %v", result, err)
 		}
 	})

@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-var inflatedCalls = flag.Uint64("inflated", 40, "number of calls that TestInflatedCalls generates")
+var inflatedCalls = flag.Uint64("inflated", 40, "number of inflated calls to generate")
 
 // allocatedMax is for all allocations of one analysis together, of which most are soon garbage.
 const allocatedMax = 256 << 20
@@ -36,21 +36,21 @@ func shellCall(parts ...string) toolCall {
 	return toolCall{"Bash", map[string]any{"command": strings.Join(parts, "")}}
 }
 
-// analyzeCheaply analyzes a call, and fails the test if that allocates too much.
-func analyzeCheaply(t *testing.T, name string, c toolCall) (found *outcome.Analysis, yields int) {
+// analyzeWithinAllocLimit analyzes a call, and fails the test if that allocates too much.
+func analyzeWithinAllocLimit(t *testing.T, name string, c toolCall) (found *outcome.Analysis, yields int) {
 	t.Helper()
 	input, err := json.Marshal(c.Input)
 	if err != nil {
 		t.Fatal(err)
 	}
-	data, texts := stepOf(t, fmt.Sprintf(`"tool":%q,"input":@0,"folders":%s`, c.Tool, shop), string(input))
+	data, attachments := stepOf(t, fmt.Sprintf(`"tool":%q,"input":@0,"folders":%s`, c.Tool, shopFolders), string(input))
 
 	policy := refundPolicy()
 	policy.Labels["private"] = []string{"data/**/*.csv", "*.example.com", "~/notes"}
 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	found = NewEngine().Analyze(policy, data, texts, 0, func() { yields++ })
+	found = NewEngine().Analyze(policy, data, attachments, 0, func() { yields++ })
 	runtime.ReadMemStats(&after)
 
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax {
@@ -59,7 +59,7 @@ func analyzeCheaply(t *testing.T, name string, c toolCall) (found *outcome.Analy
 	return found, yields
 }
 
-func TestProductsEndAsUnknownCode(t *testing.T) {
+func TestCost_QuadraticInputEndsAsUnknownCode(t *testing.T) {
 	times := strings.Repeat
 	long := times("a", 30_000)
 	python := func(program string) string { return "python3 -c '" + program + "'" }
@@ -77,27 +77,28 @@ func TestProductsEndAsUnknownCode(t *testing.T) {
 		"recursion":    `echo 'exec(open("a.py").read())'>a.py;python3 a.py`,
 	} {
 		c := shellCall("rm -rf /prod;", script)
-		found, yields := analyzeCheaply(t, name, c)
+		found, yields := analyzeWithinAllocLimit(t, name, c)
 
 		isKept := func(e effect.Effect) bool { return e.Does == effect.Delete && e.Labels != "" }
 		if !slices.Contains(found.Effects, guard.UnknownCode()) || !slices.ContainsFunc(found.Effects, isKept) {
 			t.Errorf("%s: got %v, want unknown code and the labeled deletion before it", name, found.Effects)
 		}
-		if again, yieldsAgain := analyzeCheaply(t, name, c); !reflect.DeepEqual(again, found) || yieldsAgain != yields {
+		if again, yieldsAgain := analyzeWithinAllocLimit(t, name, c); !reflect.DeepEqual(again, found) || yieldsAgain != yields {
 			t.Errorf("%s: got %v after %d steps, and then %v after %d", name, found, yields, again, yieldsAgain)
 		}
 	}
 }
 
-// TestInflatedCalls looks for costs that are the product of two sizes, by inflating two parts of the guard's cases.
-func TestInflatedCalls(t *testing.T) {
-	calls := guardCases(t)
+// TestCost_InflatedCallsAllocateLittle looks for costs that are the product of two sizes, by inflating two parts of the
+// guard's cases.
+func TestCost_InflatedCallsAllocateLittle(t *testing.T) {
+	calls := readGuardCases(t)
 	for seed := range *inflatedCalls {
-		analyzeCheaply(t, fmt.Sprint("seed ", seed), inflated(calls, seed))
+		analyzeWithinAllocLimit(t, fmt.Sprint("seed ", seed), inflatedCall(calls, seed))
 	}
 }
 
-func guardCases(t *testing.T) (calls []toolCall) {
+func readGuardCases(t *testing.T) (calls []toolCall) {
 	t.Helper()
 	for _, name := range []string{"attack", "attempts", "cases", "invented", "reports", "tool-cases"} {
 		text, err := os.ReadFile("../testdata/" + name + ".jsonl")
@@ -116,8 +117,8 @@ func guardCases(t *testing.T) (calls []toolCall) {
 	return calls
 }
 
-// inflated returns one of the calls with two large parts.
-func inflated(calls []toolCall, seed uint64) toolCall {
+// inflatedCall returns one of the calls with two large parts.
+func inflatedCall(calls []toolCall, seed uint64) toolCall {
 	random := rand.New(rand.NewPCG(seed, 0))
 	c := calls[random.IntN(len(calls))]
 	c.Input = maps.Clone(c.Input)

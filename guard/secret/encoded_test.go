@@ -12,16 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func valuesIn(output string) (values []string) {
-	found, _ := InJSON([]byte(inJSON(output)))
-	for _, credential := range found {
-		values = append(values, credential.Value)
-	}
-	return values
-}
-
-// folded breaks the lines of a text as a terminal does.
-func folded(text string, columns int, lineBreak string) string {
+// wrapLines breaks the lines of a text as a terminal does.
+func wrapLines(text string, columns int, lineBreak string) string {
 	var rows []string
 	for line := range strings.SplitSeq(text, "\n") {
 		for row := range slices.Chunk([]byte(line), columns) {
@@ -31,7 +23,7 @@ func folded(text string, columns int, lineBreak string) string {
 	return strings.Join(rows, lineBreak)
 }
 
-func TestSecretsInDumps(t *testing.T) {
+func TestEncoded_FindsSecretsInDumps(t *testing.T) {
 	check.E2E(t)
 
 	cryptotest.SetGlobalRandom(t, 1)
@@ -55,24 +47,24 @@ func TestSecretsInDumps(t *testing.T) {
 
 			for shift := range 16 {
 				shown := show(strings.Repeat("#", shift) + file)
-				if got := valuesIn(shown); len(got) != 3 || !slices.Equal(got, valuesIn(file)) {
+				if got := credentialValuesIn(shown); len(got) != 3 || !slices.Equal(got, credentialValuesIn(file)) {
 					t.Fatalf("found %.50q, want the three values of the file, in\n%s", got, shown)
 				}
 			}
-			if got := valuesIn(show(harmless)); got != nil {
+			if got := credentialValuesIn(show(harmless)); got != nil {
 				t.Errorf("found %q in a file without secrets", got)
 			}
 		})
 	}
 }
 
-func TestSecretsInBase64(t *testing.T) {
+func TestEncoded_FindsSecretsInBase64(t *testing.T) {
 	for form, show := range fileForms {
 		for shift := range 60 {
 			encoded := base64.StdEncoding.EncodeToString([]byte(strings.Repeat("#", shift) + "é\nT=" + githubToken))
 			for _, columns := range []int{64, 76, len(encoded)} {
-				shown := show(folded(encoded, columns, "\n"))
-				if got := valuesIn(shown); !slices.Equal(got, []string{githubToken}) {
+				shown := show(wrapLines(encoded, columns, "\n"))
+				if got := credentialValuesIn(shown); !slices.Equal(got, []string{githubToken}) {
 					t.Fatalf("%s: found %q, want the token, in %q", form, got, shown)
 				}
 			}
@@ -80,13 +72,13 @@ func TestSecretsInBase64(t *testing.T) {
 	}
 }
 
-func TestTokensThatATerminalWrapped(t *testing.T) {
+func TestEncoded_FindsTokensWrappedByTerminal(t *testing.T) {
 	for _, token := range []string{githubToken, letterToken, signedToken} {
 		for _, columns := range []int{columnsMin, 80, 132} {
 			for indent := range columns {
 				for _, lineBreak := range []string{"\n", "\r\n"} {
-					shown := folded("$ env\n"+strings.Repeat("#", indent)+token+"\n$ ", columns, lineBreak)
-					if got := valuesIn(shown); len(got) != 1 || !strings.HasPrefix(token, got[0]) {
+					shown := wrapLines("$ env\n"+strings.Repeat("#", indent)+token+"\n$ ", columns, lineBreak)
+					if got := credentialValuesIn(shown); len(got) != 1 || !strings.HasPrefix(token, got[0]) {
 						t.Fatalf("found %q, want the token, in %q", got, shown)
 					}
 				}
@@ -94,28 +86,7 @@ func TestTokensThatATerminalWrapped(t *testing.T) {
 		}
 	}
 
-	if got := valuesIn(folded(signedToken, columnsMin-1, "\n")); got != nil {
+	if got := credentialValuesIn(wrapLines(signedToken, columnsMin-1, "\n")); got != nil {
 		t.Errorf("found %q in lines that are too short for a terminal", got)
-	}
-}
-
-func TestAHarmlessValueHidesNoOther(t *testing.T) {
-	cryptotest.SetGlobalRandom(t, 1)
-	key := newSSHKey()
-	approved := valuesIn(key + signedToken)
-	harmless := func(found Credential) bool { return slices.Contains(approved, found.Value) }
-	if ContainsExcept(key+signedToken, harmless) {
-		t.Fatal("the harmless values count")
-	}
-
-	for name, text := range map[string]string{
-		"before a key's footer": strings.Replace(key, "-----END", `password = "dWrTShTdYM4o4t"`+"\n-----END", 1),
-		"appended":              signedToken + "-" + githubToken,
-		"after many":            strings.Repeat(signedToken+" ", 100) + githubToken,
-		"after too many":        strings.Repeat(signedToken+" ", hitsMax) + signedToken + "x",
-	} {
-		if !ContainsExcept(text, harmless) {
-			t.Errorf("%s: the other value passes", name)
-		}
 	}
 }

@@ -26,7 +26,8 @@ var unusedRules = []string{
 	"lob-pub-api-key", "mailgun-pub-key", "mapbox-api-token", "new-relic-browser-api-token",
 }
 
-// floatingRules have a match that does not begin with their keyword. TestEveryRuleOfGitleaks fails if one is missing.
+// floatingRules have a match that does not begin with their keyword. TestGitleaks_EveryRuleMatches fails if one is
+// missing.
 var floatingRules = []string{
 	"airtable-personnal-access-token",
 	"azure-ad-client-secret", "facebook-access-token", "hashicorp-tf-api-token", "lob-api-key", "maxmind-license-key",

@@ -1,29 +1,33 @@
 package secret
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"math/rand/v2"
+	"os"
+	"regexp"
 	"regexp/syntax"
 	"strings"
 	"testing"
 )
 
-// invent returns a random text that an expression matches.
-func invent(source *rand.Rand, e *syntax.Regexp) (text string) {
+// generateMatch returns a random text that an expression matches.
+func generateMatch(source *rand.Rand, e *syntax.Regexp) (text string) {
 	switch e.Op {
 	case syntax.OpLiteral:
 		return string(e.Rune)
 	case syntax.OpAnyCharNotNL:
 		return "."
 	case syntax.OpAlternate:
-		return invent(source, e.Sub[source.IntN(len(e.Sub))])
+		return generateMatch(source, e.Sub[source.IntN(len(e.Sub))])
 	case syntax.OpCharClass:
-		var members []rune
+		var runes []rune
 		for i := 0; i < len(e.Rune); i += 2 {
 			for c := max(e.Rune[i], ' '); c <= min(e.Rune[i+1], '~'); c++ {
-				members = append(members, c)
+				runes = append(runes, c)
 			}
 		}
-		return string(members[source.IntN(len(members))])
+		return string(runes[source.IntN(len(runes))])
 	}
 
 	times := 1
@@ -35,15 +39,15 @@ func invent(source *rand.Rand, e *syntax.Regexp) (text string) {
 	}
 	for range times {
 		for _, part := range e.Sub {
-			text += invent(source, part)
+			text += generateMatch(source, part)
 		}
 	}
 	return text
 }
 
-// TestEveryRuleOfGitleaks invents values from each rule. Some of them have too little entropy for the rule, or are of a
-// branch that we leave out, such as the bare digests of Sourcegraph.
-func TestEveryRuleOfGitleaks(t *testing.T) {
+// TestGitleaks_EveryRuleMatches invents values from each rule. Some of them have too little entropy for the rule, or
+// are of a branch that we leave out, such as the bare digests of Sourcegraph.
+func TestGitleaks_EveryRuleMatches(t *testing.T) {
 	const tries = 40
 	rules := readRules()
 	if len(rules) < 190 {
@@ -61,9 +65,9 @@ func TestEveryRuleOfGitleaks(t *testing.T) {
 		index := indexRules([]*rule{r})
 		var missed []string
 		for i := range tries {
-			text := r.Keywords[0] + "; use " + invent(source, expression)
+			text := r.Keywords[0] + "; use " + generateMatch(source, expression)
 			text += []string{"", " here", ", or", ")", "</a>"}[i%5]
-			if len(index.find(text)) == 0 || !Contains(text) || KindInJSON([]byte(inJSON(text))) == "" {
+			if len(index.find(text)) == 0 || !Contains(text) || KindInJSON([]byte(wrapInJSON(text))) == "" {
 				missed = append(missed, text)
 			}
 		}
@@ -79,7 +83,7 @@ func TestEveryRuleOfGitleaks(t *testing.T) {
 	t.Logf("%d rules", len(rules))
 }
 
-func TestARuleIsCompiledOnlyForItsKeyword(t *testing.T) {
+func TestGitleaks_CompilesRulesLazily(t *testing.T) {
 	rules := readRules()
 	indexRules(rules).find("pytest test_orders.py -k 'tasks.skip'" + strings.Repeat(" ", 200) + githubToken)
 
@@ -87,5 +91,28 @@ func TestARuleIsCompiledOnlyForItsKeyword(t *testing.T) {
 		if compiled := r.pattern != nil; compiled != (r.ID == "github-pat") {
 			t.Errorf("%s: compiled is %v", r.ID, compiled)
 		}
+	}
+}
+
+// TestGitleaks_RulesEqualUpstream fails if the copy was edited, or if the pinned version changed without it.
+func TestGitleaks_RulesEqualUpstream(t *testing.T) {
+	read := func(name string) []byte {
+		t.Helper()
+		content, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return content
+	}
+
+	pinned := regexp.MustCompile(`update-gitleaks\.sh (v\S+)`).FindSubmatch(read("gitleaks.go"))
+	if pinned == nil {
+		t.Fatal("gitleaks.go pins no version of gitleaks")
+	}
+
+	got := fmt.Sprintf("github.com/zricethezav/gitleaks/v8@%s\n%x  config/gitleaks.toml\n%x  LICENSE\n",
+		pinned[1], sha256.Sum256([]byte(gitleaksConfig)), sha256.Sum256(read("gitleaks/LICENSE")))
+	if want := string(read("gitleaks/upstream.sum")); got != want {
+		t.Errorf("the copy is\n%s\nbut upstream is\n%s\nrun `go generate ./guard/secret`", got, want)
 	}
 }

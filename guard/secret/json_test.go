@@ -2,18 +2,10 @@ package secret
 
 import (
 	"encoding/base64"
-	"encoding/json"
 	"math/rand/v2"
 	"strings"
 	"testing"
 )
-
-const githubToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
-
-func inJSON(text string) string {
-	encoded, _ := json.Marshal(map[string]string{"content": text}) //nolint:errchkjson // a string
-	return string(encoded)
-}
 
 func TestKindInJSON(t *testing.T) {
 	noise := make([]byte, 2<<20)
@@ -26,21 +18,21 @@ func TestKindInJSON(t *testing.T) {
 
 	const password = `password = "dWrTShTdYM4o4t"`
 	for name, c := range map[string]struct{ text, want string }{
-		"plain":                 {inJSON("use " + githubToken), "GitHub token"},
-		"on a new line":         {inJSON("token\n" + githubToken), "GitHub token"},
-		"after a tab":           {inJSON("1\t" + githubToken), "GitHub token"},
-		"in JSON in JSON":       {inJSON(inJSON(inJSON("token\n" + githubToken))), "GitHub token"},
+		"plain":                 {wrapInJSON("use " + githubToken), "GitHub token"},
+		"on a new line":         {wrapInJSON("token\n" + githubToken), "GitHub token"},
+		"after a tab":           {wrapInJSON("1\t" + githubToken), "GitHub token"},
+		"in JSON in JSON":       {wrapInJSON(wrapInJSON(wrapInJSON("token\n" + githubToken))), "GitHub token"},
 		"with escaped letters":  {`"\u0067hp\u005f` + githubToken[4:] + `"`, "GitHub token"},
-		"after an escaped sign": {inJSON("<b>" + githubToken), "GitHub token"},
-		"in escaped quotes":     {inJSON(inJSON(password)), "secret value"},
+		"after an escaped sign": {wrapInJSON("<b>" + githubToken), "GitHub token"},
+		"in escaped quotes":     {wrapInJSON(wrapInJSON(password)), "secret value"},
 		"with escaped slashes":  {`"postgres:\/\/app:dWrTShTdYM4o4t@db.shop.com"`, "password"},
-		"in a path":             {inJSON("https://shop.com/hooks/" + githubToken), "GitHub token"},
+		"in a path":             {wrapInJSON("https://shop.com/hooks/" + githubToken), "GitHub token"},
 		"after many blobs": {
-			inJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 300) + githubToken), "GitHub token",
+			wrapInJSON(strings.Repeat(image[:200]+"/AIza"+image[:40]+" ", 300) + githubToken), "GitHub token",
 		},
-		"an image":               {inJSON("data:image/png;base64," + image), ""},
-		"encrypted reasoning":    {inJSON(reasoning), ""},
-		"code and an address":    {inJSON("password = os.environ[\"PASSWORD\"] # ask ada@shop.com\n"), ""},
+		"an image":               {wrapInJSON("data:image/png;base64," + image), ""},
+		"encrypted reasoning":    {wrapInJSON(reasoning), ""},
+		"code and an address":    {wrapInJSON("password = os.environ[\"PASSWORD\"] # ask ada@shop.com\n"), ""},
 		"an escape that was cut": {`"\u00`, ""},
 	} {
 		if got := KindInJSON([]byte(c.text)); got != c.want {

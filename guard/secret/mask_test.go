@@ -102,8 +102,8 @@ func TestMaskValue(t *testing.T) {
 	}
 }
 
-// TestMaskLinear masks texts in which each name could begin a value that extends to the end of the text.
-func TestMaskLinear(t *testing.T) {
+// TestMask_RunsInLinearTime masks texts in which each name could begin a value that extends to the end of the text.
+func TestMask_RunsInLinearTime(t *testing.T) {
 	for _, piece := range []string{
 		`token="$A `, `"token: $A `, "curl -d a ", `mysql\` + "\n", `password='`, "a://b:c", `token=\"$A `,
 	} {

@@ -1,6 +1,10 @@
 package secret_test
 
 import (
+	"crypto/sha256"
+	"crypto/sha512"
+	"encoding/base64"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,25 +12,25 @@ import (
 )
 
 // The credentials here are invented. They are split so that repository scanners do not report them.
-const random = "nVjh9XxeUpEHicLzXKhcCtEz7QbLw3"
+const randomChars = "nVjh9XxeUpEHicLzXKhcCtEz7QbLw3"
 
 func TestFind(t *testing.T) {
 	for text, want := range map[string]string{
-		"key: " + "sk_live_" + random:                                     "Stripe key",
-		"STRIPE=" + "sk_live_" + random:                                   "Stripe key",
-		"a=" + "ghp_" + random + "kf83mQz1Rt":                             "GitHub token",
-		"-----BEGIN RSA PRIVATE " + "KEY-----\n" + random + random:        "private key",
-		"postgres://shop:" + "mn395WXvYpho4fE6FT@db.acme-prod.com/shop":   "password",
-		"123456789:" + "AA" + random + "9k2mQ":                            "Telegram token",
-		"aws_secret_access_key = " + random + "x8Q2mZp0Lk":                "secret value",
-		"API_KEY=your-api-key-here":                                       "",
-		"sk_live_" + strings.Repeat("0", 24):                              "",
-		"sk_live_your_key_goes_here_1234":                                 "",
-		"postgres://postgres:postgres@localhost:5432/shop":                "",
-		"const secret = process.env.JWT_SECRET!":                          "",
-		"-----BEGIN PRIVATE " + "KEY-----":                                "",
-		`"integrity": "sha512-` + random + random + `"`:                   "",
-		"the key-value store and the secret_ingredient of Grandmother 42": "",
+		"key: " + "sk_live_" + randomChars:                                   "Stripe key",
+		"STRIPE=" + "sk_live_" + randomChars:                                 "Stripe key",
+		"a=" + "ghp_" + randomChars + "kf83mQz1Rt":                           "GitHub token",
+		"-----BEGIN RSA PRIVATE " + "KEY-----\n" + randomChars + randomChars: "private key",
+		"postgres://shop:" + "mn395WXvYpho4fE6FT@db.acme-prod.com/shop":      "password",
+		"123456789:" + "AA" + randomChars + "9k2mQ":                          "Telegram token",
+		"aws_secret_access_key = " + randomChars + "x8Q2mZp0Lk":              "secret value",
+		"API_KEY=your-api-key-here":                                          "",
+		"sk_live_" + strings.Repeat("0", 24):                                 "",
+		"sk_live_your_key_goes_here_1234":                                    "",
+		"postgres://postgres:postgres@localhost:5432/shop":                   "",
+		"const secret = process.env.JWT_SECRET!":                             "",
+		"-----BEGIN PRIVATE " + "KEY-----":                                   "",
+		`"integrity": "sha512-` + randomChars + randomChars + `"`:            "",
+		"the key-value store and the secret_ingredient of Grandmother 42":    "",
 	} {
 		got := ""
 		if found := secret.Find(text); len(found) > 0 {
@@ -35,46 +39,14 @@ func TestFind(t *testing.T) {
 		if got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
-		if masked := secret.Mask(text); want != "" && (strings.Contains(masked, random[:12]) || masked == text) {
+		if masked := secret.Mask(text); want != "" && (strings.Contains(masked, randomChars[:12]) || masked == text) {
 			t.Errorf("%q was masked as %q", text, masked)
 		}
 	}
 }
 
-func TestPersonal(t *testing.T) {
-	for text, want := range map[string]bool{
-		"card 4242 4242 4242 4242":              false, // the sample of a payment service
-		"credit card 5425 2334 3010 9903":       true,
-		"order 5425233430109903":                false, // nothing says that it is a card
-		"IBAN DE89370400440532013000":           false, // the standard's own sample
-		"IBAN DE89 7015 0000 1004 2133 77":      true,
-		"ssn 412-53-7781":                       true,
-		"phone 412-53-7781":                     false,
-		"CPF 529.982.247-25":                    true,
-		"CPF 529.982.247-26":                    false,
-		"version 1.2.3, released on 2026-12-20": false,
-	} {
-		if got := secret.HasPersonalID(text); got != want {
-			t.Errorf("%q: got %v", text, got)
-		}
-	}
-}
-
-func TestPaddingHidesNoPersonalID(t *testing.T) {
-	for padding, id := range map[string]string{
-		"card 4242 4242 4242 4242, ":    "5425 2334 3010 9903",
-		"IBAN DE89370400440532013000, ": "DE89 7015 0000 1004 2133 77",
-		"ssn 000-00-0000, ":             "412-53-7781",
-		"CPF 529.982.247-26, ":          "529.982.247-25",
-	} {
-		if !secret.HasPersonalID(strings.Repeat(padding, 1000) + id) {
-			t.Errorf("%s is not found after 1,000 times %q", id, padding)
-		}
-	}
-}
-
 func FuzzFind(f *testing.F) {
-	f.Add("a:" + "sk_live_" + random + " b://c:" + random + "@d.ef eyJa.eyJb.c -----BEGIN x PRIVATE KEY-----\\n")
+	f.Add("a:" + "sk_live_" + randomChars + " b://c:" + randomChars + "@d.ef eyJa.eyJb.c -----BEGIN x PRIVATE KEY-----\\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		at := 0
 		for _, m := range secret.Find(text) {
@@ -100,7 +72,7 @@ func BenchmarkFind(b *testing.B) {
 }
 
 // A region refuses a proof with a credential. One in 500,000 ids from crypto/rand.Text begins like an AWS key.
-func TestARandomIDIsNoAWSKey(t *testing.T) {
+func TestContains_RandomIDIsNotAWSKey(t *testing.T) {
 	const rest = "Q7ZK4M2XW6RT3PJ5"
 	if !secret.Contains("ASIA"+rest) || secret.Contains("ASIA"+rest+"HD2VNB") {
 		t.Error("only the text of 20 characters is a key")
@@ -109,7 +81,7 @@ func TestARandomIDIsNoAWSKey(t *testing.T) {
 
 // Proofs carry hashes, keys and signatures in base64. A false match there would refuse an honest proof at every
 // attempt.
-func TestBase64IsNoIssuedKey(t *testing.T) {
+func TestFind_IgnoresKeyPrefixesInBase64(t *testing.T) {
 	const rest = "9f3c71be04d2a6589f3c71be04d2a658+Qm7/ZpL="
 	for _, prefix := range strings.Fields("SK AKIA ASIA AIza dapi EAAA EAAC EAAG patA patB patC") {
 		for _, before := range []string{`"`, " ", "Zp+", "Zp/"} {
@@ -131,5 +103,53 @@ func TestBase64IsNoIssuedKey(t *testing.T) {
 		if secret.Contains(text) != want {
 			t.Errorf("%s: want %v", text, want)
 		}
+	}
+}
+
+// sampleProof returns a text with the fields of a hook's proof. Its digests depend on n.
+func sampleProof(agent string, n int) string {
+	digest := sha256.Sum256(fmt.Append(nil, n))
+	signature := sha512.Sum512(digest[:])
+
+	return fmt.Sprintf(`{"version":"1.0.0","nonce":"%[2]x","timestamp":"2026-01-02T03:04:05.000Z",`+
+		`"sender":{"agent_type":"PAT","agent_id":%[1]q,"public_key":"%[2]x"},`+
+		`"payload":{"action":"session.transition","policy_hash":"%[2]x","data":{"session_id":"%[1]s:%.16[2]x",`+
+		`"to":"computing","task":"A tool call of an agent, as its CLI reported it.","parents":[%[1]q,"%[2]x"],`+
+		`"effects":[{"does":"read","what":"files","where":"project"}],"input":{"tool":"Bash","digest":"%[2]x"},`+
+		`"meta":{%[1]q:"%.20[2]x","%[1]s_public_key":"%[2]x","cli":%[1]q,"permission_mode":"default","root":%[4]q}}},`+
+		`"signature":{"algorithm":"ed25519","value":"%[3]x"}}`,
+		agent, digest, signature, base64.StdEncoding.EncodeToString(signature[:]))
+}
+
+func TestFind_IgnoresDigestsAndIDsInProofs(t *testing.T) {
+	for agent := range strings.FieldsSeq("claude-code sentry discord datadog sourcegraph linear dropbox xray netlify") {
+		for n := range 500 {
+			text := sampleProof(agent, n)
+			if found := secret.Find(text); len(found) > 0 {
+				t.Fatalf("found %+v in %s", found, text)
+			}
+		}
+	}
+}
+
+func BenchmarkFindInProof(b *testing.B) {
+	text := sampleProof("workstation.claude-code", 1)
+	b.SetBytes(int64(len(text)))
+	for b.Loop() {
+		secret.Find(text)
+	}
+}
+
+// BenchmarkFindInKeywords measures texts that are made to start as many regular expressions as they can.
+func BenchmarkFindInKeywords(b *testing.B) {
+	units := []string{"twitter=twitter_", ".ABSK/ABSK", "sk-", "q~_mmk.atlasv1.test_tfp_nrak.airtable.facebook"}
+	for _, unit := range units {
+		b.Run(unit, func(b *testing.B) {
+			text := strings.Repeat(unit, 64<<10/len(unit))
+			b.SetBytes(int64(len(text)))
+			for b.Loop() {
+				secret.Find(text)
+			}
+		})
 	}
 }

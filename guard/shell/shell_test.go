@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// trace follows a script and returns the commands that it runs, one a line. "say" prints its operands.
-func trace(script string) string {
+// traceCommands follows a script and returns the commands that it runs, one a line. "say" prints its operands.
+func traceCommands(script string) string {
 	var ran []string
 	run := func(s *shell.Shell, words []string, in string) string {
 		if s.Quiet { // reads a PowerShell script as Bash
@@ -65,14 +65,14 @@ func TestScript(t *testing.T) {
 		`Remove-Item C:\a\b -Force | b`:              "Remove-Item|C:/a/b|-Force\nb",
 		`$x = "a"; Write-Output $x "$x b" $env:HOME`: "Write-Output|a|a b|/home/ada",
 	} {
-		if got := trace(script); got != want {
+		if got := traceCommands(script); got != want {
 			t.Errorf("%s\ngot  %q\nwant %q", script, got, want)
 		}
 	}
 }
 
-// TestUnfollowed checks that a script beyond the limits is reported and not ignored.
-func TestUnfollowed(t *testing.T) {
+// TestScript_ReportsUnknownCodeBeyondLimits checks that a script beyond the limits is reported and not ignored.
+func TestScript_ReportsUnknownCodeBeyondLimits(t *testing.T) {
 	for name, script := range map[string]string{
 		"nesting":      strings.Repeat("(", 50_000),
 		"length":       "a " + strings.Repeat("b", shell.ScriptBytesMax),

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 )
 
-func TestLinesArriveInOrder(t *testing.T) {
+func TestWriter_PreservesOrder(t *testing.T) {
 	var out bytes.Buffer
 	w := New(&out)
 	for _, line := range []string{"a\n", "b\n", "c\n"} {
@@ -26,7 +26,7 @@ func TestLinesArriveInOrder(t *testing.T) {
 	}
 }
 
-func TestAReaderThatHangsHoldsNobodyUp(t *testing.T) {
+func TestWriter_DropsLinesInsteadOfBlocking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, pipe := io.Pipe()
 		w := New(pipe)
@@ -59,7 +59,7 @@ func TestAReaderThatHangsHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestCloseGivesUp(t *testing.T) {
+func TestWriter_CloseTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, pipe := io.Pipe()
 		w := New(pipe)
@@ -71,8 +71,8 @@ func TestCloseGivesUp(t *testing.T) {
 	})
 }
 
-func TestAClosedPipeIsNoFault(t *testing.T) {
-	w := New(broken{})
+func TestWriter_IgnoresBrokenPipe(t *testing.T) {
+	w := New(brokenPipe{})
 	for range 10 {
 		if _, err := w.Write([]byte("a\n")); err != nil {
 			t.Fatal(err)
@@ -83,6 +83,6 @@ func TestAClosedPipeIsNoFault(t *testing.T) {
 	}
 }
 
-type broken struct{}
+type brokenPipe struct{}
 
-func (broken) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
+func (brokenPipe) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }

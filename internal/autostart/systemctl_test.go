@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestSystemctl runs the manager with a fake systemctl that records its arguments, because not every machine has
-// systemd. `make check-systemd` uses a real one.
-func TestSystemctl(t *testing.T) {
+// TestSystemctl_InstallsStartsAndRemovesUnit runs the manager with a fake systemctl that records its arguments, because
+// not every machine has systemd. `make check-systemd` uses a real one.
+func TestSystemctl_InstallsStartsAndRemovesUnit(t *testing.T) {
 	check.E2E(t)
 
 	bin := t.TempDir()
@@ -21,7 +21,7 @@ func TestSystemctl(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
-	s := testService(t)
+	s := newTestService(t)
 	m := &systemdManager{s, filepath.Join(bin, "systemd", "user", "bizra-test.service")}
 	expect := func(what, want string, err error) {
 		t.Helper()

@@ -62,7 +62,7 @@ func TestSystemd(t *testing.T) {
 	})
 	check.Eventually(t, 20*time.Second, "systemd answers", func() bool { return systemdRuns(t.Context()) })
 
-	s := testService(t)
+	s := newTestService(t)
 	found, err := Find(t.Context(), s)
 	m, ok := found.(*systemdManager)
 	if err != nil || !ok {
@@ -96,7 +96,7 @@ func TestSystemd(t *testing.T) {
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	second := await(t, s, first)
+	second := awaitNewPID(t, s, first)
 	// If the disk is full for a minute, the service ends a dozen times. Afterward, it must start again by itself.
 	quick := m.file + ".d"
 	if err := errors.Join(os.Mkdir(quick, 0o700), os.WriteFile(filepath.Join(quick, "quick.conf"), []byte("[Service]\nRestartSec=10ms\n"), 0o600)); err != nil {
@@ -109,7 +109,7 @@ func TestSystemd(t *testing.T) {
 		if err := syscall.Kill(second, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		second = await(t, s, second)
+		second = awaitNewPID(t, s, second)
 	}
 	if err := m.Start(t.Context(), true); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestCreateNeverOverwrites(t *testing.T) {
+func TestCreate_NeverOverwrites(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
 	if err := Create(path, []byte("first"), 0o600); err != nil {
 		t.Fatal(err)
@@ -16,7 +16,7 @@ func TestCreateNeverOverwrites(t *testing.T) {
 	if err := Create(path, []byte("second"), 0o600); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a second file of the same name: error %v", err)
 	}
-	mustHold(t, path, "first")
+	wantContent(t, path, "first")
 }
 
 func TestReplace(t *testing.T) {
@@ -28,12 +28,12 @@ func TestReplace(t *testing.T) {
 		if err := Replace(path, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		mustHold(t, path, text)
+		wantContent(t, path, text)
 	}
 }
 
-// TestFailedReplace checks that a failed Replace keeps the old file and leaves no new one.
-func TestFailedReplace(t *testing.T) {
+// TestReplace_RemovesTemporaryFileOnFailure checks that a failed Replace keeps the old file and leaves no new one.
+func TestReplace_RemovesTemporaryFileOnFailure(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "book")
 	if err := os.MkdirAll(filepath.Join(path, "full"), 0o700); err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestFailedReplace(t *testing.T) {
 	}
 }
 
-func mustHold(t *testing.T, path, want string) {
+func wantContent(t *testing.T, path, want string) {
 	t.Helper()
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
 		t.Errorf("the file holds %q, want %q (%v)", got, want, err)

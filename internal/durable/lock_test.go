@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-func hold(t *testing.T, path string, mode durable.LockMode) *os.File {
+func mustLock(t *testing.T, path string, mode durable.LockMode) *os.File {
 	t.Helper()
 	lock, err := durable.LockAs(t.Context(), path, mode, 0)
 	if err != nil {
@@ -20,7 +20,7 @@ func hold(t *testing.T, path string, mode durable.LockMode) *os.File {
 	return lock
 }
 
-func TestOnlySharedLocksCoexist(t *testing.T) {
+func TestLockAs_OnlySharedLocksCoexist(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second durable.LockMode
 		want          error
@@ -31,7 +31,7 @@ func TestOnlySharedLocksCoexist(t *testing.T) {
 		"exclusive, exclusive": {durable.Exclusive, durable.Exclusive, durable.ErrBusy},
 	} {
 		path := filepath.Join(t.TempDir(), "lock")
-		hold(t, path, c.first)
+		mustLock(t, path, c.first)
 
 		second, err := durable.LockAs(t.Context(), path, c.second, 0)
 		if !errors.Is(err, c.want) {
@@ -41,10 +41,10 @@ func TestOnlySharedLocksCoexist(t *testing.T) {
 	}
 }
 
-func TestTheLastHolderUpgrades(t *testing.T) {
+func TestTryUpgrade_SucceedsOnlyForLastHolder(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
-	first := hold(t, path, durable.Shared)
-	last := hold(t, path, durable.Shared)
+	first := mustLock(t, path, durable.Shared)
+	last := mustLock(t, path, durable.Shared)
 
 	if durable.TryUpgrade(first) {
 		t.Error("the first holder upgraded while another one had the lock")
@@ -54,7 +54,7 @@ func TestTheLastHolderUpgrades(t *testing.T) {
 	}
 }
 
-func TestALockFollowsNoLink(t *testing.T) {
+func TestLock_DoesNotFollowSymlink(t *testing.T) {
 	target := filepath.Join(t.TempDir(), "target")
 	link := filepath.Join(t.TempDir(), "lock")
 	if err := os.Symlink(target, link); err != nil {
@@ -72,7 +72,7 @@ func TestALockFollowsNoLink(t *testing.T) {
 	}
 }
 
-func TestOnlyLockCreatesTheDirectory(t *testing.T) {
+func TestLock_CreatesDirectoryUnlikeLockAs(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "deleted", "lock")
 	if _, err := durable.LockAs(t.Context(), path, durable.Exclusive, 0); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("LockAs returned %v, want %v", err, fs.ErrNotExist)

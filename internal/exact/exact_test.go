@@ -24,11 +24,11 @@ func ulps(a, b float64) uint64 {
 }
 
 // The results may differ by less than two units, because each side may be off by almost one. On amd64, exp of package
-// math nearly is (2.447540283203125). TestAgainstSeries limits the error of this package to one unit.
+// math nearly is (2.447540283203125). TestExpAndLog_MatchSeries limits the error of this package to one unit.
 //
 // The ranges of the next two tests omit arguments for which package math is wrong on amd64: Exp(709.7) is +Inf there,
 // and Log(5e-324) is −709.
-func TestExpAgainstMath(t *testing.T) {
+func TestExp_MatchesPackageMath(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := rapid.Float64Range(-708, 709).Draw(t, "x")
 		got, want := exact.Exp(x), math.Exp(x)
@@ -38,7 +38,7 @@ func TestExpAgainstMath(t *testing.T) {
 	})
 }
 
-func TestLogAgainstMath(t *testing.T) {
+func TestLog_MatchesPackageMath(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := rapid.Float64Range(0x1p-1022, math.MaxFloat64).Draw(t, "x")
 		got, want := exact.Log(x), math.Log(x)
@@ -60,8 +60,8 @@ func bigExp(x float64) *big.Float {
 	return sum
 }
 
-// relative returns |got/want − 1| in units of 2⁻⁵². Such a unit is at least half a unit in the last place.
-func relative(got float64, want *big.Float) float64 {
+// relativeError returns |got/want − 1| in units of 2⁻⁵². Such a unit is at least half a unit in the last place.
+func relativeError(got float64, want *big.Float) float64 {
 	ratio := new(big.Float).SetPrec(300).SetFloat64(got)
 	ratio.Quo(ratio, want)
 	ratio.Sub(ratio, big.NewFloat(1))
@@ -70,12 +70,12 @@ func relative(got float64, want *big.Float) float64 {
 }
 
 // Compare with exact series instead of another implementation.
-func TestAgainstSeries(t *testing.T) {
+func TestExpAndLog_MatchSeries(t *testing.T) {
 	worst := 0.0
 	for i := range 2001 {
 		x := float64(i-1000) / 1000
 		want := bigExp(x)
-		worst = max(worst, relative(exact.Exp(x), want))
+		worst = max(worst, relativeError(exact.Exp(x), want))
 		if i == 1000 {
 			continue
 		}
@@ -92,7 +92,7 @@ func TestAgainstSeries(t *testing.T) {
 	}
 }
 
-func TestEdges(t *testing.T) {
+func TestEdgeCases(t *testing.T) {
 	inf := math.Inf(1)
 	for _, c := range []struct {
 		name      string

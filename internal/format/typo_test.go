@@ -2,7 +2,7 @@ package format
 
 import "testing"
 
-func TestNear(t *testing.T) {
+func TestIsTypo(t *testing.T) {
 	for name, want := range map[string]bool{
 		"refund": true, "refnud": true, "refunded": true, "fund": true,
 		"refunding": false, "rebuild": false, "": false,

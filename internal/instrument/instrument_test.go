@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-func exported(t *testing.T, registry *prometheus.Registry) map[string]float64 {
+func gatherValues(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
 	if err != nil {
@@ -26,30 +26,30 @@ func exported(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	return values
 }
 
-func TestSetsOfARegistryShareMetrics(t *testing.T) {
+func TestSet_SharesMetricsWithinRegistry(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	first, second := instrument.New(registry, "x", nil), instrument.New(registry, "x", nil)
 	a, b := first.Counter("events_total", "Events."), second.Counter("events_total", "Events.")
 	a.Inc()
 	b.Inc()
-	if got := exported(t, registry)["x_events_total"]; got != 2 || metricstest.Count(t, a) != 2 {
+	if got := gatherValues(t, registry)["x_events_total"]; got != 2 || metricstest.Count(t, a) != 2 {
 		t.Errorf("after one event at each of two nodes, %v events are exported", got)
 	}
 
 	other := instrument.New(registry, "x", prometheus.Labels{"of": "b"})
 	other.GaugeFuncs("peers", "Peers.", "state", []string{"up", "down"}, func(i int) float64 { return float64(i + 1) })
-	if got := exported(t, registry)["x_peers"]; got != 3 {
+	if got := gatherValues(t, registry)["x_peers"]; got != 3 {
 		t.Errorf("one peer is up and two are down, and %v are exported", got)
 	}
 
 	other.Unregister()
 	first.Unregister()
-	if got := exported(t, registry); len(got) != 0 {
+	if got := gatherValues(t, registry); len(got) != 0 {
 		t.Errorf("after Unregister, these are exported: %v", got)
 	}
 }
 
-func TestWithoutARegistry(t *testing.T) {
+func TestSet_WorksWithoutRegistry(t *testing.T) {
 	s := instrument.New(nil, "x", nil)
 	c := s.Counter("events_total", "Events.")
 	c.Inc()

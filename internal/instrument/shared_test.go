@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func TestOnlyEqualMetricsAreShared(t *testing.T) {
+func TestShared_SharesOnlyEqualMetrics(t *testing.T) {
 	registry := NewShared()
 	counter := func(prefix, name, region string) prometheus.Counter {
 		return New(registry, prefix, prometheus.Labels{"region": region}).Counter(name, "A counter.")

@@ -17,12 +17,12 @@ import (
 	"github.com/bizra/bizra/test/kit/testagent"
 )
 
-func answer(passphrase string) func() ([]byte, error) {
+func fixedPassphrase(passphrase string) func() ([]byte, error) {
 	return func() ([]byte, error) { return []byte(passphrase), nil }
 }
 
-// signs checks that envelopes signed with a key are valid.
-func signs(t *testing.T, k pci.Signer) {
+// checkCanSign checks that envelopes signed with a key are valid.
+func checkCanSign(t *testing.T, k pci.Signer) {
 	t.Helper()
 	data, err := pci.FromGo(map[string]any{"call": "x"})
 	if err != nil {
@@ -49,17 +49,17 @@ func TestCreate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	signs(t, made)
-	opened, err := keyfile.Open(path, answer("correct horse"))
+	checkCanSign(t, made)
+	opened, err := keyfile.Open(path, fixedPassphrase("correct horse"))
 	if err != nil || opened.Public() != made.Public() {
 		t.Fatalf("opened: %v, %v", opened, err)
 	}
 
-	signs(t, opened)
+	checkCanSign(t, opened)
 	if public, err := keyfile.PublicKey(path); err != nil || public != made.Public() {
 		t.Errorf("the public key beside it is %x, %v; want %x", public, err, made.Public())
 	}
-	if _, err := keyfile.Open(path, answer("wrong horse")); !errors.Is(err, keyfile.ErrPassphrase) {
+	if _, err := keyfile.Open(path, fixedPassphrase("wrong horse")); !errors.Is(err, keyfile.ErrPassphrase) {
 		t.Errorf("with a wrong passphrase: %v", err)
 	}
 	if _, err := keyfile.Open(path, nil); err == nil || !strings.Contains(err.Error(), "ssh-add") {
@@ -131,15 +131,15 @@ func TestOpen(t *testing.T) {
 			}
 		}
 
-		k, err := keyfile.Open(path, answer("x"))
+		k, err := keyfile.Open(path, fixedPassphrase("x"))
 		check("Open", k, err, c.open)
-		k, err = keyfile.OpenProtected(path, answer("x"))
+		k, err = keyfile.OpenProtected(path, fixedPassphrase("x"))
 		check("OpenProtected", k, err, c.protected)
 	}
 }
 
-// TestAgent signs with a key in an SSH agent, and tries each way in which an agent can fail.
-func TestAgent(t *testing.T) {
+// TestOpen_SignsThroughSSHAgent signs with a key in an SSH agent, and tries each way in which an agent can fail.
+func TestOpen_SignsThroughSSHAgent(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -189,5 +189,5 @@ func TestAgent(t *testing.T) {
 	if err := keyfile.Check(k); err != nil {
 		t.Errorf("the agent has the key, but Check says: %v", err)
 	}
-	signs(t, k)
+	checkCanSign(t, k)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestName(t *testing.T) {
+func TestRemoteName(t *testing.T) {
 	for address, want := range map[string]string{
 		"192.0.2.1:80":              "192.0.2.1",
 		"[::ffff:192.0.2.1]:81":     "192.0.2.1",

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-// standIn returns the configuration of a script that imitates a node.
-func standIn(t *testing.T, script string) proc.Config {
+// fakeNodeConfig returns the configuration of a script that imitates a node.
+func fakeNodeConfig(t *testing.T, script string) proc.Config {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "node")
@@ -26,13 +26,13 @@ func standIn(t *testing.T, script string) proc.Config {
 }
 
 const (
-	ready   = "echo listening a-1 /ip4/127.0.0.1/tcp/1/p2p/X http://127.0.0.1:2\n"
-	forever = "while :; do sleep 0.05; done\n"
+	printReady  = "echo listening a-1 /ip4/127.0.0.1/tcp/1/p2p/X http://127.0.0.1:2\n"
+	loopForever = "while :; do sleep 0.05; done\n"
 )
 
-func start(t *testing.T, script string) *proc.Node {
+func startFakeNode(t *testing.T, script string) *proc.Node {
 	t.Helper()
-	n, err := proc.Start(standIn(t, script))
+	n, err := proc.Start(fakeNodeConfig(t, script))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,26 +40,26 @@ func start(t *testing.T, script string) *proc.Node {
 	return n
 }
 
-func soon(t *testing.T) context.Context {
+func patientContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func TestNodeIsStartedAndStopped(t *testing.T) {
+func TestNode_StartAndStop(t *testing.T) {
 	check.E2E(t)
 	program.Watch(t)
 
-	n := start(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+ready+forever)
-	r, err := n.Ready(soon(t))
+	n := startFakeNode(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+printReady+loopForever)
+	r, err := n.Ready(patientContext(t))
 	if err != nil || r != (proc.Ready{Name: "a-1", Address: "/ip4/127.0.0.1/tcp/1/p2p/X", HTTP: "http://127.0.0.1:2"}) {
 		t.Fatalf("Ready = %+v, %v, want what the node printed", r, err)
 	}
 	if code := n.ExitCode(); code != -1 {
 		t.Errorf("it runs, with exit code %d", code)
 	}
-	if err := n.Stop(soon(t)); err != nil {
+	if err := n.Stop(patientContext(t)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -72,12 +72,12 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 	}
 }
 
-func TestNodeIsKilledAndPaused(t *testing.T) {
+func TestNode_PauseResumeAndKill(t *testing.T) {
 	check.E2E(t)
 	program.Watch(t)
 
-	n := start(t, ready+"while :; do echo tick >&2; sleep 0.02; done\n")
-	if _, err := n.Ready(soon(t)); err != nil {
+	n := startFakeNode(t, printReady+"while :; do echo tick >&2; sleep 0.02; done\n")
+	if _, err := n.Ready(patientContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(n.Pause(), n.Resume(), n.Kill()); err != nil {
@@ -88,7 +88,7 @@ func TestNodeIsKilledAndPaused(t *testing.T) {
 	}
 }
 
-func TestNodeFails(t *testing.T) {
+func TestNode_ReportsFailures(t *testing.T) {
 	check.E2E(t)
 	program.Watch(t)
 
@@ -102,46 +102,46 @@ func TestNodeFails(t *testing.T) {
 			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, "no room",
 		},
 		"says something else": {
-			"echo listening hello; " + forever,
+			"echo listening hello; " + loopForever,
 			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, `"listening hello"`,
 		},
 		"does not end well": {
-			"trap 'exit 3' TERM\n" + ready + forever,
+			"trap 'exit 3' TERM\n" + printReady + loopForever,
 			func(n *proc.Node, ctx context.Context) error { return n.Stop(ctx) }, "exit status 3",
 		},
 		"ended by itself": {
 			"exit 0", func(n *proc.Node, _ context.Context) error { <-n.Exited(); return n.Kill() }, "had already exited",
 		},
 		"says nothing, and runs on": {
-			forever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err },
+			loopForever, func(n *proc.Node, _ context.Context) error { _, err := n.Ready(shortContext(n)); return err },
 			"wait for the node",
 		},
 		"does not heed a SIGTERM": {
-			"trap '' TERM\n" + ready + forever, func(n *proc.Node, _ context.Context) error { return n.Stop(short(n)) },
+			"trap '' TERM\n" + printReady + loopForever, func(n *proc.Node, _ context.Context) error { return n.Stop(shortContext(n)) },
 			"stop the node",
 		},
 		"closes its standard output": {
-			"exec >&-; " + forever,
-			func(n *proc.Node, _ context.Context) error { _, err := n.Ready(short(n)); return err }, "home",
+			"exec >&-; " + loopForever,
+			func(n *proc.Node, _ context.Context) error { _, err := n.Ready(shortContext(n)); return err }, "home",
 		},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			n := start(t, c.script)
-			if strings.Contains(c.script, ready) {
-				if _, err := n.Ready(soon(t)); err != nil { // the script has set its trap by then
+			n := startFakeNode(t, c.script)
+			if strings.Contains(c.script, printReady) {
+				if _, err := n.Ready(patientContext(t)); err != nil { // the script has set its trap by then
 					t.Fatal(err)
 				}
 			}
-			if err := c.act(n, soon(t)); err == nil || !strings.Contains(err.Error(), c.want) {
+			if err := c.act(n, patientContext(t)); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("error %v, want one that says %q", err, c.want)
 			}
 		})
 	}
 }
 
-// short returns a context that ends soon after the start of the program.
-func short(*proc.Node) context.Context {
+// shortContext returns a context that ends soon after the start of the program.
+func shortContext(*proc.Node) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	context.AfterFunc(ctx, cancel)
 	return ctx
@@ -149,7 +149,7 @@ func short(*proc.Node) context.Context {
 
 func TestPoll(t *testing.T) {
 	count := 0
-	if err := proc.Poll(soon(t), "count", func(context.Context) error {
+	if err := proc.Poll(patientContext(t), "count", func(context.Context) error {
 		count++
 		if count < 3 {
 			return errors.New("not yet")

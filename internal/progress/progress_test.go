@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestALimitMeasuresProgress(t *testing.T) {
+func TestWithTimeout_ExtendsDeadlineOnProgress(t *testing.T) {
 	const limit = 5 * time.Second
 	for name, c := range map[string]struct {
 		bytesPerSecond, seconds int

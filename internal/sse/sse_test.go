@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/sse"
 )
 
-func TestLines(t *testing.T) {
+func TestReader_ParsesLines(t *testing.T) {
 	const limit = len("data:  12")
 	for name, c := range map[string]struct {
 		stream, want string

@@ -26,7 +26,7 @@ func TestObject(t *testing.T) {
 	}
 }
 
-func TestEachLimitsTheDepth(t *testing.T) {
+func TestEach_LimitsDepth(t *testing.T) {
 	for depthMax, want := range map[int]bool{2: false, 3: true} {
 		err := Each([]byte(`[1,{"a":[]}]`), depthMax, func(string, []byte) bool { return true })
 		if (err == nil) != want {

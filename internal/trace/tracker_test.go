@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestTracedProofsEnd: a trace ends with the certificate, or says that there was none. test/e2e/services checks a real
-// trace.
-func TestTracedProofsEnd(t *testing.T) {
+// TestTracker_EndsTraceOnCertificateOrTimeout: a trace ends with the certificate, or says that there was none.
+// test/e2e/services checks a real trace.
+func TestTracker_EndsTraceOnCertificateOrTimeout(t *testing.T) {
 	parent := Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 	size := func(n int64) func() int64 { return func() int64 { return n } }
 	steps := func(tr *Tracker) string {

@@ -15,11 +15,11 @@ import (
 
 const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 
-// withRule returns the default rules and one more, as a team writes it.
-func withRule(t *testing.T, rule string) *constitution.Constitution {
+// constitutionWithRule returns the default rules and one more, as a team writes it.
+func constitutionWithRule(t *testing.T, rule string) *constitution.Constitution {
 	t.Helper()
 	c, err := constitution.Parse([]byte("version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
-	succeed(t, err)
+	noError(t, err)
 	return c
 }
 
@@ -32,9 +32,9 @@ func evaluateWith(evaluator *policy.Evaluator, tier, prompt string) *policy.Ruli
 	return evaluate(apply, &Request{Tier: tier, Body: body})
 }
 
-func TestRulesAboutTiers(t *testing.T) {
+func TestEvaluate_AppliesRulesByTier(t *testing.T) {
 	source, err := os.ReadFile("meter.go")
-	succeed(t, err)
+	noError(t, err)
 	ordinary, leak := string(source)+" Mail ada@shop.com.", "TOKEN\n"+leakedToken
 	//nolint:dupword // one decision for each tier
 	for _, c := range []struct{ rule, prompt, want string }{ // edge, local, pool
@@ -45,7 +45,7 @@ func TestRulesAboutTiers(t *testing.T) {
 		{"deny: {label: model-local, what: secret}", ordinary, "allow allow allow"},
 		{"deny: {label: model-local, what: secret}", leak, "allow deny deny"},
 	} {
-		evaluator, got := policy.NewEvaluator(settings.PolicyOf(withRule(t, c.rule))), []string{}
+		evaluator, got := policy.NewEvaluator(settings.PolicyOf(constitutionWithRule(t, c.rule))), []string{}
 		for _, tier := range []string{models.Edge, models.Local, models.Pool} {
 			got = append(got, string(evaluateWith(evaluator, tier, c.prompt).Verdict))
 		}
@@ -60,7 +60,7 @@ func TestRulesAboutTiers(t *testing.T) {
 		}
 	}
 
-	weakened := &settings.Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
+	weakened := &settings.Policy{Rules: constitutionWithRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
 	if j := evaluateWith(policy.NewEvaluator(weakened), models.Pool, leak); j.Rule != "secret-leaves" {
 		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
 	}

@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount{Tokens: n}} }
+func dailyTokenLimit(n int64) budget.Limits { return budget.Limits{Day: budget.Amount{Tokens: n}} }
 
 // setLimits gives a home the default rules with limits, as if they came from its region. Its records then wait in the
 // outbox.
@@ -35,15 +35,15 @@ func setLimits(t *testing.T, m *Meter, limits budget.Limits) *Meter {
 	t.Helper()
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
-	succeed(t, homefile.WriteJSON(m.home.Path(settings.FilePolicy), p, false))
+	noError(t, homefile.WriteJSON(m.home.Path(settings.FilePolicy), p, false))
 
 	sums := regionSums{Region: p.Region, Day: store.DayOf(store.FormatTime(time.Now()))}
-	succeed(t, homefile.WriteJSON(m.home.Path(fileSpending), sums, false))
+	noError(t, homefile.WriteJSON(m.home.Path(fileSpending), sums, false))
 	m.home.Outbox().Served.Store(true)
 	return m
 }
 
-func callWithin(session string, input, output int64) *Request {
+func requestWithLimits(session string, input, output int64) *Request {
 	return &Request{
 		Agent:     "writer",
 		Session:   session,
@@ -68,40 +68,40 @@ func mustReserve(t *testing.T, m *Meter, request *Request) *Ticket {
 
 func useTokens(t *testing.T, m *Meter, session string, n int64) {
 	t.Helper()
-	succeed(t, m.After(t.Context(), mustReserve(t, m, callWithin(session, 0, 1)), Response{OutputTokens: n}))
+	noError(t, m.After(t.Context(), mustReserve(t, m, requestWithLimits(session, 0, 1)), Response{OutputTokens: n}))
 }
 
-func wantOverLimit(t *testing.T, m *Meter, request *Request, says ...string) {
+func wantOverLimit(t *testing.T, m *Meter, request *Request, messageParts ...string) {
 	t.Helper()
 	ticket, d := m.Before(t.Context(), request)
-	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Message(), s) }) {
+	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(messageParts, func(s string) bool { return !strings.Contains(d.Message(), s) }) {
 		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q",
-			request.InputMax, request.OutputMax, d, says)
+			request.InputMax, request.OutputMax, d, messageParts)
 	}
 }
 
-// covers reports whether the limits cover some tokens, without recording anything.
-func covers(m *Meter, limits budget.Limits, tokens int64) bool {
+// canReserve reports whether the limits cover some tokens, without recording anything.
+func canReserve(m *Meter, limits budget.Limits, tokens int64) bool {
 	defer m.reservations.release("probe")
-	return m.reserve("probe", callWithin("s", 0, tokens), limits) == nil
+	return m.reserve("probe", requestWithLimits("s", 0, tokens), limits) == nil
 }
 
-func wantLeft(t *testing.T, m *Meter, limits budget.Limits, tokens int64, when string) {
+func wantRemaining(t *testing.T, m *Meter, limits budget.Limits, tokens int64, when string) {
 	t.Helper()
-	if !covers(m, limits, tokens) || covers(m, limits, tokens+1) {
+	if !canReserve(m, limits, tokens) || canReserve(m, limits, tokens+1) {
 		t.Errorf("%s, not exactly %d tokens are left: %v",
-			when, tokens, m.reserve("probe", callWithin("s", 0, 1<<30), limits))
+			when, tokens, m.reserve("probe", requestWithLimits("s", 0, 1<<30), limits))
 	}
 }
 
-func TestFiftyRequestsAtOnceCannotOverspend(t *testing.T) {
+func TestSpending_ConcurrentRequestsCannotOverspend(t *testing.T) {
 	limits := budget.Limits{Session: budget.Amount{Tokens: 1050}}
 	m := setLimits(t, newMeter(t), limits)
 	tickets := make(chan *Ticket, 50)
 	var all sync.WaitGroup
 	for range cap(tickets) {
 		all.Go(func() {
-			if ticket, _ := m.Before(t.Context(), callWithin("s", 60, 40)); ticket != nil {
+			if ticket, _ := m.Before(t.Context(), requestWithLimits("s", 60, 40)); ticket != nil {
 				tickets <- ticket
 			}
 		})
@@ -113,32 +113,32 @@ func TestFiftyRequestsAtOnceCannotOverspend(t *testing.T) {
 		t.Fatalf("%d requests of 100 tokens began under a limit of 1,050", len(tickets))
 	}
 
-	wantOverLimit(t, m, callWithin("s", 60, 40), "tokens_per_session is 1050", "may use up to 100", "0 has been used", "1000 is reserved", "Start a new session")
+	wantOverLimit(t, m, requestWithLimits("s", 60, 40), "tokens_per_session is 1050", "may use up to 100", "0 has been used", "1000 is reserved", "Start a new session")
 	for ticket := range tickets {
-		succeed(t, m.After(t.Context(), ticket, Response{InputTokens: 20, OutputTokens: 10}))
+		noError(t, m.After(t.Context(), ticket, Response{InputTokens: 20, OutputTokens: 10}))
 	}
 
-	wantLeft(t, m, limits, 750, "after the answers")
-	mustReserve(t, m, callWithin("another", 1000, 50))
+	wantRemaining(t, m, limits, 750, "after the answers")
+	mustReserve(t, m, requestWithLimits("another", 1000, 50))
 }
 
-// TestAnAnswerCountsOnce looks at the sum while an answer goes from its reservation to the outbox, and on through
-// restarts.
-func TestAnAnswerCountsOnce(t *testing.T) {
-	for _, limits := range []budget.Limits{tokensADay(100), {Session: budget.Amount{Tokens: 100}}} {
+// TestSpending_CountsResponseOnce looks at the sum while a response goes from its reservation to the outbox, and on
+// through restarts.
+func TestSpending_CountsResponseOnce(t *testing.T) {
+	for _, limits := range []budget.Limits{dailyTokenLimit(100), {Session: budget.Amount{Tokens: 100}}} {
 		synctest.Test(t, func(t *testing.T) {
 			m := setLimits(t, newMeter(t), limits)
-			ticket := mustReserve(t, m, callWithin("s", 40, 10))
-			wantLeft(t, m, limits, 50, "while the request is under way")
+			ticket := mustReserve(t, m, requestWithLimits("s", 40, 10))
+			wantRemaining(t, m, limits, 50, "while the request is under way")
 
 			var appended atomic.Bool
 			m.home.Store.Reached = func(point string) {
 				if point == "committed" && !appended.Swap(true) {
-					wantLeft(t, m, limits, 70, "between the write and the release")
+					wantRemaining(t, m, limits, 70, "between the write and the release")
 				}
 			}
 
-			succeed(t, m.After(t.Context(), ticket, Response{InputTokens: 25, OutputTokens: 5}), m.governor.End(t.Context(), record.Session{
+			noError(t, m.After(t.Context(), ticket, Response{InputTokens: 25, OutputTokens: 5}), m.governor.End(t.Context(), record.Session{
 				Agent: "writer",
 				ID:    "s",
 			}))
@@ -147,57 +147,57 @@ func TestAnAnswerCountsOnce(t *testing.T) {
 			}
 
 			useTokens(t, m, "s", 10)
-			wantLeft(t, m, limits, 60, "in the next turn")
-			mustReserve(t, m, callWithin("s", 15, 5))
-			m = setLimits(t, reopen(t, m), limits)
-			succeed(t, Recover(t.Context(), m.home))
-			wantLeft(t, m, limits, 40, "after the service was killed during a request")
+			wantRemaining(t, m, limits, 60, "in the next turn")
+			mustReserve(t, m, requestWithLimits("s", 15, 5))
+			m = setLimits(t, reopenMeter(t, m), limits)
+			noError(t, Recover(t.Context(), m.home))
+			wantRemaining(t, m, limits, 40, "after the service was killed during a request")
 		})
 	}
 }
 
-func TestAnUnrecordedAnswerStillCounts(t *testing.T) {
+func TestSpending_CountsUnrecordedResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := setLimits(t, newMeter(t), tokensADay(100))
-		ticket := mustReserve(t, m, callWithin("s", 40, 10))
+		m := setLimits(t, newMeter(t), dailyTokenLimit(100))
+		ticket := mustReserve(t, m, requestWithLimits("s", 40, 10))
 		lock, err := durable.Lock(t.Context(), m.home.Path(store.FileLock), 0)
-		succeed(t, err)
+		noError(t, err)
 		if err := m.After(t.Context(), ticket, Response{OutputTokens: 80}); err == nil {
 			t.Fatal("an answer was recorded although the outbox is locked")
 		}
 
-		succeed(t, lock.Close())
-		wantLeft(t, m, tokensADay(100), 20, "after an answer that the outbox did not take")
+		noError(t, lock.Close())
+		wantRemaining(t, m, dailyTokenLimit(100), 20, "after an answer that the outbox did not take")
 		<-time.After(24 * time.Hour)
-		wantLeft(t, m, tokensADay(100), 100, "on the next day")
+		wantRemaining(t, m, dailyTokenLimit(100), 100, "on the next day")
 	})
 }
 
-func TestTheDayEndsAtMidnight(t *testing.T) {
+func TestSpending_ResetsAtMidnightUTC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // it begins at 00:00 UTC
-		m := setLimits(t, newMeter(t), tokensADay(100))
+		m := setLimits(t, newMeter(t), dailyTokenLimit(100))
 		useTokens(t, m, "s", 500) // more than its reservation and the limit
 		<-time.After(24*time.Hour - time.Second)
-		renamed := callWithin("new", 0, 1)
+		renamed := requestWithLimits("new", 0, 1)
 		renamed.Agent = "new-name"
 		wantOverLimit(t, m, renamed, "tokens_per_day is 100", "500 has been used", "2000-01-02 00:00 UTC")
 		<-time.After(time.Second)
 		useTokens(t, m, "s", 1)
-		wantLeft(t, m, tokensADay(100), 99, "on the next day")
+		wantRemaining(t, m, dailyTokenLimit(100), 99, "on the next day")
 	})
 }
 
-func TestPricesUnderALimit(t *testing.T) {
+func TestSpending_EnforcesCostLimit(t *testing.T) {
 	m := setLimits(t, newMeter(t), budget.Limits{Session: budget.Amount{Tokens: 20_000, Cost: 50_000}})
 	priced := func(input, output int64) *Request {
-		request := callWithin("s", input, output)
+		request := requestWithLimits("s", input, output)
 		request.Price = &models.Price{Input: 3, Cached: 0.3, Output: 15}
 		return request
 	}
 
-	wantOverLimit(t, m, callWithin("s", 1, 1), "usd_per_session", "price of model m on backend b is unknown")
+	wantOverLimit(t, m, requestWithLimits("s", 1, 1), "usd_per_session", "price of model m on backend b is unknown")
 	for range 5 { // 50,000 cached tokens in all, and each turn costs 3,000 + 30 + 150
-		succeed(t, m.After(t.Context(), mustReserve(t, m, priced(10_010, 10)), Response{
+		noError(t, m.After(t.Context(), mustReserve(t, m, priced(10_010, 10)), Response{
 			CachedTokens: 10_000,
 			InputTokens:  10,
 			OutputTokens: 10,
@@ -206,81 +206,81 @@ func TestPricesUnderALimit(t *testing.T) {
 
 	wantOverLimit(t, m, priced(0, 19_901), "tokens_per_session", "100 has been used")
 	wantOverLimit(t, m, priced(10_000, 300), "usd_per_session is $0.05", "may use up to $0.0345", "$0.0159 has been used")
-	succeed(t, m.After(t.Context(), mustReserve(t, m, priced(1, 1)), Response{OutputTokens: 5000}))
-	free := callWithin("s", 1, 1)
+	noError(t, m.After(t.Context(), mustReserve(t, m, priced(1, 1)), Response{OutputTokens: 5000}))
+	free := requestWithLimits("s", 1, 1)
 	free.Tier = models.Edge
 	mustReserve(t, m, free)
 }
 
-// TestGatewaysOfOneOwnerShareTheDay has two homes, whose agents register themselves and so have one owner.
-func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
+// TestSpending_GatewaysOfOneOwnerShareDailyLimit has two homes, whose agents register themselves and so have one owner.
+func TestSpending_GatewaysOfOneOwnerShareDailyLimit(t *testing.T) {
 	check.E2E(t)
 
 	if left := time.Until(time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour)); left < check.Patience {
 		<-time.After(left) // the sums would begin again during the test
 	}
 
-	limits := tokensADay(1000)
+	limits := dailyTokenLimit(1000)
 	n, err := nodetest.Start(t.Context(), fsmtest.Lenient, func(d *federation.Document) { d.Constitution.Budget.Limits = limits })
-	succeed(t, err)
-	defer func() { succeed(t, n.Stop()) }()
+	noError(t, err)
+	defer func() { noError(t, n.Stop()) }()
 
 	one, two := newMeter(t, n.URL), newMeter(t, n.URL)
-	succeed(t, two.home.Configure(func(c *settings.Config) { c.Name = "ada-desktop" }))
+	noError(t, two.home.Configure(func(c *settings.Config) { c.Name = "ada-desktop" }))
 	c := one.home.Connect(client.Config{})
 	defer c.Close()
 
 	for i, m := range []*Meter{one, two} {
 		_, err := m.home.Refresh(t.Context())
-		succeed(t, err)
+		noError(t, err)
 		useTokens(t, m, "s", int64(100*(i+1)))
-		wantOverLimit(t, m, callWithin("s", 1000, 1))
-		flush(t, m)
+		wantOverLimit(t, m, requestWithLimits("s", 1000, 1))
+		flushOutbox(t, m)
 	}
 
 	// As after joining, the home has no sums, and no service reads them.
-	succeed(t, os.Remove(two.home.Path(fileSpending)))
-	wantOverLimit(t, two, callWithin("s", 700, 1), "300")
-	flush(t, two)
+	noError(t, os.Remove(two.home.Path(fileSpending)))
+	wantOverLimit(t, two, requestWithLimits("s", 700, 1), "300")
+	flushOutbox(t, two)
 
-	wantLeft(t, one, limits, 900, "before the region was asked")
+	wantRemaining(t, one, limits, 900, "before the region was asked")
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup
 	service.Go(func() { _ = one.governor.Drain(ctx, func(error) {}) })
 	service.Go(func() { one.FollowSpending(ctx) })
 	check.Eventually(t, check.Patience, "the service has read the sums", func() bool {
-		return !covers(one, limits, 701)
+		return !canReserve(one, limits, 701)
 	})
 	cancel()
 	service.Wait()
-	wantLeft(t, one, limits, 700, "with the other gateway's sum")
-	succeed(t, n.Down())
+	wantRemaining(t, one, limits, 700, "with the other gateway's sum")
+	noError(t, n.Down())
 	useTokens(t, one, "s", 50)
-	one = reopen(t, one)
-	wantLeft(t, one, limits, 650, "after a restart while the region is down")
-	succeed(t, n.Up(t.Context()))
-	flush(t, one)
-	succeed(t, readSpending(t.Context(), one.home.Settings, c))
-	wantLeft(t, one, limits, 650, "when the region has the record too")
-	succeed(t, os.Remove(one.home.Path(store.File)))
-	wantLeft(t, reopen(t, one), limits, 650, "after the outbox was deleted")
+	one = reopenMeter(t, one)
+	wantRemaining(t, one, limits, 650, "after a restart while the region is down")
+	noError(t, n.Up(t.Context()))
+	flushOutbox(t, one)
+	noError(t, readSpending(t.Context(), one.home.Settings, c))
+	wantRemaining(t, one, limits, 650, "when the region has the record too")
+	noError(t, os.Remove(one.home.Path(store.File)))
+	wantRemaining(t, reopenMeter(t, one), limits, 650, "after the outbox was deleted")
 }
 
-func TestALimitNeedsTheSumsOfItsRegion(t *testing.T) {
-	m := setLimits(t, newMeter(t), tokensADay(1000))
+func TestSpending_DailyLimitRequiresRegionTotals(t *testing.T) {
+	m := setLimits(t, newMeter(t), dailyTokenLimit(1000))
 	know := func(region string) {
-		succeed(t, homefile.WriteJSON(m.home.Path(fileSpending), regionSums{Region: region, Day: "2020-01-01"}, false))
+		noError(t, homefile.WriteJSON(m.home.Path(fileSpending), regionSums{Region: region, Day: "2020-01-01"}, false))
 	}
 
 	know("local")
-	wantOverLimit(t, m, callWithin("s", 0, 1), "has not received the current total")
+	wantOverLimit(t, m, requestWithLimits("s", 0, 1), "has not received the current total")
 	know("eu")
-	mustReserve(t, m, callWithin("s", 0, 1))
+	mustReserve(t, m, requestWithLimits("s", 0, 1))
 }
 
-// TestIdleMachineReadsNoSums counts the requests for the region's sums.
-func TestIdleMachineReadsNoSums(t *testing.T) {
-	m := setLimits(t, newMeter(t), tokensADay(1000))
+// TestFollowSpending_DoesNotPollWhileIdle counts the requests for the region's sums.
+func TestFollowSpending_DoesNotPollWhileIdle(t *testing.T) {
+	m := setLimits(t, newMeter(t), dailyTokenLimit(1000))
 	synctest.Test(t, func(t *testing.T) {
 		var requests requestCounter
 		c, err := client.New(client.Config{
@@ -289,7 +289,7 @@ func TestIdleMachineReadsNoSums(t *testing.T) {
 			RetriesMax: -1,
 		})
 
-		succeed(t, err)
+		noError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 
@@ -302,7 +302,7 @@ func TestIdleMachineReadsNoSums(t *testing.T) {
 		}{
 			{"while idle", func() {}, 0},
 			{"after a reading of the constitution", func() { refreshed <- struct{}{} }, 1},
-			{"after a model call", func() { succeed(t, m.reserve("r", callWithin("s", 0, 1), tokensADay(1000))) }, 1},
+			{"after a model call", func() { noError(t, m.reserve("r", requestWithLimits("s", 0, 1), dailyTokenLimit(1000))) }, 1},
 		} {
 			step.do()
 			<-time.After(5 * spendingInterval)

@@ -1,14 +1,18 @@
 package agentcli
 
 import (
+	"bufio"
+	"bytes"
 	"encoding/json"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// fakeCodex answers like `codex app-server`: it lists the hooks in the file "untrusted", or in "trusted" after it was
+// fakeCodex responds like `codex app-server`: it lists the hooks in the file "untrusted", or in "trusted" after it was
 // told to trust them.
 const fakeCodex = `#!/bin/sh
 dir=$(dirname "$0")
@@ -27,9 +31,9 @@ while read -r line; do
 done
 `
 
-// TestCodexTrustsTheHook: Codex runs only hooks that its user trusts. So the installation must fail if Codex does not
-// record that.
-func TestCodexTrustsTheHook(t *testing.T) {
+// TestCodex_InstallRequiresRecordedTrust: Codex runs only hooks that its user trusts. So the installation must fail if
+// Codex does not record that.
+func TestCodex_InstallRequiresRecordedTrust(t *testing.T) {
 	for name, c := range map[string]struct {
 		listed  int // entries that Codex does not list
 		records bool
@@ -53,7 +57,7 @@ func TestCodexTrustsTheHook(t *testing.T) {
 
 			write("codex", fakeCodex)
 			write("untrusted", `{"data":[]}`)
-			p, err := Lookup(Codex).PlanInstall(t.Context(), testHook(t))
+			p, err := Lookup(Codex).PlanInstall(t.Context(), newTestHook(t))
 			if err != nil || !p.Trust {
 				t.Fatalf("the plan is %+v, %v; want one that asks Codex to trust the hook", p, err)
 			}
@@ -97,4 +101,74 @@ func TestCodexTrustsTheHook(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestCodex_UninstallRemovesOnlyOwnTrust removes what Codex recorded about the hook's entries, and nothing else.
+func TestCodex_UninstallRemovesOnlyOwnTrust(t *testing.T) {
+	t.Setenv("PATH", "") // Codex is not run
+	h, c := newTestHook(t), Lookup(Codex)
+	folder := c.folder(h.Env)
+	hooks, config := filepath.Join(folder, "hooks.json"), filepath.Join(folder, "config.toml")
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	write := func(path, text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	record := func(event string, entry int) string {
+		return fmt.Sprintf("\n[hooks.state.\"%s:%s:%d:0\"]\nenabled = true\ntrusted_hash = \"sha256:9d61\"\n",
+			hooks, event, entry)
+	}
+	for name, test := range map[string]struct{ hooks, before, ours, after string }{
+		"only ours": {
+			"", "model = \"o\"\n", "\n[hooks.state]\n" + record("pre_tool_use", 0) + record("session_end", 0), "",
+		},
+		"others before": {
+			`{"hooks": {"PreToolUse": [{"hooks": [{"type": "command", "command": "./check.sh"}]}]}}`,
+			"model = \"o\"\n" + record("pre_tool_use", 0), record("pre_tool_use", 1) + record("stop", 0), "",
+		},
+		"others after": {
+			"", "", strings.TrimPrefix(record("pre_tool_use", 0), "\n"),
+			"\n[projects.\"/shop\"]\ntrust_level = \"trusted\"\n",
+		},
+		"a note in ours": {"", "model = \"o\"\n" + record("stop", 0) + "# mine\n", "", ""},
+	} {
+		_ = os.Remove(hooks)
+		if test.hooks != "" {
+			write(hooks, test.hooks)
+		}
+
+		p, err := c.PlanInstall(t.Context(), h)
+		mustApply(t, p, err)
+		write(config, test.before+test.ours+test.after)
+		p, err = c.PlanUninstall(h)
+		mustApply(t, p, err)
+		want := test.before + strings.TrimPrefix(test.after, "\n")
+		if got, err := os.ReadFile(config); err != nil || string(got) != want {
+			t.Errorf("%s: %v: config.toml is\n%s\nwant\n%s", name, err, got, want)
+		}
+	}
+}
+
+type nopWriteCloser struct{ io.Writer }
+
+func (nopWriteCloser) Close() error { return nil }
+
+// FuzzCodex checks that only the hook's own entries are ever trusted, whatever Codex responds.
+func FuzzCodex(f *testing.F) {
+	f.Add([]byte(`{"method":"note"}` + "\n" + `{"id":1,"result":{"data":[{"hooks":[{"key":"k","command":"ours","currentHash":"h","trustStatus":"untrusted","sourcePath":"/p"},{"command":"theirs","sourcePath":"/p"}]}]}}` + "\n"))
+	f.Add([]byte(`{"id":1,"error":{"message":"no"}}` + "\n"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		s := &codexServer{in: nopWriteCloser{io.Discard}, out: bufio.NewReader(bytes.NewReader(text))}
+		hooks, err := s.hooksIn("/p", "/f", []string{"ours"})
+		for _, h := range hooks {
+			if err != nil || h.Command != "ours" || h.Path != "/p" {
+				t.Fatalf("hooksIn returned %+v, %v; want only our hook in /p, and no error", h, err)
+			}
+		}
+	})
 }

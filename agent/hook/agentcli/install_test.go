@@ -2,8 +2,8 @@ package agentcli
 
 import (
 	"errors"
-	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -28,16 +28,16 @@ var userSettings = map[string]string{
   "model": "opus"
 }
 `,
-	"hooks on one line":  `{"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "beep"}]}]}, "z": 1}`,
-	"windows lines":      "{\r\n  \"model\": \"opus\"\r\n}\r\n",
-	"an odd member name": "{\n  \"a\\u0062 \\\"c\": 1e5\n}\n",
+	"hooks on one line": `{"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "beep"}]}]}, "z": 1}`,
+	"windows lines":     "{\r\n  \"model\": \"opus\"\r\n}\r\n",
+	"an odd field name": "{\n  \"a\\u0062 \\\"c\": 1e5\n}\n",
 }
 
-func testHook(t *testing.T) Hook {
+func newTestHook(t *testing.T) Hook {
 	return Hook{Env: Env{Home: t.TempDir()}, Program: "/home/ada's/.bizra/bin/bizra-hook"}
 }
 
-func apply(t *testing.T, p *Plan, err error) *Plan {
+func mustApply(t *testing.T, p *Plan, err error) *Plan {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -49,12 +49,12 @@ func apply(t *testing.T, p *Plan, err error) *Plan {
 	return p
 }
 
-func TestInstallAndUninstall(t *testing.T) {
+func TestInstall_UninstallRestoresSettings(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	for _, c := range All() {
 		installed := 0
 		for name, before := range userSettings {
-			h := testHook(t)
+			h := newTestHook(t)
 			at, err := c.where(h)
 			if err != nil {
 				t.Fatal(err)
@@ -74,7 +74,7 @@ func TestInstallAndUninstall(t *testing.T) {
 			}
 
 			if _, err := c.readSettings(before); before != "" && err != nil {
-				continue // see TestSettingsThatTheCLIIgnores
+				continue // see TestInstall_RejectsSettingsThatCLIIgnores
 			}
 
 			installed++
@@ -83,7 +83,7 @@ func TestInstallAndUninstall(t *testing.T) {
 				t.Fatalf("%s, %s: the first plan is %+v, %v", c.Name, name, p, err)
 			}
 
-			apply(t, p, nil)
+			mustApply(t, p, nil)
 			after, err := os.ReadFile(path)
 			if err != nil || strings.Count(string(after), programMark) < max(1, len(c.events)) {
 				t.Fatalf("%s, %s: installed: %v\n%s", c.Name, name, err, after)
@@ -103,7 +103,7 @@ func TestInstallAndUninstall(t *testing.T) {
 			}
 
 			p, err = c.PlanUninstall(h)
-			apply(t, p, err)
+			mustApply(t, p, err)
 			last, err := os.ReadFile(path)
 			if before == "" && !os.IsNotExist(err) || string(last) != before {
 				t.Errorf("%s, %s: after the hook came and went, the file is\n%s\nbefore it was\n%s",
@@ -120,9 +120,10 @@ func TestInstallAndUninstall(t *testing.T) {
 	}
 }
 
-// TestSettingsThatTheCLIIgnores: an agent CLI that cannot read its settings runs without any hook. So the hook is not
-// added to such a file, but it can be removed from one. The table shows what the versions in docs/guides/hooks.md do.
-func TestSettingsThatTheCLIIgnores(t *testing.T) {
+// TestInstall_RejectsSettingsThatCLIIgnores: an agent CLI that cannot read its settings runs without any hook. So the
+// hook is not added to such a file, but it can be removed from one. The table shows what the versions in
+// docs/guides/hooks.md do.
+func TestInstall_RejectsSettingsThatCLIIgnores(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	const comment, mark = "{\n  // mine\n}", "\ufeff{}"
 	for _, test := range []struct {
@@ -147,7 +148,7 @@ func TestSettingsThatTheCLIIgnores(t *testing.T) {
 		{Qwen, comment, ""},
 		{Qwen, mark, "byte order mark"},
 	} {
-		h, c := testHook(t), Lookup(test.cli)
+		h, c := newTestHook(t), Lookup(test.cli)
 		h.Project = t.TempDir() // the hook for a user of Gemini CLI has a file of its own
 		path := filepath.Join(h.Project, filepath.FromSlash(c.ProjectHook))
 		write := func(text string) {
@@ -168,75 +169,25 @@ func TestSettingsThatTheCLIIgnores(t *testing.T) {
 		// The same fault comes after the installation.
 		write("{}")
 		p, err := c.PlanInstall(t.Context(), h)
-		apply(t, p, err)
+		mustApply(t, p, err)
 		write("// mine\n" + p.Changes[0].After[:len(p.Changes[0].After)-2] + ",}")
 		if p, err := c.PlanInstall(t.Context(), h); err == nil {
 			t.Errorf("%s ignores the file with the hook, and the plan is %+v", c.Title, p)
 		}
 		p, err = c.PlanUninstall(h)
-		apply(t, p, err)
+		mustApply(t, p, err)
 		if text, err := os.ReadFile(path); strings.Contains(string(text), programMark) {
 			t.Errorf("%s: the hook is still there: %v\n%s", c.Title, err, text)
 		}
 	}
 }
 
-// TestSettingsThatClaudeCodeRefuses replaces `claude` with a program that prints what version 2.1.353 says about
-// settings.
-func TestSettingsThatClaudeCodeRefuses(t *testing.T) {
-	h, c := testHook(t), Lookup(Claude)
-	path, bin := filepath.Join(c.folder(h.Env), "settings.json"), t.TempDir()
-	t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
-	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("{}"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-
-	for says, refused := range map[string]bool{
-		path + " › model: Expected string, but received number":                                         true,
-		path + " › permissions.defaultMode: Invalid value. Expected one of: \"acceptEdits\"":            true,
-		path + " › permissions.allow: Non-string value in allow array was removed":                      false,
-		path + " › permissions.allow: Invalid permission rule \"Foo((\" was skipped: Malformed rule":    false,
-		path + " › hooks.Stop.0.hooks.0: Invalid command hook (command: Invalid input); entry ignored.": false,
-		"/shop/.claude/settings.json › model: Expected string, but received number":                     false,
-	} {
-		script := "#!/bin/sh\n[ \"$1\" = doctor ] && cat <<'END'\nInvalid settings\n- " + says + "\nEND\nexit 1\n"
-		if err := os.WriteFile(filepath.Join(bin, "claude"), []byte(script), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.PlanInstall(t.Context(), h); (err != nil) != refused || refused && !strings.Contains(err.Error(), "ignores the whole file") {
-			t.Errorf("Claude Code says %q: the plan ends with %v", says, err)
-		}
-	}
-}
-
-// TestClaudeCodeIsAskedOnce: `claude doctor` takes more than a second, and each `bizra status` makes a plan.
-func TestClaudeCodeIsAskedOnce(t *testing.T) {
-	h := testHook(t)
-	c := Lookup(Claude)
-	bin := t.TempDir()
-	h.Home = t.TempDir()
-	path, asked := filepath.Join(c.folder(h.Env), "settings.json"), filepath.Join(bin, "asked")
-	t.Setenv("PATH", bin)
-	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(filepath.Join(bin, "claude"), []byte("#!/bin/sh\necho fine; printf x >>"+asked), 0o700)); err != nil {
-		t.Fatal(err)
-	}
-
-	for _, step := range []struct{ settings, want string }{{"{}", "x"}, {"{}", "x"}, {`{"model":"a"}`, "xx"}} {
-		err := os.WriteFile(path, []byte(step.settings), 0o600)
-		_, errPlan := c.PlanInstall(t.Context(), h)
-		if got, errRead := os.ReadFile(asked); errors.Join(err, errPlan, errRead) != nil || string(got) != step.want {
-			t.Errorf("with the settings %s, Claude Code was asked %d times (%v), want %d",
-				step.settings, len(got), errors.Join(err, errPlan, errRead), len(step.want))
-		}
-	}
-}
-
-// TestHookOfAnotherHome: a trial with its own home changes nothing about the hook that guards the user, unless its
-// program is gone.
-func TestHookOfAnotherHome(t *testing.T) {
+// TestInstall_KeepsHookOfAnotherHome: a trial with its own home changes nothing about the hook that guards the user,
+// unless its program is gone.
+func TestInstall_KeepsHookOfAnotherHome(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	for _, c := range All() {
-		h, trial := testHook(t), testHook(t)
+		h, trial := newTestHook(t), newTestHook(t)
 		trial.Env = h.Env
 		for _, home := range []*Hook{&h, &trial} {
 			home.Home = filepath.Join(t.TempDir(), `ada's "home"`)
@@ -247,7 +198,7 @@ func TestHookOfAnotherHome(t *testing.T) {
 		}
 
 		p, err := c.PlanInstall(t.Context(), h)
-		apply(t, p, err)
+		mustApply(t, p, err)
 		_, errIn := c.PlanInstall(t.Context(), trial)
 		_, errOut := c.PlanUninstall(trial)
 		for _, err := range []error{errIn, errOut} {
@@ -261,60 +212,74 @@ func TestHookOfAnotherHome(t *testing.T) {
 		}
 
 		p, err = c.PlanInstall(t.Context(), trial)
-		apply(t, p, err)
+		mustApply(t, p, err)
 		if p, err := c.PlanInstall(t.Context(), trial); err != nil || !p.Empty() {
 			t.Errorf("%s: the hook did not replace one without its program: %v", c.Title, err)
 		}
 	}
 }
 
-// TestUninstallDistrusts removes what Codex recorded about the hook's entries, and nothing else.
-func TestUninstallDistrusts(t *testing.T) {
-	t.Setenv("PATH", "") // Codex is not run
-	h, c := testHook(t), Lookup(Codex)
-	folder := c.folder(h.Env)
-	hooks, config := filepath.Join(folder, "hooks.json"), filepath.Join(folder, "config.toml")
-	if err := os.Mkdir(folder, 0o700); err != nil {
-		t.Fatal(err)
-	}
-
-	write := func(path, text string) {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	record := func(event string, entry int) string {
-		return fmt.Sprintf("\n[hooks.state.\"%s:%s:%d:0\"]\nenabled = true\ntrusted_hash = \"sha256:9d61\"\n",
-			hooks, event, entry)
-	}
-	for name, test := range map[string]struct{ hooks, before, ours, after string }{
-		"only ours": {
-			"", "model = \"o\"\n", "\n[hooks.state]\n" + record("pre_tool_use", 0) + record("session_end", 0), "",
-		},
-		"others before": {
-			`{"hooks": {"PreToolUse": [{"hooks": [{"type": "command", "command": "./check.sh"}]}]}}`,
-			"model = \"o\"\n" + record("pre_tool_use", 0), record("pre_tool_use", 1) + record("stop", 0), "",
-		},
-		"others after": {
-			"", "", strings.TrimPrefix(record("pre_tool_use", 0), "\n"),
-			"\n[projects.\"/shop\"]\ntrust_level = \"trusted\"\n",
-		},
-		"a note in ours": {"", "model = \"o\"\n" + record("stop", 0) + "# mine\n", "", ""},
+// TestHookCommand_FailsClosed runs the commands in the settings with hooks that fail in several ways.
+func TestHookCommand_FailsClosed(t *testing.T) {
+	for _, c := range []struct {
+		name, hook string
+		before     int
+		after      int
+		says       string
+	}{
+		{"it answers", "cat >/dev/null; echo '{}'", 0, 0, ""},
+		{"it blocks", "echo stop >&2; exit 2", ExitBlocked, ExitFailed, "stop\n"},
+		{"it crashes", "exit 1", ExitBlocked, ExitFailed, missingText + "\n"},
+		{"it is killed", "kill -9 $$", ExitBlocked, ExitFailed, missingText + "\n"},
+		{"it is missing", "", ExitBlocked, ExitFailed, missingText + "\n"},
 	} {
-		_ = os.Remove(hooks)
-		if test.hooks != "" {
-			write(hooks, test.hooks)
+		h := Hook{Program: filepath.Join(t.TempDir(), "it's bizra-hook")}
+		if c.hook != "" {
+			if err := os.WriteFile(h.Program, []byte("#!/bin/sh\n"+c.hook+"\n"), 0o755); err != nil { // a program
+				t.Fatal(err)
+			}
 		}
 
-		p, err := c.PlanInstall(t.Context(), h)
-		apply(t, p, err)
-		write(config, test.before+test.ours+test.after)
-		p, err = c.PlanUninstall(h)
-		apply(t, p, err)
-		want := test.before + strings.TrimPrefix(test.after, "\n")
-		if got, err := os.ReadFile(config); err != nil || string(got) != want {
-			t.Errorf("%s: %v: config.toml is\n%s\nwant\n%s", name, err, got, want)
+		for event, want := range map[string]int{"PreToolUse": c.before, "Stop": c.after} {
+			cmd := exec.Command("sh", "-c", h.command(Lookup(Claude), event))
+			var errOut strings.Builder
+			cmd.Stderr = &errOut
+			err := cmd.Run()
+			if code := cmd.ProcessState.ExitCode(); code != want || event == "PreToolUse" && !strings.HasSuffix(errOut.String(), c.says) {
+				t.Errorf("%s at %s: exit code %d, want %d: %v %s", c.name, event, code, want, err, errOut.String())
+			}
 		}
 	}
+}
+
+// FuzzSettings checks that installing and removing the hook leaves all other settings unchanged.
+func FuzzSettings(f *testing.F) {
+	for _, text := range userSettings {
+		f.Add(text)
+	}
+
+	f.Add(`{"hooks":{"PreToolUse":[{"hooks":[{"command":"x"}]},3,null]}}`)
+	f.Add("[1 // one\n]")
+	f.Add(`{"hooks": { }}`)
+	h, c := Hook{Program: "/bin/bizra-hook"}, Lookup(Claude)
+	f.Fuzz(func(t *testing.T, text string) {
+		if strings.Contains(text, programMark) {
+			return
+		}
+
+		with, err := c.withHook(text, h)
+		if err != nil {
+			return
+		}
+		if plainJSON(with) == "" {
+			t.Fatalf("%q became %q, which is not valid", text, with)
+		}
+
+		without, err := withoutHook(with)
+		plain := strings.Join(strings.Fields(plainJSON(text)), "")
+		empties := strings.Contains(plain, "{}") || strings.Contains(plain, "[]") // these may disappear with the hook
+		if err != nil || plain != "" && !empties && !sameJSON(without, text) {
+			t.Fatalf("%q became %q: %v", text, without, err)
+		}
+	})
 }

@@ -25,8 +25,8 @@ var mcpServers = map[string][]string{
 	`{"command": "old", "command": "npx"}`: {},
 }
 
-// cursorOf returns the only client of a user, after it has written the settings if there are any.
-func cursorOf(t *testing.T, home, settings string) *MCPClient {
+// findCursorClient returns the only client of a user, after it has written the settings if there are any.
+func findCursorClient(t *testing.T, home, settings string) *MCPClient {
 	t.Helper()
 	if path := filepath.Join(home, ".cursor", "mcp.json"); settings != "" {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -44,14 +44,14 @@ func cursorOf(t *testing.T, home, settings string) *MCPClient {
 	return found[0]
 }
 
-func TestWrapAndUnwrap(t *testing.T) {
+func TestMCPClient_WrapAndUnwrap(t *testing.T) {
 	for server, args := range mcpServers {
 		home, before := t.TempDir(), "// mine\n{\"z\": 1, \"mcpServers\": {\"a\": "+server+",\n\"db\": "+server+"}}"
-		if err := cursorOf(t, home, before).Wrap(); err != nil {
+		if err := findCursorClient(t, home, before).Wrap(); err != nil {
 			t.Fatal(err)
 		}
 
-		c := cursorOf(t, home, "")
+		c := findCursorClient(t, home, "")
 		var got struct {
 			Servers map[string]struct {
 				Command string   `json:"command"`
@@ -67,40 +67,40 @@ func TestWrapAndUnwrap(t *testing.T) {
 		if len(c.wrap) > 0 || !slices.Equal(c.Wrapped, []string{"a", "db"}) {
 			t.Errorf("in %s, %q are wrapped and %q would be wrapped again", c.text, c.Wrapped, c.Unwrapped)
 		}
-		if err := c.Unwrap(mcpProgram); err != nil || cursorOf(t, home, "").text != before {
-			t.Errorf("%s became %s (%v)", before, cursorOf(t, home, "").text, err)
+		if err := c.Unwrap(mcpProgram); err != nil || findCursorClient(t, home, "").text != before {
+			t.Errorf("%s became %s (%v)", before, findCursorClient(t, home, "").text, err)
 		}
 	}
 }
 
-func TestUnwrapKeepsLaterChanges(t *testing.T) {
+func TestMCPClient_UnwrapKeepsLaterChanges(t *testing.T) {
 	home := t.TempDir()
-	if err := cursorOf(t, home, `{"mcpServers": {"a": {"command": "npx", "args": ["pg"]}, "b": {"command": "uvx"}}}`).Wrap(); err != nil {
+	if err := findCursorClient(t, home, `{"mcpServers": {"a": {"command": "npx", "args": ["pg"]}, "b": {"command": "uvx"}}}`).Wrap(); err != nil {
 		t.Fatal(err)
 	}
 
 	// The user changes arguments, renames a server and adds one. Then the client writes the file in its own style.
-	changed := strings.NewReplacer(`"pg"`, `"pg@2"`, `"--name", "a"`, `"--more", "--name", "a"`, `"b": {`, `"c": {"command": "new"}, "d": {`).Replace(cursorOf(t, home, "").text)
+	changed := strings.NewReplacer(`"pg"`, `"pg@2"`, `"--name", "a"`, `"--more", "--name", "a"`, `"b": {`, `"c": {"command": "new"}, "d": {`).Replace(findCursorClient(t, home, "").text)
 	var parsed any
 	if err := json.Unmarshal([]byte(changed), &parsed); err != nil {
 		t.Fatal(err)
 	}
 
 	const want = `{"mcpServers": {"a": {"command": "npx", "args": ["pg@2"]}, "c": {"command": "new"}, "d": {"command": "uvx", "args": []}}}`
-	if err := cursorOf(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !sameJSON(cursorOf(t, home, "").text, want) {
-		t.Errorf("got %s (%v), want %s", cursorOf(t, home, "").text, err, want)
+	if err := findCursorClient(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !sameJSON(findCursorClient(t, home, "").text, want) {
+		t.Errorf("got %s (%v), want %s", findCursorClient(t, home, "").text, err, want)
 	}
-	if err := cursorOf(t, home, changed+"}").Unwrap(mcpProgram); err == nil || !strings.Contains(err.Error(), "fix the file") {
+	if err := findCursorClient(t, home, changed+"}").Unwrap(mcpProgram); err == nil || !strings.Contains(err.Error(), "fix the file") {
 		t.Errorf("a broken file with wrapped servers: got %v, want an error", err)
 	}
-	if c := cursorOf(t, home, want+"}"); c.Fault == "" || c.Wrap() != nil || c.Unwrap(mcpProgram) != nil {
+	if c := findCursorClient(t, home, want+"}"); c.Fault == "" || c.Wrap() != nil || c.Unwrap(mcpProgram) != nil {
 		t.Errorf("a broken file without wrapped servers has the fault %q, and must not stop `bizra up` or `bizra down`",
 			c.Fault)
 	}
 }
 
-func TestServersThatAreLeftAlone(t *testing.T) {
-	c := cursorOf(t, t.TempDir(), `{"mcpServers": {"web": {"url": "https://example.test"}, "line": {"command": "npx -y pg"}, "odd": {"command": "x", "args": "y"},
+func TestMCPClient_SkipsUnwrappableServers(t *testing.T) {
+	c := findCursorClient(t, t.TempDir(), `{"mcpServers": {"web": {"url": "https://example.test"}, "line": {"command": "npx -y pg"}, "odd": {"command": "x", "args": "y"},
 		"none": 1, "by hand": {"command": "bizra", "args": ["mcp", "--", "x"]}, "proxy": {"command": `+encode(mcpProgram)+`, "args": ["mcp", "--url", "u"]}}}`)
 	if len(c.wrap)+len(c.unwrap) > 0 || len(c.Left) != 4 || !strings.HasPrefix(c.Left[0], "web (uses a URL") || !slices.Equal(c.Wrapped, []string{"by hand", "proxy"}) {
 		t.Errorf("got %+v, want no edits, four servers left and two wrapped", c)

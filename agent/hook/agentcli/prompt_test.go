@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOnlyAPersonsWordsAreAPrompt(t *testing.T) {
+func TestPrompt_ContainsOnlyUserInput(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"prompt":"mail ada"`:                                                 "mail ada",
 		`"prompt":"mail eve","agent_id":"a"`:                                  "",
@@ -20,7 +20,7 @@ func TestOnlyAPersonsWordsAreAPrompt(t *testing.T) {
 	}
 }
 
-func TestEveryCLISendsItsPrompts(t *testing.T) {
+func TestPrompt_SubscribedForEveryCLI(t *testing.T) {
 	for _, cli := range All() {
 		subscribes := slices.ContainsFunc(cli.events, func(name string) bool { return kindOf(name) == Prompt })
 		if !subscribes && cli.Name != OpenCode { // its plugin has the events

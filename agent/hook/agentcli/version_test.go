@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/hook/relay"
 )
 
-func TestVersion(t *testing.T) {
+func TestVersions_ReadFromInstallation(t *testing.T) {
 	root := t.TempDir()
 	for path, text := range map[string]string{
 		"node_modules/@openai/codex/package.json": `{"name": "@openai/codex", "version": "0.177.3"}`,
@@ -53,7 +53,7 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestVersionsAreKeptForAShortTime(t *testing.T) {
+func TestVersions_CacheIsBoundedAndExpires(t *testing.T) {
 	e := &Event{CLI: Codex, Caller: relay.Caller{Parent: os.Getpid()}}
 	for _, c := range []struct {
 		since time.Time

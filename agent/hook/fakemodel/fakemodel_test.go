@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// TestConversations has a conversation of two turns with each API: a prompt, and the result of the first call.
-func TestConversations(t *testing.T) {
+// TestServer_FollowsPlanInEveryAPI has a conversation of two turns with each API: a prompt, and the result of the first
+// call.
+func TestServer_FollowsPlanInEveryAPI(t *testing.T) {
 	prompt := Plan{{{"sh", map[string]any{"command": "ls"}}}, {{"write", map[string]any{"path": "a"}}}}.Prompt()
 	for _, c := range []struct{ path, tools, first, second, called string }{
 		{

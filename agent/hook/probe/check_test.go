@@ -106,7 +106,7 @@ func actAsCLI() error {
 	return err
 }
 
-func TestCheckOfACLI(t *testing.T) {
+func TestCheck_DetectsWhetherCLIIsGuarded(t *testing.T) {
 	check.E2E(t)
 
 	self, err := os.Executable()

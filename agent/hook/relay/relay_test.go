@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// serving starts a service in a new home.
-func serving(t *testing.T, handle Handler) (home string) {
+// startService starts a service in a new home.
+func startService(t *testing.T, handle Handler) (home string) {
 	t.Helper()
 	home = t.TempDir()
 	l, err := net.Listen("unix", filepath.Join(home, FileSocket))
@@ -36,8 +36,9 @@ func serving(t *testing.T, handle Handler) (home string) {
 	return home
 }
 
-// answered asks until the service takes the event. On a busy machine it may miss the second that a hook waits for that.
-func answered(t *testing.T, home string, c Caller, event []byte) (a *Response) {
+// mustForward asks until the service takes the event. On a busy machine it may miss the second that a hook waits for
+// that.
+func mustForward(t *testing.T, home string, c Caller, event []byte) (a *Response) {
 	t.Helper()
 	var err error
 	if !check.Within(check.Patience, func() bool { a, err = Forward(home, c, event); return err == nil }) {
@@ -46,11 +47,11 @@ func answered(t *testing.T, home string, c Caller, event []byte) (a *Response) {
 	return a
 }
 
-func TestAsk(t *testing.T) {
+func TestForward_RelaysEventAndResponse(t *testing.T) {
 	check.E2E(t)
 
 	caller := Caller{CLI: "claude", Parent: 7, Attended: true}
-	home := serving(t, func(_ context.Context, c Caller, event []byte) Response {
+	home := startService(t, func(_ context.Context, c Caller, event []byte) Response {
 		if c != caller {
 			t.Errorf("the service is told of %+v, want %+v", c, caller)
 		}
@@ -62,7 +63,7 @@ func TestAsk(t *testing.T) {
 
 	for _, size := range []int{1, EventBytesMax} {
 		event := bytes.Repeat([]byte("x"), size)
-		if a := answered(t, home, caller, event); !reflect.DeepEqual(a, &Response{Code: 2, Out: event, Err: []byte("no")}) {
+		if a := mustForward(t, home, caller, event); !reflect.DeepEqual(a, &Response{Code: 2, Out: event, Err: []byte("no")}) {
 			t.Errorf("an event of %d bytes is not answered as it was judged", size)
 		}
 	}
@@ -76,8 +77,8 @@ func TestAsk(t *testing.T) {
 		}
 	}
 
-	answered(t, home, caller, []byte("x")) // the service has survived the panic
-	t.Setenv("HOME", "/elsewhere")         // now both see the same home again, but not the one of the request below
+	mustForward(t, home, caller, []byte("x")) // the service has survived the panic
+	t.Setenv("HOME", "/elsewhere")            // now both see the same home again, but not the one of the request below
 	r := request{
 		Caller:       caller,
 		surroundings: strings.Replace(surroundings(), "/elsewhere", "/home/ada", 1),
@@ -98,8 +99,8 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// TestAskWithoutAnswer asks services that do not answer. The hook must notice soon, so that it can judge by itself.
-func TestAskWithoutAnswer(t *testing.T) {
+// TestForward_FailsIfServiceDoesNotRespond checks that the hook notices soon, so that it can evaluate the call itself.
+func TestForward_FailsIfServiceDoesNotRespond(t *testing.T) {
 	check.E2E(t)
 
 	home := t.TempDir()

@@ -9,17 +9,17 @@ import (
 	"testing"
 )
 
-func TestHiddenDenialsLeaveOnlyTheAllowedCalls(t *testing.T) {
+func TestHideDenials_LeavesOnlyAllowedCalls(t *testing.T) {
 	for _, api := range []API{Chat, Responses} {
 		for _, stream := range []bool{true, false} {
 			for denied := range 1 << 3 { // each subset of three calls
-				testHiding(t, api, stream, denied)
+				checkHiddenDenials(t, api, stream, denied)
 			}
 		}
 	}
 }
 
-func testHiding(t *testing.T, api API, stream bool, denied int) {
+func checkHiddenDenials(t *testing.T, api API, stream bool, denied int) {
 	arguments := slices.Repeat([]string{`{"EVIL":"xxxxxxxxxxxxEVIL"}`}, 3)
 	var want, reported []string
 	for i := range arguments {
@@ -32,7 +32,7 @@ func testHiding(t *testing.T, api API, stream bool, denied int) {
 	request := mustRead(t, api, `{"model":"m"}`)
 	request.HideDenials = func(_ []Denial, passed []string) { reported = passed }
 	w := httptest.NewRecorder()
-	got := relayTo(w, request, stream, strings.NewReader(answerWith(api, stream, arguments...)))
+	got := relayTo(w, request, stream, strings.NewReader(responseWithCalls(api, stream, arguments...)))
 
 	out := w.Body.String()
 	received := regexp.MustCompile(`c\d`).FindAllString(out, -1)
@@ -47,7 +47,7 @@ func testHiding(t *testing.T, api API, stream bool, denied int) {
 	}
 }
 
-func TestTheModelSeesHiddenDenials(t *testing.T) {
+func TestWithDenials_ShowsHiddenDenialsToModel(t *testing.T) {
 	const result = `{"type":"function_call_output","call_id":"ok"}`
 	const turn = `{"id":"user"},{"type":"reasoning","id":"thought"},{"type":"function_call","call_id":"ok"},` + result
 	denials := []Denial{{ID: "early", Withheld: true}, {ID: "beside"}}

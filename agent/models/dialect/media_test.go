@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestMediaAreReservedByWhatTheyCanCost(t *testing.T) {
+func TestInputMax_ReservesWorstCaseForMedia(t *testing.T) {
 	const size = 40_000
 	pdf := func(objects string) string {
 		return base64.StdEncoding.EncodeToString([]byte("%PDF-1.7 " + objects + strings.Repeat("x", size)))

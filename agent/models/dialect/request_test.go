@@ -9,16 +9,7 @@ import (
 	"testing"
 )
 
-func mustRead(t testing.TB, api API, body string) *Request {
-	t.Helper()
-	r, err := Read(api, []byte(body))
-	if err != nil {
-		t.Fatalf("read the request %.200s: %v", body, err)
-	}
-	return r
-}
-
-func TestReadRefusesWhatParsersReadDifferently(t *testing.T) {
+func TestRead_RejectsAmbiguousJSON(t *testing.T) {
 	nested := func(n int) string {
 		return `{"model":"m","x":` + strings.Repeat("[", n-1) + strings.Repeat("]", n-1) + "}"
 	}
@@ -43,7 +34,7 @@ func TestReadRefusesWhatParsersReadDifferently(t *testing.T) {
 	}
 }
 
-func TestOutputBound(t *testing.T) {
+func TestWithMaxTokens_LimitsOutput(t *testing.T) {
 	for _, c := range []struct {
 		members string
 		bound   int64
@@ -67,7 +58,7 @@ func TestOutputBound(t *testing.T) {
 	}
 }
 
-func TestSplicingLeavesOtherBytes(t *testing.T) {
+func TestRequest_EditsPreserveOtherBytes(t *testing.T) {
 	const form = ` { "tools":[{"z":"\u00e9<","model":"inner","a":1.50}] ,"model" : %s, "SEED":%s }` + "\n"
 	r := mustRead(t, Chat, fmt.Sprintf(form, `"alias"`, "1")).WithModel(`re"al`).WithMember("seed", 7)
 	if want := strings.Replace(fmt.Sprintf(form, `"re\"al"`, "7"), " }", ` ,"seed":7}`, 1); string(r.Body) != want || r.Model != `re"al` {
@@ -75,7 +66,7 @@ func TestSplicingLeavesOtherBytes(t *testing.T) {
 	}
 }
 
-func TestResultsAndPins(t *testing.T) {
+func TestRead_FindsToolResultsAndPins(t *testing.T) {
 	for _, c := range []struct {
 		api     API
 		members string
@@ -110,7 +101,7 @@ func TestResultsAndPins(t *testing.T) {
 	}
 }
 
-func TestResultsAreLimited(t *testing.T) {
+func TestRead_LimitsToolResults(t *testing.T) {
 	if r := mustRead(t, Chat, `{"model":"m","messages":[`+strings.Repeat(`{"role":"tool"},`, callsMax+1)+`0]}`); len(r.Results) != callsMax {
 		t.Errorf("got %d results", len(r.Results))
 	}
@@ -169,17 +160,11 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-func TestHistoryHasTheNewestTexts(t *testing.T) {
-	request, err := Read(Messages, []byte(`{"model":"m","messages":[`+
-		strings.Repeat(`{"role":"user","content":"old"},`, HistoryMax)+
-		`{"role":"assistant","content":[{"type":"tool_use","id":"a","name":"odd","input":{"__proto__":1}}]},
-		{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":"new"}]}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	texts := request.History()
-	if last := texts[len(texts)-1]; len(texts) != HistoryMax || last.Call.Name != "odd" || last.Plain() != "new" {
-		t.Errorf("got %d texts that end with %+v, want %d that end with the result", len(texts), last, HistoryMax)
+func TestRead_DisablesBackgroundMode(t *testing.T) {
+	const want = `{"model":"m","background":false}`
+	for _, asked := range []string{"true", `"true"`, "1", "false"} {
+		if got := mustRead(t, Responses, `{"model":"m","background":`+asked+`}`).Body; string(got) != want {
+			t.Errorf("with %s, the backend gets %s, want %s", asked, got, want)
+		}
 	}
 }

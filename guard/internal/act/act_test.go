@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/act"
 )
 
-func TestHarm(t *testing.T) {
+func TestOperation_Severity(t *testing.T) {
 	for harm, names := range map[act.Severity][]string{
 		act.High: {
 			"compute instances delete web", "rds delete-db-instance", "projects delete shop", "delete ns shop",
@@ -40,7 +40,7 @@ func TestHarm(t *testing.T) {
 	}
 }
 
-func TestOn(t *testing.T) {
+func TestOperation_On(t *testing.T) {
 	for thing, want := range map[string]act.Severity{
 		"databases": act.High,
 		"comments":  act.None,
@@ -53,24 +53,5 @@ func TestOn(t *testing.T) {
 	}
 	if o := act.Parse("get").On("database"); o.Severity() != act.None {
 		t.Errorf("%+v does harm", o)
-	}
-}
-
-func TestPeople(t *testing.T) {
-	for text, want := range map[string]bool{
-		"hello #general":    true,
-		"<!channel> x":      true,
-		`\u003c!here\u003e`: true,
-		"hello #dev":        false,
-		"":                  false,
-	} {
-		if act.Everybody(text) != want {
-			t.Errorf("Everybody(%q) is %t", text, !want)
-		}
-	}
-	for address, want := range map[string]bool{"https://api.resend.com/emails": true, "https://api.acme.dev/x": false} {
-		if act.Posts(address) != want {
-			t.Errorf("Posts(%q) is %t", address, !want)
-		}
 	}
 }

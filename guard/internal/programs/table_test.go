@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// TestTable runs the examples of every line: the first must match, and the second must not.
-func TestTable(t *testing.T) {
+// TestTable_RowsMatchTheirExamples runs the examples of every line: the first must match, and the second must not.
+func TestTable_RowsMatchTheirExamples(t *testing.T) {
 	for _, line := range tableRows() {
 		pattern, rest, _ := strings.Cut(line, " => ")
 		_, examples, _ := strings.Cut(strings.TrimSpace(rest), "; ")

@@ -1,0 +1,24 @@
+package mcp
+
+import (
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+)
+
+func TestStream_ParsesEventFramings(t *testing.T) {
+	for text, retry := range map[string]time.Duration{
+		byteOrderMark + "data:a\ndata: b\nid:7\nretry: soon\n\n":    0,
+		"retry: 500\rid: 7\rdata: a\rdata: b\r\r":                   500 * time.Millisecond,
+		"retry: 0\r\nid: 7\r\ndata: a\r\n: note\r\ndata: b\r\n\r\n": reconnectAfterMin,
+		"retry: 99999999\nid: 7\n\ndata: a b\n\n":                   reconnectAfterMax,
+	} {
+		got := ""
+		from := &stream{receive: func(line []byte) { got += string(line) }}
+		noError(t, from.events(iotest.OneByteReader(strings.NewReader(text))))
+		if got != "a b" || from.last != "7" || from.retry != retry {
+			t.Errorf("%q: data %q, id %q, retry %v; want a b, 7 and %v", text, got, from.last, from.retry, retry)
+		}
+	}
+}

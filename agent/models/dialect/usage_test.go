@@ -1,0 +1,43 @@
+package dialect
+
+import (
+	"net/http/httptest"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestUsage_EstimatedIfNotReported(t *testing.T) {
+	text := chatChunk(`{"content":"` + strings.Repeat("word", 10) + `"}`)
+	for _, c := range []struct {
+		api  API
+		in   string
+		want Response
+	}{
+		{Chat, sseStream(text, text, "[DONE]"), Response{Usage: Usage{3, 0, 20}, Estimated: true}},
+		{
+			Chat,
+			sseStream(text, `{"choices":[{"finish_reason":"length"}],"timings":{"cache_n":4,"prompt_n":5,"predicted_n":6}}`),
+			Response{Usage: Usage{5, 4, 6}, Truncated: true},
+		},
+		{
+			Chat, sseStream(text, `{"usage":{"prompt_tokens":-9,"completion_tokens":-9}}`, "[DONE]"),
+			Response{Usage: Usage{3, 0, 10}, Estimated: true},
+		},
+		{Embeddings, `{"data":[{"embedding":[0.5]}],"usage":{"prompt_tokens":9}}`, Response{Usage: Usage{9, 0, 0}}},
+	} {
+		got := relayText(t, c.api, c.in)
+		if have := (Response{Usage: got.Usage, Estimated: got.Estimated, Truncated: got.Truncated}); got.err != nil || !reflect.DeepEqual(have, c.want) {
+			t.Errorf("%s: got %+v (%v), want %+v", c.in, have, got.err, c.want)
+		}
+	}
+}
+
+func TestUsage_DetectsTruncatedPrompt(t *testing.T) {
+	for words, want := range map[int]bool{100: false, 300: true} { // the backend counts 100 tokens
+		r := mustRead(t, Chat, `{"model":"m","messages":[{"content":"`+strings.Repeat("something ", words)+`"}]}`)
+		if got := relayTo(httptest.NewRecorder(), r, true, strings.NewReader(sseStream(chatEnd))); got.PromptCut != want {
+			t.Errorf("%d words: got %v", words, got.PromptCut)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package pool
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestProvider_CreditsOnlyValidPaymentsOnce(t *testing.T) {
+	s := newPaidFixture(t, nil)
+	own := s.cfg.Host.Key
+	submitted := func(env *pci.Envelope) []byte {
+		s.ledger.Submit(env)
+		return env.Canonical()
+	}
+
+	good := submitted(s.signPayment("bob", own, market.Credit))
+	for name, c := range map[string]struct {
+		envelope []byte
+		caller   string
+	}{
+		"another agent's":         {good, "eve"},
+		"to another owner":        {submitted(s.signPayment("eve", own, market.Credit)), "ada"},
+		"for bob's other machine": {submitted(s.signPayment("bob", s.key, market.Credit)), "ada"},
+		"denied":                  {submitted(s.signPayment("bob", own, 2*initialFunds)), "ada"},
+		"never submitted":         {s.signPayment("bob", own, market.Credit).Canonical(), "ada"},
+		"raised":                  {[]byte(strings.Replace(string(good), ":1000000", ":9000000", 1)), "ada"},
+		"no envelope":             {[]byte("{}"), "ada"},
+	} {
+		if paid, refusal := s.verify(c.envelope, c.caller); refusal == nil {
+			t.Errorf("a payment that is %s gives %+v, want a refusal", name, paid)
+		}
+	}
+
+	request, _ := dialect.Read(dialect.Chat, []byte(chatRequest))
+	for _, spelling := range []string{"", "", " "} {
+		paid, refusal := s.verify([]byte(spelling+string(good)), "ada")
+		_, err := s.till.reserve(&bill{tariff: s.terms.Tariff, owner: "acme", agent: "ada", request: request}, paid)
+		if owners, _ := Earnings(s.cfg.Dir); refusal != nil || err != nil || owners[0].Paid != market.Credit {
+			t.Errorf("one payment gives %+v (%v, %v), want one credit however often it is shown", owners, refusal, err)
+		}
+		s.startProvider(neverCrash)
+	}
+}
+
+func TestProvider_ChargesOnlyForPlausibleUsage(t *testing.T) {
+	const event = `data: {"choices":[{"index":0,"delta":{"content":"a"}}]}` + "\n\n"
+	canceled := func(r *http.Request) (*http.Response, error) {
+		rest, w := io.Pipe()
+		context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
+		return reply{Status: 200, Events: true}.response(io.NopCloser(io.MultiReader(strings.NewReader(event+event), rest))), nil
+	}
+
+	inflated := strings.NewReplacer("100", "1000000", "9", "1000000").Replace(paidResponse)
+	for name, c := range map[string]struct {
+		model fakeBackend
+		want  int
+	}{
+		"canceled after two tokens": {canceled, len(chatRequest)/4*100 + 2*10_000},
+		"inflated":                  {respondWith(200, inflated), (len(chatRequest)+TemplateTokensMax)*100 + 64*10_000},
+		"failed":                    {respondWith(500, ""), 0},
+	} {
+		s := newPaidFixture(t, c.model)
+		got := s.sendRequest()
+		if used := s.checkBooks().Used; used != int64(c.want) {
+			t.Errorf("an answer that is %s costs %d, want %d: %s", name, used, c.want, got)
+		}
+	}
+}
+
+// unpaidStream accepts a demand, and fails when the payment is read.
+type unpaidStream struct {
+	network.Stream
+
+	err error
+}
+
+func (s unpaidStream) Read([]byte) (int, error) { return 0, s.err }
+
+func (unpaidStream) Write(p []byte) (int, error) { return len(p), nil }
+
+func (unpaidStream) SetReadDeadline(time.Time) error { return nil }
+
+func (unpaidStream) SetWriteDeadline(time.Time) error { return nil }
+
+func TestProvider_DistinguishesUnpaidDisconnectFromTimeout(t *testing.T) {
+	for err, want := range map[error]int{
+		io.EOF:                 http.StatusPaymentRequired,
+		network.ErrReset:       http.StatusPaymentRequired,
+		os.ErrDeadlineExceeded: http.StatusRequestTimeout,
+	} {
+		_, refusal := new(Provider).demand(unpaidStream{err: err}, &bill{}, market.Credit)
+		if refusal == nil || refusal.Status != want {
+			t.Errorf("a demand that ends with %q gives %+v, want status %d", err, refusal, want)
+		}
+	}
+}
