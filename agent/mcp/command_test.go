@@ -80,7 +80,7 @@ func TestCommand_ReportsServerFailure(t *testing.T) {
 		"full path":     {"no-such-server"},
 		"exit status 3": {"sh", "-c", "exit 3"},
 	} {
-		if err := <-startProxy(t, nil, Command(args, io.Discard)).ended; err == nil || !strings.Contains(err.Error(), want) {
+		if err := <-startProxy(t, Command(args, io.Discard)).ended; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", args, err, want)
 		}
 	}

@@ -1,7 +1,6 @@
 package mcp
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -75,8 +74,8 @@ type session struct {
 	ended               chan error
 }
 
-// startProxy runs a proxy. A nil governor is [fakeGovernor], and a nil server is played by the test.
-func startProxy(t *testing.T, g Governor, server Server, bases ...string) *session {
+// startProxy runs a proxy with a [fakeGovernor]. If server is nil, the test plays the server.
+func startProxy(t *testing.T, server Server) *session {
 	t.Helper()
 	s := &session{
 		T:         t,
@@ -102,12 +101,10 @@ func startProxy(t *testing.T, g Governor, server Server, bases ...string) *sessi
 	in, out := io.Pipe()
 	s.in = out
 	o := Options{
-		Governor: cmp.Or(g, Governor(&s.fakeGovernor)),
+		Governor: &s.fakeGovernor,
 		Server:   server,
 		Name:     "shop",
 		Dir:      t.TempDir(),
-		Bases:    bases,
-		Granted:  bases,
 		In:       in,
 		Out:      s.client,
 		Err:      s.log,
@@ -141,7 +138,7 @@ func (s *session) setToolPages(pages ...string) {
 // withVirtualSession runs a test with a session in virtual time.
 func withVirtualSession(t *testing.T, test func(*session)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(startProxy(t, nil, nil)) })
+	synctest.Test(t, func(t *testing.T) { test(startProxy(t, nil)) })
 }
 
 func (s *session) stop() error {

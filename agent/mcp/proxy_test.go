@@ -168,7 +168,7 @@ func TestProxy_LimitsBufferedBytes(t *testing.T) {
 func TestProxy_FailsIfServerDoesNotRead(t *testing.T) {
 	for count, want := range map[int]string{2 * requestsMax: "<nil>", 2*requestsMax + 1: "is not reading"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := startProxy(t, nil, func(ctx context.Context, _ func() *message, _ func([]byte)) error {
+			s := startProxy(t, func(ctx context.Context, _ func() *message, _ func([]byte)) error {
 				<-ctx.Done()
 				return nil
 			})

@@ -26,7 +26,7 @@ func startRemoteProxy(
 	t.Cleanup(web.Close)
 	server, err := Remote(web.URL, headers)
 	noError(t, err)
-	return startProxy(t, nil, server), requests
+	return startProxy(t, server), requests
 }
 
 func writeEvent(w http.ResponseWriter, text string) {

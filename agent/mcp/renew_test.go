@@ -92,7 +92,7 @@ func withExpiringServer(t *testing.T, test func(*session, *expiringServer)) {
 		server := &remote{url: "https://shop.example/mcp", header: http.Header{}}
 		server.client = http.Client{Transport: f, CheckRedirect: checkRedirect}
 
-		s := startProxy(t, nil, server.run)
+		s := startProxy(t, server.run)
 		s.send(rpcRequest(0, methodInitialize, `{"clientInfo":"editor"}`))
 		s.expect(s.client, "2025-11-25")
 		s.send(rpcNotification(methodInitialized, "{}"))

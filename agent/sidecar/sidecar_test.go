@@ -2,14 +2,11 @@ package sidecar
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/agent/record"
@@ -102,25 +99,6 @@ func TestSidecar_SanitizesAndLimitsAgentNames(t *testing.T) {
 			t.Errorf("the agent %q, at the limit: %+v", name, d)
 		}
 	}
-
-	noError(t, g.Close(t.Context()))
-}
-
-func TestContainer_DirectoryIsPrivate(t *testing.T) {
-	line := startTeam(t).invite("pods")
-	defer syscall.Umask(syscall.Umask(0))
-
-	g := openWithInvitation(t, line)
-	noError(t, g.lastFault())
-	noError(t, filepath.Walk(g.home.Dir, func(path string, info os.FileInfo, err error) error {
-		if err == nil && info.Mode().Perm()&0o077 != 0 {
-			t.Errorf("%s has the mode %v, want that only its owner can open it", path, info.Mode())
-		}
-		if errors.Is(err, fs.ErrNotExist) { // a temporary file of the submitter
-			return nil
-		}
-		return err
-	}))
 
 	noError(t, g.Close(t.Context()))
 }

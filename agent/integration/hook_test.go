@@ -1,4 +1,4 @@
-package hook
+package integration_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/memory"
@@ -41,7 +42,7 @@ func TestHook_SessionStartIncludesMemories(t *testing.T) {
 	check.Eventually(t, check.Patience, "the agent and the user get the memory", func() bool {
 		var out strings.Builder
 		caller := relay.Caller{CLI: agentcli.Claude}
-		Run(t.Context(), Options{Dir: home.Dir, Caller: caller, In: strings.NewReader(event), Out: &out, Err: &out})
+		hook.Run(t.Context(), hook.Options{Dir: home.Dir, Caller: caller, In: strings.NewReader(event), Out: &out, Err: &out})
 		return strings.Count(out.String(), "use python3") == 2
 	})
 }
