@@ -55,6 +55,8 @@ func TestHiddenCalls_EvictsAboveLimit(t *testing.T) {
 }
 
 func TestDenials_LocateSecretWithoutQuotingIt(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	const token = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 	const inFile = "line 2 of the result of Read a.py"
 	b := newFakeBackend(t, respondWith(http.StatusOK, chatResponse))

@@ -91,6 +91,8 @@ func TestForward_RelaysBackendError(t *testing.T) {
 }
 
 func TestForward_SkipsDeniedTarget(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	a, b := newFakeBackend(t, respondWith(200, chatResponse)), newFakeBackend(t, respondWith(200, chatResponse))
 	h := newFallbackHarness(t, a, b)
 	withSecret := `"system":"ghp_` + "Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9" + `",`

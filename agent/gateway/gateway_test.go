@@ -162,7 +162,9 @@ func TestGateway_LimitsRequestsMemoryAndHeaders(t *testing.T) {
 // The governor takes a lock and looks at the context at the same moment, so one attempt in two would be recorded by
 // chance.
 func TestGateway_RecordsDenialsAfterDisconnect(t *testing.T) {
-	const attempts = 20
+	t.Parallel() // each held call waits for the unreachable region
+
+	attempts := check.ByTier(5, 20)
 	h := newFallbackHarness(t, newFakeBackend(t, nil), newFakeBackend(t, nil))
 	gone, hangUp := context.WithCancel(t.Context())
 	hangUp()
@@ -184,7 +186,7 @@ func TestGateway_RecordsDenialsAfterDisconnect(t *testing.T) {
 		h.judge(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
 	}
 
-	const want = 2*attempts + 1 // the secret also waits for a person, once
+	want := 2*attempts + 1 // the secret also waits for a person, once
 	if s, err := h.home.Status(); err != nil || len(s.Unsent) != want {
 		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
 	}

@@ -38,6 +38,17 @@ const (
 	streamOverloaded = "event: error\ndata: {\"type\":\"error\",\"error\":{\"type\":\"overloaded_error\",\"message\":\"Overloaded\"}}\n\n"
 )
 
+// TestMain gives the tests an empty home directory. For a call such as `rm -rf ~`, the guard would otherwise list the
+// files of the developer's own.
+func TestMain(m *testing.M) {
+	home := check.Must(os.MkdirTemp("", "gateway-home"))
+	defer os.RemoveAll(home)
+	if err := os.Setenv("HOME", home); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
 func requestBody(model, extraFields string) string {
 	return fmt.Sprintf(`{"model":%q,%s"messages":[{"role":"user","content":"hello"}]}`, model, extraFields)
 }

@@ -44,6 +44,8 @@ func injectedExchange(api dialect.API, prompt string) (request, answer string) {
 }
 
 func TestOrigins_TracesTargetsInEveryAPI(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	for _, api := range []dialect.API{dialect.Chat, dialect.Responses, dialect.Messages} {
 		_, answer := injectedExchange(api, "")
 		h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, answer))
@@ -69,6 +71,8 @@ func TestOrigins_TracesTargetsInEveryAPI(t *testing.T) {
 }
 
 func TestOrigins_ModelCannotForgePrompt(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	delegates := fmt.Sprintf(`{"type":"tool_use","id":"d","name":"Task","input":{"prompt":%q}}`, injection)
 	for name, first := range map[string]struct{ request, content string }{
 		"a page is summarized": {strings.Replace(requestBody("m", ""), "hello", injection, 1), ""},
@@ -92,6 +96,8 @@ func TestOrigins_ModelCannotForgePrompt(t *testing.T) {
 }
 
 func TestOrigins_SharedWithHook(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, sendNotesResponse))
 	input, err := policy.ParseInput([]byte(sendNotes))
 	noError(t, err)

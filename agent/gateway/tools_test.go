@@ -70,6 +70,8 @@ func TestToolCalls_AreEvaluatedAndRecorded(t *testing.T) {
 }
 
 func TestToolCalls_EvaluatesResponsesAPITools(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	for _, item := range []string{
 		`"local_shell_call","action":{"command":["rm","hosts"],"working_directory":"/etc"}`,
 		`"shell_call","action":{"commands":["cat <<END","rm -rf ~","END"]}`,
@@ -106,6 +108,8 @@ func TestToolCalls_ContextReachesConditionsButNotBackend(t *testing.T) {
 }
 
 func TestToolCalls_OnlyNamedSessionHasOwnApprovals(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+
 	const call = `{"type":"tool_use","id":"c","name":"Bash","input":{"command":"git reset --hard"}}`
 
 	for header, want := range map[string]int{HeaderSession: 2, "X-Claude-Code-Session-Id": 1} {
