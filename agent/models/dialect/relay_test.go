@@ -13,6 +13,8 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestRelay_ForwardsAllowedCallsUnchanged(t *testing.T) {
@@ -125,7 +127,7 @@ func TestRelay_SendsKeepAlivesWhileHoldingCalls(t *testing.T) {
 }
 
 func TestRelay_LimitsResponseSizeAndCalls(t *testing.T) {
-	for _, over := range []int{0, 1} {
+	for _, over := range []int{1, 0}[:check.ByTier(1, 2)] {
 		in := sseStream(chatChunk(`{"content":"@"}`), "[DONE]")
 		in = strings.Replace(in, "@", strings.Repeat("x", answerBytesMax-len(in)+1+over), 1)
 		if got := relayText(t, Chat, in); (got.out == in) != (over == 0) || (got.err == nil) != (over == 0) {
@@ -181,7 +183,7 @@ func TestRelay_EvaluatesStreamWithWrongContentType(t *testing.T) {
 }
 
 func TestRelay_LimitsEventsAndDeltas(t *testing.T) {
-	for _, over := range []int{0, 1} {
+	for _, over := range []int{1, 0}[:check.ByTier(1, 2)] {
 		for name, in := range map[string]string{
 			"events": strings.Repeat("\n", piecesMax-2+over) + sseStream("[DONE]"),
 			"pieces": sseStream(chatChunk(`{"tool_calls":[{"id":"a"}`+strings.Repeat(",{}", piecesMax-1+over)+`]}`), "[DONE]"),
