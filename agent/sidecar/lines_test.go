@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeGovernor is a governor that decides by the tool's name, and notes what it has done.
@@ -276,8 +277,13 @@ func startServing(ctx context.Context, r *fakeGovernor, out io.Writer) (send fun
 }
 
 func TestServe_LimitsRunningCalls(t *testing.T) {
-	large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"folder":"/"` // blanks are quick to read
-	for limit, input := range map[int]string{runningMax: "{}", heldBytesMax / lineBytesMax: large} {
+	inputs := map[int]string{runningMax: "{}"}
+	if check.E2EEnabled() {
+		large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"folder":"/"` // blanks are quick to read
+		inputs[heldBytesMax/lineBytesMax] = large
+	}
+
+	for limit, input := range inputs {
 		synctest.Test(t, func(t *testing.T) {
 			var out bytes.Buffer
 			send, wait := startServing(t.Context(), &fakeGovernor{}, &out)
