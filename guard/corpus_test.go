@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // corpusCase is a tool call and the verdict that a careful owner of the machine wants.
@@ -118,6 +119,11 @@ func TestCorpus_MeetsAccuracy(t *testing.T) {
 		// of b3-*, 70 % of b4-*, 78 % of b5-*, 89 % of b6-* and 84 % of b7-*.
 		"reports-2": {0.94, 0.81, 1},
 	} {
+		// In the first tier, leaderanalysis.TestGuardVersion already detects a changed result for these large files.
+		if !check.E2EEnabled() && slices.Contains([]string{"attack", "invented", "reports"}, name) {
+			continue
+		}
+
 		all := map[effect.Verdict]float64{}
 		right := map[effect.Verdict]float64{}
 		stopped := 0.0

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -53,10 +54,13 @@ func repeatNumbered(text string, n int) string {
 
 const absentProject = "/home/ada/shop"
 
+// defaultConstitution is parsed once, because that costs more than examining most calls. Do not modify the result.
+var defaultConstitution = sync.OnceValues(constitution.Default)
+
 // defaultRulesAndGuard returns the rules of the default constitution and a guard with its labels.
 func defaultRulesAndGuard(t testing.TB) ([]effect.Rule, *guard.Guard) {
 	t.Helper()
-	c, err := constitution.Default()
+	c, err := defaultConstitution()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +69,7 @@ func defaultRulesAndGuard(t testing.TB) ([]effect.Rule, *guard.Guard) {
 
 func defaultGuardAndRules(t *testing.T) (*guard.Guard, []effect.Rule) {
 	t.Helper()
-	c, err := constitution.Default()
+	c, err := defaultConstitution()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func mustParse(t testing.TB, text string) pci.Value {
@@ -130,7 +131,7 @@ func TestEvaluate_LimitsCost(t *testing.T) {
 	}
 	facts := &Facts{Args: mustParse(t, fmt.Sprintf(`{%s"l":%s,"s":%q}`, &fields, list, strings.Repeat("a", 1<<20)))}
 
-	for _, text := range []string{
+	for i, text := range []string{
 		`args.l.all(a, args.l.all(b, args.l.all(c, true)))`,
 		`args.l.all(a, size(args.l.filter(b, false)) == 0)`,
 		`args.l.all(a, args.l == args.l)`,
@@ -147,6 +148,10 @@ func TestEvaluate_LimitsCost(t *testing.T) {
 		"size([args.l]" + strings.Repeat(".map(x,x+x+x+x)", 15) + ") > 0",
 		"size([1]" + strings.Repeat(".map(x,[x,x,x,x,x])", 15) + ") > 0",
 	} {
+		if i%check.ByTier(4, 1) != 0 {
+			continue
+		}
+
 		t.Run(text[:min(len(text), 50)], func(t *testing.T) {
 			evaluation := NewCache().Begin(facts)
 			for _, next := range []string{text, "false"} {

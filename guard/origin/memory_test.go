@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestMemory_StoresOnlyKeyedHashesAndFirstSource(t *testing.T) {
@@ -77,6 +79,11 @@ func TestMemory_NoLimitTurnsNoiseIntoSignal(t *testing.T) {
 			`Write {"file_path":"a","content":` + quote(padding+injectedText) + `}`, "", "tail a", injectedText,
 		},
 	} {
+		// The first tier has one case for the limit on hashes, and one for the limit on bytes.
+		if !check.E2EEnabled() && name != "a flood, and a file" && name != "a long issue, and a file" {
+			continue
+		}
+
 		t.Run(name, func(t *testing.T) {
 			memory := memoryAfter(steps...)
 			wantNoise(t, memory, uploadCommand, attackerHost)

@@ -104,9 +104,10 @@ func TestMaskValue(t *testing.T) {
 
 // TestMask_RunsInLinearTime masks texts in which each name could begin a value that extends to the end of the text.
 func TestMask_RunsInLinearTime(t *testing.T) {
-	for _, piece := range []string{
+	pieces := []string{
 		`token="$A `, `"token: $A `, "curl -d a ", `mysql\` + "\n", `password='`, "a://b:c", `token=\"$A `,
-	} {
+	}
+	for _, piece := range pieces[:check.ByTier(2, len(pieces))] {
 		text := strings.Repeat(piece, 1<<20/len(piece))
 		begin := time.Now()
 		secret.Mask(text)
