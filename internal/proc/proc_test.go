@@ -22,7 +22,7 @@ func fakeNodeConfig(t *testing.T, script string) proc.Config {
 	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return proc.Config{Binary: path, DataDir: "home", Log: filepath.Join(dir, "log")}
+	return proc.Config{Binary: path, DataDir: "node-data", Log: filepath.Join(dir, "log")}
 }
 
 const (
@@ -63,7 +63,7 @@ func TestNode_StartAndStop(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := "node --data-dir home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http\nbye\n"
+	want := "node --data-dir node-data --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http\nbye\n"
 	if got := n.Log(); got != want || n.ExitCode() != 0 {
 		t.Errorf("it logged %q, exit code %d", got, n.ExitCode())
 	}
@@ -122,7 +122,7 @@ func TestNode_ReportsFailures(t *testing.T) {
 		},
 		"closes its standard output": {
 			"exec >&-; " + loopForever,
-			func(n *proc.Node, _ context.Context) error { _, err := n.Ready(shortContext(n)); return err }, "home",
+			func(n *proc.Node, _ context.Context) error { _, err := n.Ready(shortContext(n)); return err }, "node-data",
 		},
 	}
 	for name, c := range cases {
