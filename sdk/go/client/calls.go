@@ -131,7 +131,7 @@ const (
 )
 
 // doIndexed is [Client.do] for a request that an index may answer. It follows [OnIndexLag] and [AwaitIndex].
-func (c *Client) doIndexed(ctx context.Context, r request) (*newResponse, error) {
+func (c *Client) doIndexed(ctx context.Context, r request) (*answer, error) {
 	handler, wanted := ctx.Value(indexLagKey{}).(indexLagHandler)
 	least := int64(math.MaxInt64)
 	var shrankAt time.Time

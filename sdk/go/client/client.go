@@ -243,7 +243,7 @@ type request struct {
 	shared      bool // the body is one proof, which may travel with those of other calls
 }
 
-type newResponse struct {
+type answer struct {
 	status int
 	header http.Header
 	body   []byte
@@ -253,13 +253,13 @@ type newResponse struct {
 
 // do sends a request until it gets a final response. It tries the next node after each failure, and pauses after the
 // last one.
-func (c *Client) do(ctx context.Context, req request) (*newResponse, error) {
+func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 	req.method = cmp.Or(req.method, http.MethodGet)
 	began := time.Now()
 	for attempts := 1; ; attempts++ {
 		node, skip := c.current()
 
-		var ans *newResponse
+		var ans *answer
 		var failure error
 		if req.shared {
 			ans, failure = c.sharerFor(node).attempt(ctx, req)
@@ -360,7 +360,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 }
 
 // attempt sends a request once, and reads the whole response. No HTTP status counts as an error here.
-func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*newResponse, error) {
+func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*answer, error) {
 	ctx, cancel := progress.WithTimeout(parent, c.cfg.AttemptTimeout)
 	defer cancel()
 
@@ -382,16 +382,16 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*ne
 	if int64(len(text)) > limit {
 		return nil, fmt.Errorf("response from %s exceeds the limit of %d bytes", node.base, limit)
 	}
-	return &newResponse{status: res.StatusCode, header: res.Header, body: text}, nil
+	return &answer{status: res.StatusCode, header: res.Header, body: text}, nil
 }
 
-func (a *newResponse) media() string {
+func (a *answer) media() string {
 	m, _, _ := mime.ParseMediaType(a.header.Get("Content-Type")) // "" if the type is not valid
 	return m
 }
 
 // expect returns an error if the response is a problem, or has another media type. "" accepts every type.
-func (a *newResponse) expect(media string) error {
+func (a *answer) expect(media string) error {
 	if p := a.problem(); p != nil {
 		return p
 	}
@@ -403,7 +403,7 @@ func (a *newResponse) expect(media string) error {
 }
 
 // receipt returns the receipt in the response, or nil.
-func (a *newResponse) receipt() *outcome.Receipt {
+func (a *answer) receipt() *outcome.Receipt {
 	if a.decoded.Receipt != nil || a.media() != wire.MediaJSON {
 		return a.decoded.Receipt
 	}
@@ -416,7 +416,7 @@ func (a *newResponse) receipt() *outcome.Receipt {
 }
 
 // problem returns nil for a success. It makes a problem of other errors too, for example those of a proxy.
-func (a *newResponse) problem() *wire.Problem {
+func (a *answer) problem() *wire.Problem {
 	if a.status >= 200 && a.status < 300 {
 		return a.decoded.Problem
 	}

@@ -148,7 +148,7 @@ func (c *Client) stream(
 	}
 	defer res.Body.Close()
 
-	ans := &newResponse{status: res.StatusCode, header: res.Header}
+	ans := &answer{status: res.StatusCode, header: res.Header}
 	if ans.expect(wire.MediaEvents) != nil {
 		// The response is no stream. Its body may say why.
 		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))

@@ -52,7 +52,7 @@ func (g *generations) name(r *request) {
 }
 
 // learn reads the generation of a response.
-func (g *generations) learn(r *request, a *newResponse) {
+func (g *generations) learn(r *request, a *answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 

@@ -49,7 +49,7 @@ type sharedRequest struct {
 	cancel context.CancelFunc // nil until the request is sent
 
 	done   chan struct{} // closed when the fields below, and the results of the calls, are set
-	answer *newResponse
+	answer *answer
 	err    error
 }
 
@@ -86,7 +86,7 @@ func (e *endpoint) needsContext(ctx context.Context) bool {
 }
 
 // attempt is [Client.attempt] for a request with one proof.
-func (s *sharer) attempt(ctx context.Context, r request) (*newResponse, error) {
+func (s *sharer) attempt(ctx context.Context, r request) (*answer, error) {
 	// A line break would shift the responses of the other calls, and so would an empty last line.
 	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
 	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || s.node.needsContext(ctx) {
@@ -226,7 +226,7 @@ func assignLines(calls []*sharedCall, body []byte) {
 }
 
 // timedAttempt sends a request, and learns how long and for how many calls the next one should wait.
-func (s *sharer) timedAttempt(ctx context.Context, r request) (*newResponse, error) {
+func (s *sharer) timedAttempt(ctx context.Context, r request) (*answer, error) {
 	sent := time.Now()
 	ans, err := s.client.attempt(ctx, s.node, r)
 
@@ -239,7 +239,7 @@ func (s *sharer) timedAttempt(ctx context.Context, r request) (*newResponse, err
 }
 
 // ownAnswer returns what a request with only this call's proof would have returned, or [errSendAlone].
-func (c *sharedCall) ownAnswer() (*newResponse, error) {
+func (c *sharedCall) ownAnswer() (*answer, error) {
 	if c.request.err != nil {
 		return nil, c.request.err
 	}
