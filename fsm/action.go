@@ -55,7 +55,7 @@ func (a *parsedAction) changesRegion() bool {
 
 // needsOperators reports whether the action requires the signatures of operators_needed operators.
 func (a *parsedAction) needsOperators() bool {
-	return action.NeedsOperators(a.name, a.registry.VoterOp())
+	return action.NeedsOperatorQuorum(a.name, a.registry.VoterOp())
 }
 
 // handler holds the functions that parse and execute one kind of action.

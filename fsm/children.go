@@ -23,7 +23,7 @@ func (m *Machine) adoptChildDocument(eval *evaluation) error {
 }
 
 func (m *Machine) anchorChild(eval *evaluation) error {
-	return children.Extend(m.exec(), eval.sender.child, &eval.act.child)
+	return children.ApplyAnchor(m.exec(), eval.sender.child, &eval.act.child)
 }
 
 // Children returns the view of the region's child federations.

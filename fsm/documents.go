@@ -209,7 +209,7 @@ func (m *Machine) replayProofWithDocument(e *entry.Entry) error {
 // it appends nothing, which [Machine.replayEntry] reports as a divergence.
 func (m *Machine) replayDocumentStep(e *entry.Entry) error {
 	step := e.Outcome.Step
-	if digest, ok := e.NeedsDocument(); ok {
+	if digest, ok := e.RequiredDocument(); ok {
 		m.attachedDocument, ok = m.lookupDocument(digest)
 		if !ok {
 			return fmt.Errorf("%w: this node does not have federation document %x, which the entry references",
@@ -228,9 +228,9 @@ func (m *Machine) replayDocumentStep(e *entry.Entry) error {
 // Documents returns the view of the federation documents that the ledger references, and of the region's recoveries.
 func (v *View) Documents() documents.View { return documents.NewView(v.snap, v.region, v) }
 
-// DueReport returns the digest of the lock report that the region would publish now. The leader signs it for
+// NextLockReportDigest returns the digest of the lock report that the region would publish now. The leader signs it for
 // [entry.StepReport]. It fails if another version of the document is active.
-func (v *View) DueReport(version int64) (digest [32]byte, err error) {
+func (v *View) NextLockReportDigest(version int64) (digest [32]byte, err error) {
 	doc, err := v.Document()
 	if err != nil {
 		return digest, err
@@ -243,9 +243,9 @@ func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 	return federation.DigestOf(text), err
 }
 
-// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
-// new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.
-func (v *View) Continues(next *federation.Document) (bool, error) {
+// ContinuesLedger reports whether the region continues its ledger under the next document, instead of leaving or
+// starting a new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.
+func (v *View) ContinuesLedger(next *federation.Document) (bool, error) {
 	active, err := v.Document()
 	if err != nil {
 		return false, err

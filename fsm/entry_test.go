@@ -85,7 +85,7 @@ func TestEntry_LargestCanBeParsed(t *testing.T) {
 	got := r.SubmitWithAnalysis(step(pci.EnvelopeBytesMax-len(step(0).Canonical())), analysis)
 	fsmrig.WantAccepted(t, got)
 
-	text, err := r.View().EntryText(got.Index)
+	text, err := r.View().EntryBytes(got.Index)
 	if err == nil {
 		_, err = entry.Parse(text)
 	}

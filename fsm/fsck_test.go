@@ -90,7 +90,7 @@ func TestFsck_DetectsDamageBelowRoots(t *testing.T) {
 
 func TestFsck_DetectsStorePrunedBeyondHorizon(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	r.CertifiedDay(ledger.TileWidth)
+	r.CertifyNextDay(ledger.TileWidth)
 	cfg := fsm.Config{Region: "a", Archive: r.View().Ledger()}
 
 	txn := store.NewTxn(r.Store)

@@ -26,7 +26,7 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 		return nil
 	}
 
-	until, reason := eval.agentState.Exhausted(m.exec())
+	until, reason := eval.agentState.ExhaustedUntil(m.exec())
 	child := eval.sender.child
 	if until == 0 && child != nil && child.UntilMillis() > eval.now.Log {
 		until = child.UntilMillis()

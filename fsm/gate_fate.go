@@ -53,7 +53,7 @@ func (m *Machine) checkFate(eval *evaluation) error {
 
 	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
-	facts := call.Establish(&fateContext, &eval.out.Details, limits.count)
+	facts := call.CollectFacts(&fateContext, &eval.out.Details, limits.count)
 	if limits.err != nil {
 		return limits.err
 	}
@@ -114,7 +114,7 @@ func (eval *evaluation) approvalAttempt() *approvals.Attempt {
 // requireApproval denies a call or a memory that requires approval, so it always returns an error. The denial discards
 // m.scratch, so a new request is kept in eval until [Machine.recordRequest] stores it.
 func (m *Machine) requireApproval(eval *evaluation) (err error) {
-	eval.newRequest, err = approvals.Ask(m.exec(), eval.approvalAttempt())
+	eval.newRequest, err = approvals.RequireApproval(m.exec(), eval.approvalAttempt())
 	return err
 }
 
@@ -126,7 +126,7 @@ func (m *Machine) recordRequest(eval *evaluation) error {
 	}
 
 	defer m.scratch.Merge()
-	return approvals.Record(m.exec(), &eval.sender.Agent, eval.newRequest)
+	return approvals.SaveRequest(m.exec(), &eval.sender.Agent, eval.newRequest)
 }
 
 // unapprovableReason returns the denial reason if a FATE score is 0 in a way that no approval can override. Otherwise
@@ -178,7 +178,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	}
 
 	signed := &act.call
-	facts := signed.Establish(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
+	facts := signed.CollectFacts(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
 		return signed.Excess(&rule.Above, 0)
 	})
 	step.Targets = signed.Rating()

@@ -72,7 +72,7 @@ func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(
 // isPermanent reports whether the state must keep a copy of the entry beyond the horizon. Bundles, new voters,
 // workstations and the memory index need such entries regardless of their age.
 func isPermanent(e *entry.Entry) bool {
-	_, namesDocument := e.NeedsDocument()
+	_, namesDocument := e.RequiredDocument()
 	_, _, forgets := e.ForgottenMemory()
 	actions := []string{action.RegionVoter, action.RegionRecover, action.AttachmentErase, action.MemoryStore}
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
@@ -258,9 +258,9 @@ func (v *View) HorizonStatus() HorizonStatus {
 	}
 }
 
-// EntryText returns the canonical form of the entry at an index. Entries in [View.KeptEntries] are available even after
-// pruning.
-func (v *View) EntryText(index int64) ([]byte, error) {
+// EntryBytes returns the canonical form of the entry at an index. Entries in [View.PermanentEntries] are available even
+// after pruning.
+func (v *View) EntryBytes(index int64) ([]byte, error) {
 	// Try the state's permanent copy first, so that such an entry does not depend on the archive.
 	if index >= 0 && index < v.Horizon() {
 		text, err := v.snap.Get(permanentEntryKey(index))
@@ -271,14 +271,14 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 	return v.Ledger().Entry(index)
 }
 
-// KeptEntries visits the entries that the state keeps permanently, oldest first: those that reference a document,
+// PermanentEntries visits the entries that the state keeps permanently, oldest first: those that reference a document,
 // change the voters, erase attachments, or store or forget a memory. visit can stop early with store.ErrStopScan.
-func (v *View) KeptEntries(visit func(*entry.Entry) error) error {
-	return v.KeptBetween(0, math.MaxInt64, visit)
+func (v *View) PermanentEntries(visit func(*entry.Entry) error) error {
+	return v.PermanentEntriesBetween(0, math.MaxInt64, visit)
 }
 
-// KeptBetween is [View.KeptEntries] for the indexes in the range [from, to).
-func (v *View) KeptBetween(from, to int64, visit func(*entry.Entry) error) error {
+// PermanentEntriesBetween is [View.PermanentEntries] for the indexes in the range [from, to).
+func (v *View) PermanentEntriesBetween(from, to int64, visit func(*entry.Entry) error) error {
 	if from >= to {
 		return nil
 	}

@@ -16,9 +16,9 @@ const (
 	// largest memory leave room for some conditions in data.cleared.
 	MemoryProofBytesMax = 4 << 10
 
-	// LastingRecordsMax limits the permanent records that one operator key or one invitation adds, and the number of
+	// PermanentRecordsMax limits the permanent records that one operator key or one invitation adds, and the number of
 	// self-registered agents. The limit is per key, so a stolen key cannot use up the other operators' allowance.
-	LastingRecordsMax = 1_000_000
+	PermanentRecordsMax = 1_000_000
 )
 
 // checkMemoryProofSize rejects a memory.store proof that exceeds [MemoryProofBytesMax], because the state keeps a
@@ -33,7 +33,7 @@ func checkMemoryProofSize(env *pci.Envelope) error {
 		size, MemoryProofBytesMax)
 }
 
-// permanentRecordCount returns how many records the action adds toward [LastingRecordsMax]. Revocations do not count:
+// permanentRecordCount returns how many records the action adds toward [PermanentRecordsMax]. Revocations do not count:
 // they must always be possible, and add no record.
 func (a *parsedAction) permanentRecordCount() int64 {
 	switch a.name {
@@ -48,7 +48,7 @@ func (a *parsedAction) permanentRecordCount() int64 {
 }
 
 // chargePermanentRecords adds the permanent records that a proof has created to its sender's total. It denies the proof
-// if the total would exceed [LastingRecordsMax].
+// if the total would exceed [PermanentRecordsMax].
 func (m *Machine) chargePermanentRecords(eval *evaluation) error {
 	added := eval.act.permanentRecordCount()
 	payer := eval.env.Sender.PublicKey[:]
@@ -65,7 +65,7 @@ func (m *Machine) chargePermanentRecords(eval *evaluation) error {
 	if _, err := kv.Load(m.scratch, key, &count); err != nil {
 		return err
 	}
-	if count+added > LastingRecordsMax {
+	if count+added > PermanentRecordsMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonPermanentFull)
 	}
 	return kv.Save(m.scratch, key, count+added)

@@ -66,7 +66,7 @@ func TestPermanentRecords_OfForgottenMemoriesAreSmall(t *testing.T) {
 // leaveRoomForOneRecord sets a party's count of permanent records to one below the limit, and restarts the machine.
 func leaveRoomForOneRecord(r *fsmrig.Rig, party []byte) {
 	r.T.Helper()
-	count, err := cbor.Marshal(fsm.LastingRecordsMax - 1)
+	count, err := cbor.Marshal(fsm.PermanentRecordsMax - 1)
 	if err == nil {
 		err = r.Store.Commit([]store.Write{{Key: append([]byte("Slasting/"), party...), Value: count}})
 	}

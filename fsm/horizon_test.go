@@ -251,7 +251,7 @@ func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
 	}
 
 	var kept []int64
-	err := v.KeptEntries(func(e *entry.Entry) error {
+	err := v.PermanentEntries(func(e *entry.Entry) error {
 		kept = append(kept, e.Index)
 		_, err := v.Entry(e.Index)
 		return err

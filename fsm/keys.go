@@ -29,7 +29,7 @@ const (
 	stateFloor          kv.Prefix = "floor/"   // ‖ policy hash: latest timestamp of its proofs before the horizon
 	stateExpired        kv.Prefix = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
 	statePermanentEntry kv.Prefix = "kept/"    // ‖ index: a permanent copy of the entry
-	statePermanentCount kv.Prefix = "lasting/" // ‖ public key (none for self-registration): see [LastingRecordsMax]
+	statePermanentCount kv.Prefix = "lasting/" // ‖ public key (none for self-registration): see [PermanentRecordsMax]
 	stateSweep          kv.Prefix = "sweep"    // key at which [Machine.sweepObsoleteRecords] continues
 
 	stateRegionRules kv.Prefix = "region-rules"

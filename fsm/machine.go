@@ -271,7 +271,7 @@ func (m *Machine) loadDocument() (err error) {
 // parseDocument parses a federation document, or returns [Config.Own] if that has the same canonical form. A node has
 // many machines with the same document, and a parsed one is large.
 func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
-	if own := m.cfg.Own; own != nil && own.Is(text) {
+	if own := m.cfg.Own; own != nil && own.HasCanonicalForm(text) {
 		return own, nil
 	}
 	return federation.Parse(text)

@@ -296,7 +296,7 @@ func FuzzApply(f *testing.F) {
 		fed.Agent("x", fsmrig.Start).Sign("session.transition", fsmtest.Transition("s", "active"), strings.Repeat("0", 64)).Canonical(),
 	}))
 	f.Add(fsm.EncodeGenesis(fsmrig.Start, fed.Document.Canonical()))
-	f.Add(fsm.EncodeRaise(fsmrig.Start, fsm.LatestStateVersion+1, "1.0.0"))
+	f.Add(fsm.EncodeRaiseVersion(fsmrig.Start, fsm.LatestStateVersion+1, "1.0.0"))
 	next := fed.Next(fsmtest.Stricter)
 	f.Add(fsm.EncodeAdopt(fsmrig.Start, fed.Operator("a", fsmrig.Start).Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
 	f.Add(fsm.EncodeDocumentStep(fsmrig.Start, &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1}, nil))

@@ -307,7 +307,7 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	// An approver's key signs only decisions. If other actions were denied with an entry, that key alone could write to
 	// the ledger.
 	if eval.sender.Agent.Approver {
-		if err := registry.CheckDecision(env); err != nil {
+		if err := registry.CheckApproverAction(env); err != nil {
 			return err
 		}
 	}

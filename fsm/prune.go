@@ -212,7 +212,7 @@ func translatePrunedError(g store.Getter, number int64, readErr error) error {
 		return err
 	}
 	if number < first {
-		return fmt.Errorf("checkpoints start at number %d: %w", first, ledger.Pruned(g))
+		return fmt.Errorf("checkpoints start at number %d: %w", first, ledger.NewPrunedError(g))
 	}
 	return readErr
 }

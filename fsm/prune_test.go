@@ -29,7 +29,7 @@ const expiredSessions = 3*ledger.TileWidth + 10
 func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 	t.Helper()
 	r := testregion.NewShortHistory(t, "a")
-	oldest := r.CertifiedDay(1)
+	oldest := r.CertifyNextDay(1)
 
 	agent := r.Fed.Agent("busy", r.Now)
 	for r.Machine.Size() < expiredSessions {
@@ -40,7 +40,7 @@ func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 	}
 
 	for range 3 {
-		r.CertifiedDay(1)
+		r.CertifyNextDay(1)
 	}
 	return r, oldest
 }
@@ -141,7 +141,7 @@ func TestPrune_StopsAtHorizonAndCertificate(t *testing.T) {
 		}
 	}
 
-	r.CertifiedDay(ledger.TileWidth)
+	r.CertifyNextDay(ledger.TileWidth)
 	expectFirst("before the horizon has moved", 0)
 
 	for _, sessions := range []int{ledger.TileWidth, 1, 1, 1} {
@@ -153,7 +153,7 @@ func TestPrune_StopsAtHorizonAndCertificate(t *testing.T) {
 	}
 	expectFirst("with one of two expired tiles certified", ledger.TileWidth)
 
-	r.CertifiedDay(1)
+	r.CertifyNextDay(1)
 	expectFirst("with both certified", 2*ledger.TileWidth)
 }
 

@@ -66,7 +66,7 @@ var reasonMessages = map[string]string{
 		"continue in a new session, whose first proof can set a larger data.tier.",
 	reasonPermanentFull: fmt.Sprintf("Each operator key, each invitation and the group of self-registered agents is "+
 		"limited to %d permanent records. Use another operator key or a new invitation.",
-		LastingRecordsMax),
+		PermanentRecordsMax),
 	session.ReasonSessionExists: "A session with this ID already exists, and may belong to another agent. " +
 		"Choose a different ID, such as one with a random part.",
 	session.ReasonSessionUnknown: "No session with this ID exists in this region, or it expired after being idle for " +

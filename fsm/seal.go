@@ -100,7 +100,7 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 
 	// Only seals before the latest certified one may be deleted, because no result depends on them.
 	certificates := m.attestationView(m.txn)
-	certified, err := certificates.Certified()
+	certified, err := certificates.CertifiedSealCount()
 	if err != nil || number >= certified-1 {
 		return err
 	}

@@ -50,7 +50,7 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 // isSealBacklogFull reports whether [UncertifiedSealsMax] seals are awaiting certificates under the active federation
 // document.
 func (m *Machine) isSealBacklogFull() (bool, error) {
-	certified, err := m.attestationView(m.txn).Certified()
+	certified, err := m.attestationView(m.txn).CertifiedSealCount()
 	if err != nil || m.meta.Seals-certified < UncertifiedSealsMax {
 		return false, err
 	}
@@ -66,7 +66,7 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 
 // CertifiedSize returns the number of entries that the latest certificate covers.
 func (v *View) CertifiedSize() (int64, error) {
-	next, err := v.Attestation().Certified()
+	next, err := v.Attestation().CertifiedSealCount()
 	if err != nil || next == 0 {
 		return 0, err
 	}
@@ -79,7 +79,7 @@ func (v *View) CertifiedSize() (int64, error) {
 
 // LatestCertificate returns the latest certificate of the region's ledger and its seal, or a nil seal if there is none.
 func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
-	next, err := v.Attestation().Certified()
+	next, err := v.Attestation().CertifiedSealCount()
 	if err != nil || next == 0 {
 		return nil, nil, err
 	}

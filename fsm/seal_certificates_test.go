@@ -116,7 +116,7 @@ func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := v.Attestation().Certified(); err != nil || n != 1 {
+	if n, err := v.Attestation().CertifiedSealCount(); err != nil || n != 1 {
 		t.Fatalf("certified on the follower: %d, %v", n, err)
 	}
 	if err := errors.Join(v.Close(), f.Close()); err != nil {

@@ -156,7 +156,7 @@ func (m *Machine) publishCertified() error {
 // restoreSealedState initializes m.sealedStates at startup. Views do not survive a restart, so it can retain the state
 // at the latest seal only if no entries were appended since.
 func (m *Machine) restoreSealedState() error {
-	certified, err := m.attestationView(m.st).Certified()
+	certified, err := m.attestationView(m.st).CertifiedSealCount()
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 	}
 
 	for range 5 {
-		r.CertifiedDay(1)
+		r.CertifyNextDay(1)
 	}
 	check.NoError(t, r.Machine.Prune(t.Context(), r.Machine.Size()))
 	check.NoError(t, fsm.Check(t.Context(), r.Store, cfg, silent))

@@ -21,15 +21,16 @@ import (
 // SnapshotRecord is a record of the store that a snapshot holds.
 type SnapshotRecord struct{ Key, Value []byte }
 
-// KeptEntry returns the canonical form of the entry in the record, if it is one of [View.KeptEntries].
-func (r SnapshotRecord) KeptEntry() (text []byte, ok bool) {
+// PermanentEntry returns the canonical form of the entry in the record, if it is one of [View.PermanentEntries].
+func (r SnapshotRecord) PermanentEntry() (text []byte, ok bool) {
 	return r.Value, bytes.HasPrefix(r.Key, statePermanentEntry.Key(""))
 }
 
-// AtCertified calls read with the machine's latest certified seal and a view of the state at that seal, which it must
-// not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.
-func (v *View) AtCertified(read func(sealed *View, seal *entry.Seal) error) error {
-	certified, err := v.Attestation().Certified()
+// WithCertifiedView calls read with the machine's latest certified seal and a view of the state at that seal, which it
+// must not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that
+// certificate.
+func (v *View) WithCertifiedView(read func(sealed *View, seal *entry.Seal) error) error {
+	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil {
 		return err
 	}
@@ -70,8 +71,8 @@ func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) err
 // BatchItemsMax is the maximum number of entries or leaf hashes in a [Batch].
 const BatchItemsMax = 1 << 14
 
-// Want is a request for the part of a ledger that an [Import] needs next.
-type Want struct {
+// BatchRequest is a request for the part of a ledger that an [Import] needs next.
+type BatchRequest struct {
 	_     struct{} `cbor:",toarray"`
 	From  int64    // index of the first leaf
 	First int64    // before this index, leaf hashes are enough
@@ -79,7 +80,7 @@ type Want struct {
 	Edge  bool     // the import is empty: it needs [Batch.Edge], and accepts any From up to First
 }
 
-// Batch is the response to a [Want]. It contains either leaf hashes or entries.
+// Batch is the response to a [BatchRequest]. It contains either leaf hashes or entries.
 type Batch struct {
 	_       struct{} `cbor:",toarray"`
 	From    int64
@@ -97,9 +98,9 @@ type BatchSource interface {
 	Entries(from, to int64, bytesMax int) ([][]byte, error)
 }
 
-// ReadBatch responds to an untrusted [Want] with about bytesMax bytes. It returns [merkle.ErrPruned] if the ledger no
-// longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or the request is invalid.
-func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
+// ReadBatch responds to an untrusted [BatchRequest] with about bytesMax bytes. It returns [merkle.ErrPruned] if the
+// ledger no longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or the request is invalid.
+func ReadBatch(source BatchSource, want BatchRequest, bytesMax int) (*Batch, error) {
 	size, err := source.Size()
 	if err != nil {
 		return nil, err

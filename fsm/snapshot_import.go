@@ -336,9 +336,10 @@ func (l *stateLoader) verify(cfg Config) error {
 }
 
 // Next returns the part of the ledger that the import needs next, or false if it is complete.
-func (imp *Import) Next() (want Want, more bool) {
+func (imp *Import) Next() (want BatchRequest, more bool) {
 	pos := &imp.position
-	return Want{From: pos.Leaves, First: pos.First, Size: pos.Seal.Size, Edge: !pos.Begun}, pos.Leaves < pos.Seal.Size
+	next := BatchRequest{From: pos.Leaves, First: pos.First, Size: pos.Seal.Size, Edge: !pos.Begun}
+	return next, pos.Leaves < pos.Seal.Size
 }
 
 // Add verifies an untrusted batch against the certified root, and stores it. It returns [ErrBatch] if the batch is

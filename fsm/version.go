@@ -80,10 +80,10 @@ type raiseVersionCommand struct {
 	Program string   // release that proposes it
 }
 
-// EncodeRaise returns the command that activates the next state version. The caller must have checked that the region's
-// voters support it, because any that do not will stop. program is the caller's release, which such nodes tell their
-// operators to install.
-func EncodeRaise(stampMillis, version int64, program string) []byte {
+// EncodeRaiseVersion returns the command that activates the next state version. The caller must have checked that the
+// region's voters support it, because any that do not will stop. program is the caller's release, which such nodes tell
+// their operators to install.
+func EncodeRaiseVersion(stampMillis, version int64, program string) []byte {
 	return encodeCommand(command{
 		Kind:        kindRaiseVersion,
 		StampMillis: stampMillis,
@@ -91,7 +91,7 @@ func EncodeRaise(stampMillis, version int64, program string) []byte {
 	})
 }
 
-// applyRaiseVersion applies the command of [EncodeRaise]. A repeated command changes nothing.
+// applyRaiseVersion applies the command of [EncodeRaiseVersion]. A repeated command changes nothing.
 func (m *Machine) applyRaiseVersion(payload []byte) error {
 	var c raiseVersionCommand
 	if err := kv.Unmarshal(payload, &c); err != nil {

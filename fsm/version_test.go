@@ -47,7 +47,7 @@ func openAndSignBranch(r *fsmrig.Rig, a *fsmtest.Sender, session string) (branch
 // raiseStateVersion applies the command that raises the state version, which must take effect.
 func raiseStateVersion(r *fsmrig.Rig, to int64) {
 	r.T.Helper()
-	r.Apply(fsm.EncodeRaise(r.Now, to, "9.1.0"))
+	r.Apply(fsm.EncodeRaiseVersion(r.Now, to, "9.1.0"))
 	if got := r.View().StateVersion(); got != to {
 		r.T.Fatalf("state version %d is active, want %d", got, to)
 	}
@@ -62,13 +62,13 @@ func TestStateVersion_IsRaised(t *testing.T) {
 	late := openAndSignBranch(r, a, "late")
 	size := r.Size()
 	for _, version := range []int64{0, -1, fsm.LatestStateVersion - 1, fsm.LatestStateVersion, next + 1} {
-		r.Apply(fsm.EncodeRaise(r.Now, version, "9.1.0"))
+		r.Apply(fsm.EncodeRaiseVersion(r.Now, version, "9.1.0"))
 		if r.Size() != size {
 			t.Fatalf("a step from version %d to %d made an entry", fsm.LatestStateVersion, version)
 		}
 	}
 	raiseStateVersion(r, next)
-	r.Apply(fsm.EncodeRaise(r.Now, next, "9.1.0"))
+	r.Apply(fsm.EncodeRaiseVersion(r.Now, next, "9.1.0"))
 	if r.Size() != size+1 {
 		t.Fatalf("the version was raised to %d twice", next)
 	}
@@ -99,7 +99,7 @@ func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	size := r.Size()
-	raise := fsm.Command{Index: r.Index + 2, Term: 1, Data: fsm.EncodeRaise(r.Now, next, "9.1.0")}
+	raise := fsm.Command{Index: r.Index + 2, Term: 1, Data: fsm.EncodeRaiseVersion(r.Now, next, "9.1.0")}
 	opened := fsm.Command{
 		Index: r.Index + 1,
 		Term:  1,

@@ -294,9 +294,9 @@ func (v *View) EntryByEnvelopeID(id string) (*entry.Entry, error) {
 // ReceiptOf returns the receipt of the proof in an entry. The entry must have one.
 func (v *View) ReceiptOf(e *entry.Entry) Receipt { return receiptOf(e, v.doc) }
 
-// Entry returns the entry at an index. See also [View.EntryText].
+// Entry returns the entry at an index. See also [View.EntryBytes].
 func (v *View) Entry(index int64) (*entry.Entry, error) {
-	b, err := v.EntryText(index)
+	b, err := v.EntryBytes(index)
 	if err != nil {
 		return nil, err
 	}
@@ -326,11 +326,11 @@ func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 // SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
 // It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
-	return v.SealUnder(0, size)
+	return v.SealFromDocument(0, size)
 }
 
-// SealUnder is like [View.SealFrom], but skips seals from before a version of the federation document.
-func (v *View) SealUnder(document, size int64) (int64, error) {
+// SealFromDocument is like [View.SealFrom], but skips seals from before a version of the federation document.
+func (v *View) SealFromDocument(document, size int64) (int64, error) {
 	return findSealNumber(v.snap, v.meta.Seals, document, size)
 }
 
@@ -345,7 +345,7 @@ func (v *View) SealCovering(size int64) (int64, error) {
 func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, sealCount, document, size)
 	if err == nil && !certain {
-		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.Pruned(g))
+		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.NewPrunedError(g))
 	}
 	return number, err
 }

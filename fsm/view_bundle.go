@@ -14,7 +14,7 @@ func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error
 	if err != nil {
 		return nil, err
 	}
-	entry, err := v.Include(index, seal.Size)
+	entry, err := v.IncludedEntry(index, seal.Size)
 	return c.Bundle(entry), err
 }
 
@@ -75,8 +75,9 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 	return list, nil
 }
 
-// Include returns an entry with its inclusion proof in the tree of the given size. The view's ledger may be longer.
-func (v *View) Include(index, size int64) (in certificate.Included, err error) {
+// IncludedEntry returns an entry with its inclusion proof in the tree of the given size. The view's ledger may be
+// longer.
+func (v *View) IncludedEntry(index, size int64) (in certificate.Included, err error) {
 	in.Index = index
 	if in.Data, err = v.Ledger().Entry(index); err != nil {
 		return in, err

@@ -79,7 +79,7 @@ func TestEndOf_CallWhoseSessionIDIsReused(t *testing.T) {
 	ending := fsmtest.Transition(call.Session, "terminated", "previous", "done")
 	ended := r.Accept(bot.Sign(action.SessionTransition, ending, call.Head))
 	for range 6 {
-		r.CertifiedDay(1)
+		r.CertifyNextDay(1)
 	}
 
 	again := fsmtest.Transition(call.Session, "computing", "tool", "lookup", "region", "a")

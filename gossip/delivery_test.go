@@ -24,7 +24,7 @@ func TestDelivery_RecoversFromFullQueue(t *testing.T) {
 			Federation: "test",
 			Regions:    2,
 			Voter:      true,
-			Logger:     testnet.Quiet(),
+			Logger:     testnet.DiscardLogger(),
 			Metrics:    registry,
 		})
 		if err != nil {

@@ -166,7 +166,7 @@ func (n *node) start(change ...func(*Config)) *Router {
 		Regions:    len(n.w.Fed.Document.Regions),
 		Voter:      n.Voter,
 		heartbeat:  time.Second,
-		Logger:     testnet.Quiet(),
+		Logger:     testnet.DiscardLogger(),
 	}
 
 	for _, c := range change {

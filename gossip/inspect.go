@@ -282,5 +282,5 @@ func (r *Router) isMeshCandidate(p peer.ID, name string) bool {
 	if !a.maySubscribe(topic) {
 		return false
 	}
-	return r.cfg.disabled.peerFilter || !topic.Kind.rule().regionalMesh || a.Of(r.access.Region())
+	return r.cfg.disabled.peerFilter || !topic.Kind.rule().regionalMesh || a.IsInRegion(r.access.Region())
 }

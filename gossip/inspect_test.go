@@ -177,7 +177,7 @@ func FuzzInspect(f *testing.F) {
 
 	net := testnet.New(2, 3, 0)
 	self, other := net.Nodes["a"][0], net.Nodes["a"][1].Host.ID()
-	r, err := New(self.Host, self.Access, Config{Federation: "test", Regions: 2, Voter: true, Logger: testnet.Quiet()})
+	r, err := New(self.Host, self.Access, Config{Federation: "test", Regions: 2, Voter: true, Logger: testnet.DiscardLogger()})
 	if err != nil {
 		f.Fatal(err)
 	}

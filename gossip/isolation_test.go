@@ -60,7 +60,7 @@ func TestLocalOnly_EntersAndLeaves(t *testing.T) {
 					t.Fatal("a node of a working federation is isolated")
 				}
 
-				w.CutOff("a", true, hangUp)
+				w.SetPartitioned("a", true, hangUp)
 				w.exchangeDigests(2 * time.Minute)
 				linked := 0
 				for _, n := range w.nodes["a"] {
@@ -97,7 +97,7 @@ func TestLocalOnly_EntersAndLeaves(t *testing.T) {
 					t.Error("the read replica changed its mind while its region was cut off")
 				}
 
-				w.CutOff("a", false, false)
+				w.SetPartitioned("a", false, false)
 				w.ConnectAll()
 				w.exchangeDigests(2 * time.Minute)
 				if n := isolated("a") + isolated("b") + isolated("c"); n != 0 {

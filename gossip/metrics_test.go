@@ -45,7 +45,7 @@ func TestTracer_ProtectsMeshPeersOnly(t *testing.T) {
 		other := w.nodes["a"][1]
 		protected := &recordingConnManager{}
 
-		cfg := Config{Federation: w.Fed.Document.Name, Regions: 1, Voter: true, Logger: testnet.Quiet()}
+		cfg := Config{Federation: w.Fed.Document.Name, Regions: 1, Voter: true, Logger: testnet.DiscardLogger()}
 		router, err := New(protectingHost{own.Host, protected}, own.Access, cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -143,7 +143,7 @@ func TestRouter_OverTCPAndQUIC(t *testing.T) {
 						t.Fatal(err)
 					}
 					t.Cleanup(func() { _ = h.Close() })
-					access := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: testnet.Quiet()})
+					access := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: testnet.DiscardLogger()})
 					if err := access.SetDocument(fed.Document); err != nil {
 						t.Fatal(err)
 					}
@@ -153,7 +153,7 @@ func TestRouter_OverTCPAndQUIC(t *testing.T) {
 						Regions:    2,
 						Voter:      true,
 						heartbeat:  100 * time.Millisecond,
-						Logger:     testnet.Quiet(),
+						Logger:     testnet.DiscardLogger(),
 					})
 					if err != nil {
 						t.Fatal(err)

@@ -178,9 +178,9 @@ func (a affiliation) maySubscribe(t Topic) bool {
 	case t.Kind == Checkpoints || t.Kind == Digests:
 		return a.isVoter
 	case t.Kind == Votes || t.Kind == Members:
-		return a.isVoter && a.Of(t.Region)
+		return a.isVoter && a.IsInRegion(t.Region)
 	case t.Kind == Roster:
-		return a.Of(t.Region)
+		return a.IsInRegion(t.Region)
 	default:
 		return true
 	}
@@ -193,7 +193,7 @@ func (a affiliation) maySend(t Topic) bool {
 	case Votes:
 		return a.isVoter
 	case Members:
-		return a.Of(t.Region)
+		return a.IsInRegion(t.Region)
 	default:
 		return a.maySubscribe(t)
 	}

@@ -29,7 +29,7 @@ func (n *Node) handleAccessRequest(ctx context.Context, from p2p.AccessRequester
 
 // acceptsAccessRequests reports whether this node is a voter that has not been removed. Only voters hold pending access
 // requests, because operators would not see those on any other node.
-func (n *Node) acceptsAccessRequests() bool { return n.isVoter() && !n.access.Removed(n.host.ID()) }
+func (n *Node) acceptsAccessRequests() bool { return n.isVoter() && !n.access.IsRemoved(n.host.ID()) }
 
 // AccessRequests returns the pending join requests of all voters that respond. With a fingerprint, it returns only the
 // matching request, and the voters reserve a slot for it.
@@ -94,7 +94,7 @@ type leaseVoterSelector struct {
 // Voter returns the nearest voter that has not failed. If there is none, it returns an error and forgets the failures,
 // so that the next call tries all voters again.
 func (l *leaseVoterSelector) Voter(context.Context) (peer.ID, error) {
-	for _, id := range l.node.peers.manager.Region() {
+	for _, id := range l.node.peers.manager.RegionPeers() {
 		if l.node.access.Role(id) == p2p.Voter && !slices.Contains(l.failed, id) {
 			return id, nil
 		}

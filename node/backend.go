@@ -186,7 +186,7 @@ func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) 
 
 	attachments := make([]attachment.Attachment, len(records))
 	for i := range records {
-		attachments[i] = records[i].Text
+		attachments[i] = records[i].Attachment
 	}
 	return attachments, err
 }

@@ -83,7 +83,7 @@ func (c *certificateTracker) recordOnReadReplica(cert attest.NewCertificate) {
 // notifyCertified wakes the clients and the read replicas that wait for a certificate.
 func (c *certificateTracker) notifyCertified() {
 	c.requester.Notify()
-	c.feed.Certified()
+	c.feed.NotifyCertificate()
 }
 
 // handleStreamedCertificate verifies and records a certificate that a read replica has received in the ledger stream.

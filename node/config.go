@@ -190,7 +190,7 @@ type Env interface {
 // Memo replaces functions with memoized versions that share their results between the nodes of one process. The
 // simulator uses it. Each field may be nil.
 type Memo struct {
-	OpenEntries   follow.OpenEntries                                            // [follow.NewEntryParser]
+	OpenEntries   follow.EntryParser                                            // [follow.NewEntryParser]
 	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
 	Directory     func(*federation.Document) *p2p.Directory                     // [p2p.NewDirectory]
 	Verify        members.Verify                                                // [members.Config.Verify]
@@ -293,7 +293,7 @@ func (c Config) retentionOptions() string {
 	if c.Archive != "" {
 		text += " --archive " + filepath.Clean(c.Archive)
 	}
-	return voters.CutOptions(text)
+	return voters.TruncateOptions(text)
 }
 
 // checkFitsParent rejects a federation document that exceeds what the parent federation accepts from a child. The state

@@ -51,7 +51,7 @@ func (n *Node) startGossip() (err error) {
 		Version:      n.cfg.Version,
 		Entries:      func() uint64 { return uint64(n.feed.Size()) }, //nolint:gosec // a size is never negative
 		Leading:      n.voter.isLeader,
-		StateVersion: n.checks.versions.OfRegion,
+		StateVersion: n.checks.versions.RegionVersion,
 		Verify:       n.cfg.Memo.Verify,
 		Metrics:      n.registry,
 		Logger:       n.log,

@@ -48,7 +48,7 @@ func (l *ledgers) Mirror(origin string, fn func(*fsm.View) error) error {
 	if mirror := l.voter.mirrorOf(origin); mirror != nil {
 		if err := mirror.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
 			l.log.Error("failed to read the mirror of another region's ledger", "region", origin, "error", err)
-			mirror.Suspect(err)
+			mirror.ReportReadError(err)
 		}
 	}
 	return nil

@@ -22,9 +22,9 @@ func (n *Node) newMirrorFetchServer() *mirrorfetch.Server {
 		Vouch: func(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
 			return n.newMirrorQueryService().Vouch(ctx, version, point)
 		},
-		Voters:    n.peers.otherVoterAddresses,
-		OnRequest: n.onMirrorFetchRequest,
-		Wall:      n.cfg.Env.Wall,
+		Voters:           n.peers.otherVoterAddresses,
+		OnApprovalNeeded: n.onMirrorFetchRequest,
+		Wall:             n.cfg.Env.Wall,
 	}
 }
 

@@ -26,7 +26,7 @@ type peering struct {
 	logReadiness func()
 
 	source        *discover.Source
-	keeper        *discover.Keeper
+	keeper        *discover.VoterTracker
 	manager       *p2p.PeerManager
 	refreshTask   periodic.Task // runs refresh
 	votersChanged atomic.Bool   // the keeper has learned of a voter change since the last refresh
@@ -48,13 +48,13 @@ func (n *Node) startVoterTracking() error {
 	}
 
 	startsAsVoter := n.dataDir.Votes()
-	n.peers.keeper, err = discover.OpenKeeper(discover.KeeperConfig{
-		Host:   n.host,
-		Access: n.access,
-		Source: n.peers.source,
-		Path:   n.dataDir.Path(datadir.FileVoters),
-		Votes:  func() bool { return startsAsVoter || n.voter.runsRaft() },
-		Named:  peer.AddrInfosToIDs(bootstrapPeers),
+	n.peers.keeper, err = discover.OpenVoterTracker(discover.VoterTrackerConfig{
+		Host:      n.host,
+		Access:    n.access,
+		Source:    n.peers.source,
+		Path:      n.dataDir.Path(datadir.FileVoters),
+		IsVoter:   func() bool { return startsAsVoter || n.voter.runsRaft() },
+		JoinPeers: peer.AddrInfosToIDs(bootstrapPeers),
 		OnChange: func() {
 			n.peers.votersChanged.Store(true)
 			n.peers.refreshTask.RunWithin(0)
@@ -146,7 +146,7 @@ func (p *peering) expectVoters(region string, voters []registry.Voter) {
 
 // nearestVoter returns a voter of the region, preferably a connected one, or "" if it knows none.
 func (p *peering) nearestVoter() peer.ID {
-	if near := p.manager.Region(); len(near) > 0 && p.access.Role(near[0]) == p2p.Voter {
+	if near := p.manager.RegionPeers(); len(near) > 0 && p.access.Role(near[0]) == p2p.Voter {
 		return near[0]
 	}
 	return ""

@@ -23,7 +23,7 @@ func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
 		err      error
 		rejected bool
 	}{
-		"an older copy":            {region.OlderCopy(1, 2, "id", "a-2"), true},
+		"an older copy":            {region.NewOlderCopyError(1, 2, "id", "a-2"), true},
 		"left behind":              {&region.ClaimError{By: "id", Err: voters.ErrAbandoned}, true},
 		"another seal":             {&voters.Divergence{}, true},
 		"a changed file":           {pebblestore.ErrDamaged, true},
@@ -31,7 +31,7 @@ func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
 		"lost attachments":         {attachmentstore.ErrDamaged, true},
 		"another result":           {errors.Join(follow.ErrDiverged, fsm.ErrDiverged), true},
 		"a program that is old":    {follow.ErrDiverged, false},
-		"a clone":                  {voters.ErrTwin, false},
+		"a clone":                  {voters.ErrDuplicateKey, false},
 		"a full disk":              {errors.Join(pebblestore.ErrFailed, syscallError(syscall.ENOSPC)), false},
 		"too many open files":      {errors.Join(pebblestore.ErrFailed, syscallError(syscall.EMFILE)), false},
 		"a failed read, as damage": {errors.Join(fsm.ErrDiverged, syscallError(syscall.EIO)), false},

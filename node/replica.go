@@ -82,8 +82,8 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.VerifyState = n.state.verifyIncoming
 	cfg.LosesEntries = n.state.losesEntries
 	cfg.SetAside = func(dir string) error { return n.stores.setAside(n.dataDir.Identity.Region, dir) }
-	cfg.AskPeer = n.checks.client.Peer
-	cfg.Wall = n.cfg.Env.Wall
+	cfg.QueryPeer = n.checks.client.Peer
+	cfg.WallClock = n.cfg.Env.Wall
 	cfg.OnFailure = n.failures.fail
 	cfg.OnApplied = n.onApplied
 	cfg.KnownVoter = n.roster.KnownVoter
@@ -93,7 +93,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	if cfg.SealGap == nil {
 		cfg.SealGap = func() time.Duration { return n.Document().CheckpointGap() }
 	}
-	cfg.PeerText = n.status.PeerText
+	cfg.DescribePeer = n.status.PeerText
 	cfg.Hooks = region.Hooks{
 		Leading:    n.onLeadershipChanged,
 		Snapshot:   n.metrics.SnapshotTaken,
@@ -256,7 +256,7 @@ func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 		Self:       n.host.ID(),
 		Voters:     func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
 		Read:       n.state.readStale,
-		Ask:        n.checks.client.Seals,
+		GetSeals:   n.checks.client.Seals,
 		OnDiverged: func(d *voters.Divergence) { n.failures.fail(d) },
 		OnAgreed:   n.voter.onSealAgreed,
 		Following:  func() bool { return !replica.IsLeader() },
@@ -267,7 +267,7 @@ func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 
 	// Withheld seals are compared in the same way. They are never published, so attestation is not told about them.
 	sealsConfig.Read = voters.WithheldReader(n.state.readStale)
-	sealsConfig.Ask = n.checks.client.Withheld
+	sealsConfig.GetSeals = n.checks.client.Withheld
 	sealsConfig.OnAgreed = func(int64) {}
 	n.voter.withheldSeals.Store(voters.NewSeals(sealsConfig))
 	if n.cfg.Alone {
@@ -283,13 +283,13 @@ func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 		Configuration: replica.Configuration,
 	}
 	n.voter.membership.Store(voters.New(voters.Config{
-		Region:   replica,
-		Read:     voters.LinearizableReader(replica),
-		Stale:    n.state.readStale,
-		Ask:      n.checks.client.Status,
-		SendKeys: sender.SendKeys,
-		Learn:    p2p.AddressRecorder(n.host),
-		Logger:   n.log,
+		Region:      replica,
+		Read:        voters.LinearizableReader(replica),
+		ReadStale:   n.state.readStale,
+		GetStatus:   n.checks.client.Status,
+		SendKeys:    sender.SendKeys,
+		OnAddresses: p2p.AddressRecorder(n.host),
+		Logger:      n.log,
 	}))
 	n.stores.retireEndedMirrors()
 	n.startMirrors()
@@ -379,12 +379,12 @@ func (n *Node) startReadReplica() error {
 			Host:          n.host,
 			Region:        ownRegion,
 			Sync:          n.stores.readReplicaStateSync(),
-			Peers:         n.peers.manager.Region,
+			Peers:         n.peers.manager.RegionPeers,
 			Voters:        n.roster.OtherVoters,
 			OnAdvance:     n.onLedgerAdvanced,
 			OnExecuted:    func(*entry.Seal) {},
 			OnCertificate: n.certificates.handleStreamedCertificate,
-			OpenEntries:   n.cfg.Memo.OpenEntries,
+			ParseEntries:  n.cfg.Memo.OpenEntries,
 			Frames:        n.cfg.Memo.Frames,
 			Metrics:       n.registry,
 			Logger:        n.log,
@@ -433,7 +433,8 @@ func (n *Node) closeReadReplica() error {
 // compareWithRegion checks a read replica's ledger against the region's, if it follows another read replica, which it
 // does not trust. It does nothing if the ledger is empty or no voter is connected.
 func (n *Node) compareWithRegion(ctx context.Context) error {
-	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.isConnected(n.peers.nearestVoter()) {
+	s, open := n.readReplica.Status()
+	if !open || s.PeerIsVoter || s.Size == 0 || !n.isConnected(n.peers.nearestVoter()) {
 		return nil
 	}
 	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })

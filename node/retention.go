@@ -370,7 +370,7 @@ func (p *pruning) trimCallIndex(ctx context.Context, first int64) error {
 // trimRaftLog truncates a voter's Raft log after entries were pruned. It implements [retention.Ledger.TrimLog].
 func (p *pruning) trimRaftLog(ctx context.Context) error {
 	if voter := p.voter.raft.Load(); voter != nil {
-		return voter.CutLog(ctx)
+		return voter.CompactLog(ctx)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (n *Node) startServices() (err error) {
 		NearestVoter: n.peers.nearestVoter,
 		CanCatchUp:   n.roster.CanCatchUp,
 		Expect:       n.readReplica.Expect,
-		OnDiffers:    n.readReplica.Rebuild,
+		OnDivergence: n.readReplica.Rebuild,
 	}
 	n.certificates.requester = readindex.NewCertificateRequester(n.reads)
 	n.closers.Add(n.certificates.requester.Close)
@@ -145,7 +145,7 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Result, 
 // staleness returns how long ago this node last had everything that its region had committed.
 func (n *Node) staleness() time.Duration {
 	if r := n.voter.raft.Load(); r != nil {
-		return n.roster.Age(r)
+		return n.roster.Staleness(r)
 	}
 	return n.readReplica.Age()
 }

@@ -16,7 +16,7 @@ type statusChecks struct {
 
 	client       *voters.StatusClient
 	voteCheck    *voters.VoteCheck
-	twins        *voters.Twins
+	twins        *voters.DuplicateDetector
 	versions     voters.Versions
 	versionsTask periodic.Task // runs versions.Poll
 }
@@ -29,7 +29,7 @@ func (n *Node) startStatusChecks() error {
 	n.checks.voteCheck = &voters.VoteCheck{
 		Others:     n.roster.OtherUnretired,
 		Recoveries: n.state.recoveryCount,
-		Ask:        n.checks.client.Status,
+		GetStatus:  n.checks.client.Status,
 		Name:       n.roster.Name,
 		Logger:     n.log,
 	}
@@ -46,14 +46,14 @@ func (n *Node) startStatusChecks() error {
 		Name:     n.roster.Name,
 		Logger:   n.log,
 	}
-	n.checks.twins = &voters.Twins{
+	n.checks.twins = &voters.DuplicateDetector{
 		Host:       n.host,
 		Access:     n.access,
 		Started:    n.startedAt,
 		Recoveries: n.state.recoveryCountOrZero,
 		Stop:       n.failures.failUnlessClosing,
 		Logger:     n.log,
-		Led:        func() bool { return n.RaftStatus().Leader != "" },
+		HasLeader:  func() bool { return n.RaftStatus().Leader != "" },
 	}
 
 	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
@@ -67,7 +67,7 @@ func (n *Node) startStatusChecks() error {
 		Wall:                 n.cfg.Env.Wall,
 		Recoveries:           n.state.recoveryCountOrZero,
 		Acknowledged:         n.voter.acknowledgedIndex,
-		Twins:                n.checks.twins,
+		Duplicates:           n.checks.twins,
 		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
 		Addresses:            func(p peer.ID) []string { return n.peers.manager.Peer(p).Addresses },
 	})

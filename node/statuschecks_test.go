@@ -32,7 +32,7 @@ func TestClonedVoter_IsReportedAndStops(t *testing.T) {
 
 	check.Eventually(t, check.Patience, "the clone stops", func() bool { return clone.Failure() != nil })
 	first, second := p2p.OwnAddresses(original.host)[0], p2p.OwnAddresses(clone.host)[0]
-	if err := clone.Failure(); !errors.Is(err, voters.ErrTwin) || !strings.Contains(err.Error(), first) || original.Failure() != nil {
+	if err := clone.Failure(); !errors.Is(err, voters.ErrDuplicateKey) || !strings.Contains(err.Error(), first) || original.Failure() != nil {
 		t.Errorf("the clone stopped with %v, and the original with %v", err, original.Failure())
 	}
 

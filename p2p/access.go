@@ -213,7 +213,7 @@ type Access struct {
 	replicaLookupMu sync.Mutex
 
 	mu                  sync.Mutex
-	replicaCache        map[peer.ID]time.Time // when each read replica expires; at most AdmissionsMax entries
+	replicaCache        map[peer.ID]time.Time // when each read replica expires; at most ReplicaCacheMax entries
 	replicaCacheVersion uint64                // incremented when replicaCache gains or loses an entry
 	nodesCache          *regionNodes          // nil before the first use
 
@@ -303,8 +303,8 @@ type Place struct {
 	Regions []string
 }
 
-// Of reports whether region claims the peer as one of its nodes.
-func (p Place) Of(region string) bool { return slices.Contains(p.Regions, region) }
+// IsInRegion reports whether region claims the peer as one of its nodes.
+func (p Place) IsInRegion(region string) bool { return slices.Contains(p.Regions, region) }
 
 // Region returns the peer's region, or "". If several regions claim the peer, it prefers the one in the document.
 func (p Place) Region() string {
@@ -314,7 +314,7 @@ func (p Place) Region() string {
 	return p.Regions[0]
 }
 
-// RegionOf returns the peer's region for display. Use [Place.Of] for access decisions.
+// RegionOf returns the peer's region for display. Use [Place.IsInRegion] for access decisions.
 func (a *Access) RegionOf(p peer.ID) string { return a.Place(p).Region() }
 
 // Place returns the role and the regions of a peer. Only voters of other regions can have several regions; see
@@ -329,7 +329,7 @@ func (a *Access) Place(p peer.ID) Place {
 			place.Regions = directory.peers[p].regions
 		}
 		for _, region := range a.claimingRegions(p) {
-			if !place.Of(region) {
+			if !place.IsInRegion(region) {
 				// Clip forces a copy, because the slice may belong to the directory.
 				place.Regions = append(slices.Clip(place.Regions), region)
 			}
@@ -381,7 +381,7 @@ func (a *Access) refusalReason(p peer.ID, proto protocol.ID) error {
 		return ErrForeignRegion
 	case slices.Contains(a.rules[i].From, role):
 		return nil
-	case proto == ProtocolStatus && a.Removed(p):
+	case proto == ProtocolStatus && a.IsRemoved(p):
 		// A voter that was removed by a recovery must find that out, so that it stops. The status handler tells it
 		// nothing else.
 		return nil
@@ -412,9 +412,9 @@ func (a *Access) mayBeUnknownClient(proto protocol.ID, refusal error) bool {
 	return forClients && errors.Is(refusal, ErrUnauthorized) && a.isBehind()
 }
 
-// Listed returns the peer's dialable addresses from the document, the voter histories and the mirrors. The caller must
-// not modify the result.
-func (a *Access) Listed(p peer.ID) []string {
+// ListedAddresses returns the peer's dialable addresses from the document, the voter histories and the mirrors. The
+// caller must not modify the result.
+func (a *Access) ListedAddresses(p peer.ID) []string {
 	added := slices.Concat(a.cfg.Foreign()[p].Addresses, a.directory.Load().votersFromHistories()[p].Addresses)
 	return append(slices.Clip(a.documentAddresses(p)), filterDialable(added, nil)...)
 }

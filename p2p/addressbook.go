@@ -22,7 +22,7 @@ import (
 
 // Limits of the address book.
 const (
-	BookPeersMax  = AdmissionsMax + 1024 // a voter stores all read replicas, and the voters of all regions
+	BookPeersMax  = ReplicaCacheMax + 1024 // a voter stores all read replicas, and the voters of all regions
 	BookBytesMax  = BookPeersMax * (4 << 10)
 	bookVersion   = 1
 	bookDepthMax  = 5

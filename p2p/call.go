@@ -119,7 +119,7 @@ func CallConn(
 	p := c.RemotePeer()
 
 	// If all connections have the same remote address, any of them will do.
-	if !ManyOrigins(h.Network().ConnsToPeer(p)) {
+	if !HasMultipleRemoteAddrs(h.Network().ConnsToPeer(p)) {
 		return CallLimit(network.WithNoDial(parent, "one connection"), h, p, proto, responseBytesMax, request, response)
 	}
 
@@ -142,8 +142,9 @@ func CallConn(
 	return callOverStream(ctx, s, p, proto, responseBytesMax, request, response)
 }
 
-// ManyOrigins reports whether connections have different remote addresses, and so may lead to different processes.
-func ManyOrigins(conns []network.Conn) bool {
+// HasMultipleRemoteAddrs reports whether connections have different remote addresses, and so may lead to different
+// processes.
+func HasMultipleRemoteAddrs(conns []network.Conn) bool {
 	return len(conns) > 1 && slices.ContainsFunc(conns, func(c network.Conn) bool {
 		return !c.RemoteMultiaddr().Equal(conns[0].RemoteMultiaddr())
 	})

@@ -40,7 +40,7 @@ type ClientLimiter struct {
 
 type clientConn struct {
 	network.Conn
-	subnet netip.Prefix // see [Site]; zero for loopback, which has no limit
+	subnet netip.Prefix // see [Subnet]; zero for loopback, which has no limit
 }
 
 // NewClientLimiter starts to watch the host's new connections.
@@ -78,16 +78,16 @@ func remoteIP(c network.Conn) netip.Addr {
 	return address.Unmap()
 }
 
-// Site returns the subnet that counts as one address for limits: a single IPv4 address, or an IPv6 /56. It returns the
-// zero prefix for loopback.
-func Site(address netip.Addr) (subnet netip.Prefix) {
+// Subnet returns the subnet that counts as one address for limits: a single IPv4 address, or an IPv6 /56. It returns
+// the zero prefix for loopback.
+func Subnet(address netip.Addr) (subnet netip.Prefix) {
 	if !address.IsLoopback() {
 		subnet, _ = address.Prefix(min(address.BitLen(), ipv6SubnetBits)) // the length is valid for the address
 	}
 	return subnet
 }
 
-func subnetOf(c network.Conn) netip.Prefix { return Site(remoteIP(c)) }
+func subnetOf(c network.Conn) netip.Prefix { return Subnet(remoteIP(c)) }
 
 // closeExcessConns evicts clients until both the total and each subnet are within their limits. It runs after each new
 // connection, and returns the delay until the next periodic run.

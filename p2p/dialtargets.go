@@ -196,7 +196,7 @@ func (pm *PeerManager) shouldKeepNeighbor(id peer.ID, now time.Time) bool {
 }
 
 func (pm *PeerManager) hasAddress(id peer.ID) bool {
-	return len(pm.book.addressStrings(id)) > 0 || len(pm.bootstrap[id]) > 0 || len(pm.access.Listed(id)) > 0
+	return len(pm.book.addressStrings(id)) > 0 || len(pm.bootstrap[id]) > 0 || len(pm.access.ListedAddresses(id)) > 0
 }
 
 // rendezvousOrder sorts ids in place by a hash of each ID and self (rendezvous hashing), and returns them. The order

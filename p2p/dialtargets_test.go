@@ -121,7 +121,7 @@ func TestPeerManager_CountsInboundForeignConnections(t *testing.T) {
 			}
 		}
 
-		if got := pm.Foreign("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {
+		if got := pm.ForeignPeers("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {
 			t.Errorf("those connected do not come first: %v", got)
 		}
 		if err := pm.Close(); err != nil {
@@ -150,7 +150,7 @@ func TestPeerManager_SpreadsForeignConnections(t *testing.T) {
 	const nodes = 500
 	for i := range nodes {
 		pm := newPeerManager(a, PeerManagerConfig{Logger: discardLogger()}, newFakeNetwork(idOf(t, fsmtest.Key(fmt.Sprint("node-", i)))))
-		first[pm.Foreign("b")[0]]++
+		first[pm.ForeignPeers("b")[0]]++
 		pm.cancel()
 	}
 

@@ -265,9 +265,9 @@ func (a *Access) foreignVotersByRegion(regions ...string) map[string][]peer.ID {
 	return voters
 }
 
-// Foreign returns the voters of another region in the order in which this node should use them: connected ones first.
-// The order differs between nodes, to spread the load.
-func (pm *PeerManager) Foreign(region string) []peer.ID {
+// ForeignPeers returns the voters of another region in the order in which this node should use them: connected ones
+// first. The order differs between nodes, to spread the load.
+func (pm *PeerManager) ForeignPeers(region string) []peer.ID {
 	ids := pm.foreignDialOrder(region, pm.access.ForeignVoters(region), pm.ownVoters())
 	connected := slices.DeleteFunc(slices.Clone(ids), func(id peer.ID) bool { return !pm.network.isConnected(id) })
 	others := slices.DeleteFunc(ids, func(id peer.ID) bool { return slices.Contains(connected, id) })

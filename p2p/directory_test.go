@@ -28,7 +28,7 @@ func TestForeignVoters_FromDocumentAndMirror(t *testing.T) {
 	if got := a.ForeignRegions(); !slices.Equal(got, []string{"b"}) {
 		t.Errorf("foreign regions: %v", got)
 	}
-	if got := a.Listed(added); !slices.Equal(got, []string{"/ip4/10.1.1.1/tcp/1"}) {
+	if got := a.ListedAddresses(added); !slices.Equal(got, []string{"/ip4/10.1.1.1/tcp/1"}) {
 		t.Errorf("addresses by the ledger: %v", got)
 	}
 	if a.ForeignVoters("a") != nil || newAccess(t, "a", nil).ForeignRegions() != nil {

@@ -103,7 +103,7 @@ func limitsTable() string {
 		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},
 		{"peers in one `join` response", fmt.Sprintf("%d, %d KiB", JoinPeersMax, JoinPeersBytesMax>>10)},
-		{"read replicas remembered", AdmissionsMax},
+		{"read replicas remembered", ReplicaCacheMax},
 		{"address book: peers, file size", fmt.Sprintf("%d, %d MiB", BookPeersMax, BookBytesMax/mib)},
 		{"addresses per peer, address length", fmt.Sprintf("%d, %d bytes", AddressesMax, AddressBytesMax)},
 		{"voters of its region that a read replica connects to (a voter connects to all)", 1},

@@ -15,21 +15,21 @@ type Histories interface {
 	// Summary identifies the voter history that this voter can prove. It is nil if its region still has the voters in
 	// the document.
 	Summary() []byte
-	// Shown is called when a peer presents its summary, with the region that the peer claims.
-	Shown(by peer.ID, region string, summary []byte)
-	// Mentioned is called when a peer names a voter that this node does not know.
-	Mentioned(by, voter peer.ID, region string, addresses []string)
-	// Found is called when a read replica can reach no voter, and another node responds at a voter's address. There is
-	// at least one address, and the first is the one that responded.
-	Found(id peer.ID, addresses []string)
+	// OnSummary is called when a peer presents its summary, with the region that the peer claims.
+	OnSummary(by peer.ID, region string, summary []byte)
+	// OnUnknownVoter is called when a peer names a voter that this node does not know.
+	OnUnknownVoter(by, voter peer.ID, region string, addresses []string)
+	// OnNodeFound is called when a read replica can reach no voter, and another node responds at a voter's address.
+	// There is at least one address, and the first is the one that responded.
+	OnNodeFound(id peer.ID, addresses []string)
 }
 
 type noHistories struct{}
 
-func (noHistories) Summary() []byte                              { return nil }
-func (noHistories) Shown(peer.ID, string, []byte)                {}
-func (noHistories) Mentioned(peer.ID, peer.ID, string, []string) {}
-func (noHistories) Found(peer.ID, []string)                      {}
+func (noHistories) Summary() []byte                                   { return nil }
+func (noHistories) OnSummary(peer.ID, string, []byte)                 {}
+func (noHistories) OnUnknownVoter(peer.ID, peer.ID, string, []string) {}
+func (noHistories) OnNodeFound(peer.ID, []string)                     {}
 
 // VoterChanges is the verified result of a region's voter history.
 type VoterChanges struct {
@@ -140,8 +140,8 @@ func (d *Directory) votersFromHistories() map[peer.ID]ForeignVoter {
 	return d.historyVoters
 }
 
-// Removed reports whether a peer is unauthorized because this node's region has removed it from its voters.
-func (a *Access) Removed(p peer.ID) bool {
+// IsRemoved reports whether a peer is unauthorized because this node's region has removed it from its voters.
+func (a *Access) IsRemoved(p peer.ID) bool {
 	return a.directory.Load().isRetiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }
 
@@ -180,6 +180,6 @@ func (pm *PeerManager) reportUnknownVoter(from, id peer.ID, record *PeerRecord) 
 		return
 	}
 	if !pm.access.isRetired(id) {
-		pm.cfg.Histories.Mentioned(from, id, record.Region, filterDialable(record.Addresses, nil))
+		pm.cfg.Histories.OnUnknownVoter(from, id, record.Region, filterDialable(record.Addresses, nil))
 	}
 }

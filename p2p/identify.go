@@ -126,7 +126,7 @@ func (pm *PeerManager) onNodeIdentified(node peer.AddrInfo) {
 	switch {
 	case pm.access.isRetired(node.ID):
 	case pm.access.Role(node.ID) != Voter:
-		pm.cfg.Histories.Found(node.ID, addrStrings(node.Addrs))
+		pm.cfg.Histories.OnNodeFound(node.ID, addrStrings(node.Addrs))
 	case pm.book.Learn(node.ID, addrStrings(node.Addrs)):
 		pm.onNewAddress(node.ID)
 	}

@@ -229,7 +229,7 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 			}
 		}
 
-		if place := pm.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
+		if place := pm.access.Place(id); place.Role < Foreign || !place.IsInRegion(r.Region) {
 			pm.reportUnknownVoter(from, id, &r)
 			continue
 		}
@@ -455,7 +455,7 @@ func (pm *PeerManager) startOperation(
 // knownAddresses returns all known addresses of a peer, best first.
 func (pm *PeerManager) knownAddresses(p peer.ID) []ma.Multiaddr {
 	addrs := pm.book.Addresses(p)
-	for _, a := range slices.Concat(pm.bootstrap[p], parseDialable(pm.access.Listed(p))) {
+	for _, a := range slices.Concat(pm.bootstrap[p], parseDialable(pm.access.ListedAddresses(p))) {
 		addrs = appendDialable(addrs, a)
 	}
 	return addrs
@@ -533,7 +533,7 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 	}
 
 	if len(response.History) > 0 {
-		pm.cfg.Histories.Shown(id, response.Region, response.History)
+		pm.cfg.Histories.OnSummary(id, response.Region, response.History)
 	}
 
 	// Separate the peer's own record, which ranks higher in the address book than what it reports about others.

@@ -59,12 +59,12 @@ func (pm *PeerManager) Connecting() bool {
 // startupTime is how long a voter may need after its handshake until it can serve requests.
 const startupTime = 10 * time.Second
 
-// Region returns the nodes of this region that this node can send requests to: connected voters, then disconnected
+// RegionPeers returns the nodes of this region that this node can send requests to: connected voters, then disconnected
 // voters, then connected read replicas. Each group is in an order that differs between nodes, to spread the load.
 //
 // It omits nodes whose first dial or handshake is pending, because they may not be serving yet. It also omits the
 // disconnected voters while this node waits for its first handshake, and while a connected voter may still be starting.
-func (pm *PeerManager) Region() []peer.ID {
+func (pm *PeerManager) RegionPeers() []peer.ID {
 	self := pm.network.self()
 	pm.mu.Lock()
 	defer pm.mu.Unlock()
@@ -124,7 +124,7 @@ const sourceReplicasMax = 2
 // a few read replicas.
 func (pm *PeerManager) Sources() []peer.ID {
 	var voters, replicas []peer.ID
-	for _, id := range pm.Region() {
+	for _, id := range pm.RegionPeers() {
 		switch {
 		case !pm.network.isConnected(id):
 		case pm.access.Role(id) == Voter:

@@ -12,8 +12,8 @@ import (
 // the lookups for the read replicas that it deals with. The cached read replicas are also the ones that it dials and
 // reports to other nodes.
 
-// AdmissionsMax is the most read replicas that a node caches. It looks up any others in its ledger each time.
-const AdmissionsMax = 4096
+// ReplicaCacheMax is the most read replicas that a node caches. It looks up any others in its ledger each time.
+const ReplicaCacheMax = 4096
 
 // refreshReplica looks up a peer in the ledger, and updates the replica cache: it adds a valid read replica if there is
 // room, and evicts any other peer. It returns the error of [AccessConfig.ReadReplica].
@@ -33,7 +33,7 @@ func (a *Access) refreshReplica(p peer.ID) error {
 
 	if _, isCached := a.replicaCache[p]; !isCached {
 		// The peer keeps its role without being cached.
-		if len(a.replicaCache) >= AdmissionsMax {
+		if len(a.replicaCache) >= ReplicaCacheMax {
 			return nil
 		}
 		a.replicaCacheVersion++

@@ -13,15 +13,15 @@ import (
 func TestReadReplica_KeepsRoleWhenCacheIsFull(t *testing.T) {
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
 	a := newAccessWith(t, AccessConfig{Region: "a", ReadReplica: everybody}, fsmtest.New(1, 1).Document)
-	for i := range AdmissionsMax + 1 {
+	for i := range ReplicaCacheMax + 1 {
 		id := peer.ID(fmt.Sprint(i))
 		if err := a.cacheReplica(id); err != nil || a.Role(id) != ReadReplica {
 			t.Fatalf("read replica %d is a %v: %v", i, a.Role(id), err)
 		}
 	}
 
-	if len(a.replicaCache) != AdmissionsMax {
-		t.Errorf("%d read replicas are remembered, want %d", len(a.replicaCache), AdmissionsMax)
+	if len(a.replicaCache) != ReplicaCacheMax {
+		t.Errorf("%d read replicas are remembered, want %d", len(a.replicaCache), ReplicaCacheMax)
 	}
 }
 

@@ -75,7 +75,7 @@ func TestUnauthorizedLimiter_ClosesPeerThatLosesRole(t *testing.T) {
 }
 
 func TestNextToClose(t *testing.T) {
-	subnet := func(last byte) netip.Prefix { return Site(netip.AddrFrom4([4]byte{10, 0, 0, last})) }
+	subnet := func(last byte) netip.Prefix { return Subnet(netip.AddrFrom4([4]byte{10, 0, 0, last})) }
 	quiet, busy, protected := unauthorizedConn{subnet: subnet(1)}, unauthorizedConn{subnet: subnet(2)}, unauthorizedConn{isProtected: true}
 	withBusyConns := func(count int) []unauthorizedConn {
 		conns := []unauthorizedConn{quiet}
@@ -107,7 +107,7 @@ func TestJoinRateLimiter(t *testing.T) {
 		var rates joinRateLimiter
 		allowed := func(last byte, introduced bool) (count int) {
 			for range joinTotalBurst {
-				if rates.allow(Site(netip.AddrFrom4([4]byte{10, 0, 0, last})), introduced) {
+				if rates.allow(Subnet(netip.AddrFrom4([4]byte{10, 0, 0, last})), introduced) {
 					count++
 				}
 			}

@@ -205,7 +205,7 @@ func (l *forgedLedger) adoptAndReport(doc *federation.Document, decision *federa
 		Round: decision.Round, Endorsements: decision.Endorsements,
 	}, doc.Canonical())
 
-	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
+	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.NextLockReportDigest(doc.Version) })
 	check.NoError(l.t, err)
 	l.applyDocumentStep(&entry.DocumentStep{
 		Step: entry.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),

@@ -213,7 +213,7 @@ func (h hop) include() (in certificate.Included, err error) {
 	}
 
 	err = leader.Read(func(v *fsm.View) (err error) {
-		in, err = v.Include(h.index, h.size)
+		in, err = v.IncludedEntry(h.index, h.size)
 		return err
 	})
 	return in, err

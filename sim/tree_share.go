@@ -94,7 +94,7 @@ func (b *branch) makeRecord() error {
 
 		r := regionRecord{SampleAt: sample.submitted.Sub(b.measure.began)}
 		err = leader.Read(func(v *fsm.View) (err error) {
-			r.Sample, err = v.Include(sample.index, sizes[len(sizes)-1])
+			r.Sample, err = v.IncludedEntry(sample.index, sizes[len(sizes)-1])
 			for i := 0; i < len(sizes) && err == nil; i++ {
 				c, _ := b.world.Auditor.Certificate(region, sizes[i])
 				at, _ := b.measure.attestedAt(region, sizes[i]-1)

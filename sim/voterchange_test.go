@@ -382,18 +382,18 @@ func (w *testbed) readLedgerAs(n *world.Node, region string, from []*world.Node)
 	defer cancel()
 
 	follower, err := follow.New(follow.Config{
-		Host:        n.Host,
-		Region:      region,
-		Replica:     m,
-		Foreign:     true,
-		Peers:       func() []peer.ID { return peers },
-		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*entry.Seal) {},
-		OnRefused:   func(*follow.Refusal) error { return nil },
-		OpenEntries: follow.ParseEntries,
-		Wall:        time.Now,
-		Metrics:     prometheus.NewRegistry(),
-		Logger:      slog.New(slog.DiscardHandler),
+		Host:         n.Host,
+		Region:       region,
+		Replica:      m,
+		Foreign:      true,
+		Peers:        func() []peer.ID { return peers },
+		OnAdvance:    func(int64, bool) {},
+		OnExecuted:   func(*entry.Seal) {},
+		OnRefused:    func(*follow.Refusal) error { return nil },
+		ParseEntries: follow.ParseEntries,
+		Wall:         time.Now,
+		Metrics:      prometheus.NewRegistry(),
+		Logger:       slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ func TestStatus_WorksOnFullDisk(t *testing.T) {
 		}
 		h.Store.Close()
 
-		makeRoom := check.LimitFiles(t, 0)
+		makeRoom := check.LimitFileSize(t, 0)
 		hook := governtest.Reopen(t, h)
 		verdict := hook.Before(t.Context(), governtest.ShellCall(t, "t", "go test")).Verdict
 		status, err := governtest.Reopen(t, h).Status()

@@ -44,7 +44,7 @@ func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 		other := governtest.Reopen(t, h)
 		governtest.OutboxLen(t, other) // while another process has the store open, no checkpoint makes room
 
-		makeRoom := check.LimitFiles(t, wal.Size()+room)
+		makeRoom := check.LimitFileSize(t, wal.Size()+room)
 		verdict = h.Before(t.Context(), call).Verdict
 		makeRoom()
 

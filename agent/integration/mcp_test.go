@@ -206,7 +206,7 @@ func mcpToolCall(id int, name, arguments string, extraParams ...string) string {
 	return mcpRequest(id, "tools/call", fmt.Sprintf(`{"name":%q,"arguments":%s}`, name, rest))
 }
 
-func TestLargeMessagesPassAndAreRecorded(t *testing.T) {
+func TestProxy_PassesAndRecordsLargeMessages(t *testing.T) {
 	check.E2E(t)
 
 	f := startMCPFixture(t)

@@ -333,7 +333,7 @@ func (ev *evaluation) applyFate() {
 	}
 	if ruled.Targets.Rated() {
 		facts.MeasuredSNR = fate.Value(ruled.Targets.SNR())
-		facts.SNRExempt = effect.GovernOutsideTargets(ev.evaluator.policy.Rules)
+		facts.SNRExempt = effect.HasOriginRule(ev.evaluator.policy.Rules)
 	}
 	for _, rule := range facts.ApprovalRules(ev.evaluator.policy.FateMin) {
 		ev.impose(rule)

@@ -167,7 +167,7 @@ func (c *chain) afterRestore(ctx context.Context, to head, from evidence) *chain
 		return nil
 	}
 
-	restored := c.light.Restored(ctx, from, to.Version)
+	restored := c.light.FollowRestoredChain(ctx, from, to.Version)
 	if restored == nil || hexOf(restored.Latest().Digest()) != to.Digest {
 		return nil
 	}

@@ -36,7 +36,7 @@ func canonical(text string) []byte {
 // newSessionBundle returns a lone region's bundle of a new session, with its state, and the key of its agent.
 func (f *forger) newSessionBundle() (*fsmtest.Federation, certificate.Bundle, *pci.PrivateKey) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
-	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
+	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.GenesisMillis)
 	r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	return fed, *r.Bundle(r.Seal(), 0, "s1"), alice.Key
 }
@@ -509,7 +509,7 @@ func (f *forger) addAdoptionFormCases() {
 	f.add("an adoption with a round", "form", first, sound, `"proof":{`, `"round":1,"proof":{`)
 	f.add("a lone region endorses a document", "document", first, with(adoptionByVotes(first, second, 1, true, "a")))
 	data := second.Adopts()
-	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
+	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.GenesisMillis).Sign(adopt, data, strings.Repeat("1", 64))
 	f.add("an adoption with a state hash", "document", first, with(entry.Adoption{
 		Document: second.Document.Canonical(),
 		Proof:    named,
@@ -542,7 +542,7 @@ func (f *forger) addAdoptionFormCases() {
 		{"a second operator who signed another action", "a-bob", action.FederationApprove},
 	} {
 		data := second.Adopts()
-		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c[1])); err != nil {
+		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.GenesisMillis}, fsmtest.Key(c[1])); err != nil {
 			f.t.Fatal(err)
 		}
 		f.add(c[0], "document", first, with(adoptionByKey(second, "a-operator", adopt, data)))

@@ -216,7 +216,7 @@ rules:
 	})
 	r := testregion.New(f.t, fed, "a")
 	terms := []any{"input", map[string]any{"amount": 900}, "effects", paymentEffects(), "amounts", map[string]any{"amount": 900_000_000}}
-	_, asked := r.Ask(r.Enroll("bot", "shop"), "refund", `{"tool":"refund"}`, terms...)
+	_, asked := r.CallWithApprovalRequest(r.Enroll("bot", "shop"), "refund", `{"tool":"refund"}`, terms...)
 	f.add("a call above a limit", "", fed, r.Bundle(r.Seal(), asked.Index, ""))
 }
 
@@ -290,7 +290,7 @@ func (f *forger) addEntryCases() {
 
 func (f *forger) addStateAndAttachmentCases() {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
-	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
+	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.GenesisMillis)
 	text := attachment.Attachment{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
 	open := func(session string, change func(*attachment.Digest)) fsm.Receipt {
 		d := must(text.Digest())
@@ -411,7 +411,7 @@ func (f *forger) addOlderBundleCases(first, second *fsmtest.Federation, saved *c
 func adoptionByKey(next *fsmtest.Federation, key, action string, data map[string]any) entry.Adoption {
 	return entry.Adoption{
 		Document: next.Document.Canonical(),
-		Proof:    next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, ""),
+		Proof:    next.Keyholder(fsmtest.Key(key), testregion.GenesisMillis).Sign(action, data, ""),
 	}
 }
 
@@ -440,7 +440,7 @@ func (f *forger) addAdoptedDocumentCases() {
 		data := second.Adopts()
 		maps.Copy(data, c.data)
 		if c.cosigner != "" {
-			if err := first.Document.Cosign("a", c.actionName, data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c.cosigner)); err != nil {
+			if err := first.Document.Cosign("a", c.actionName, data, &federation.Cosigners{AtMillis: testregion.GenesisMillis}, fsmtest.Key(c.cosigner)); err != nil {
 				f.t.Fatal(err)
 			}
 		}

@@ -111,7 +111,7 @@ func (f *forger) addForgedAnchorCases() {
 	under := func(data []byte) *certificate.Bundle {
 		index, forged := b.Anchors[0].Index, *b
 		l := fsmtest.Sparse{index: data}
-		forged.Certificate = world.Certificate("a", index+1, l.Root(index+1), testregion.Start)
+		forged.Certificate = world.Certificate("a", index+1, l.Root(index+1), testregion.GenesisMillis)
 		forged.Anchors = []certificate.Included{{Data: data, Index: index, Path: l.Inclusion(index, index+1)}}
 		return &forged
 	}

@@ -224,7 +224,7 @@ func TestVerify_RepeatsLeaderAnalysis(t *testing.T) {
 
 	policy := fed.Document.Constitution.Policy(nil)
 	data := map[string]any{"region": "a", "session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
-	call := fed.Agent("eve", testregion.Start).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
+	call := fed.Agent("eve", testregion.GenesisMillis).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
 
 	for name, c := range map[string]struct {
 		recorded *outcome.Analysis
@@ -265,7 +265,7 @@ func TestVerify_ReportsRecordedStepAsNotAllowed(t *testing.T) {
 	}
 
 	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "Bash", "input": "rm -rf /"}
-	step := fed.Agent("eve", testregion.Start).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
+	step := fed.Agent("eve", testregion.GenesisMillis).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
 	region := testregion.New(t, fed, "a")
 	receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{step.Canonical()})).Receipts[0]
 	text, err := region.Bundle(region.Seal(), receipt.Index, "").Marshal()

@@ -99,9 +99,9 @@ func (f *Federation) VoteStep() *entry.DocumentStep {
 	return s
 }
 
-// Attachments returns the document and the readmission proof that [fsm.EncodeDocumentStep] needs for a step of
+// StepPayload returns the document and the readmission proof that [fsm.EncodeDocumentStep] needs for a step of
 // [Federation.VoteStep]. Only a prepare that cites no earlier quorum needs them.
-func (f *Federation) Attachments(s *entry.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
+func (f *Federation) StepPayload(s *entry.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
 	if s.Step != entry.StepPrepare || s.Seen > 0 {
 		return nil, nil, nil
 	}

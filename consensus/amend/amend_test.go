@@ -54,7 +54,7 @@ func newVoteSimulation(t *testing.T, r *rand.Rand, regions int) *voteSimulation 
 	faults := r.IntN(federation.FaultsTolerated(regions) + 1)
 	w.byzantine = names[:faults]
 	for _, name := range names[faults:] {
-		w.honest[name], w.signers[name] = testregion.New(t, w.fed, name), w.fed.Operator(name, testregion.Start)
+		w.honest[name], w.signers[name] = testregion.New(t, w.fed, name), w.fed.Operator(name, testregion.GenesisMillis)
 		w.recordChoice(name)
 	}
 	return w

@@ -153,7 +153,7 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 		return time.Minute, false
 	}
 
-	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.Continues(next) })
+	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.ContinuesLedger(next) })
 	if err != nil {
 		d.Log.Debug("failed to check whether the next federation document includes this region", "error", err)
 		return IdleInterval, false
@@ -179,7 +179,7 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 // proposeVote proposes a step of [Federation.VoteStep] with the document and proof that it needs, and returns the delay
 // until the next poll.
 func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
-	document, proof, err := f.Attachments(s)
+	document, proof, err := f.StepPayload(s)
 	if err != nil {
 		d.Log.Debug("cannot check the next federation document", "error", err)
 		return IdleInterval

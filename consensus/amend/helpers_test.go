@@ -150,7 +150,7 @@ func (c *cluster) importMirrors() (verify func()) {
 		origin := c.regions[name]
 		seal := origin.Seal()
 		origin.Apply(fsm.EncodeCertify(seal.Number, testregion.Certify(c.t, c.fed, seal.Checkpoint())))
-		ledgers[name] = testregion.Imported(c.t, name, origin.Machine)
+		ledgers[name] = testregion.NewImportedMirror(c.t, name, origin.Machine)
 	}
 
 	c.regions["a"].offline = false
@@ -173,7 +173,7 @@ func (c *cluster) vote(region string, of ledger.View, size int64) attestation.Re
 	doc := c.fed.Document
 	root, err1 := of.Root(size)
 	note, err2 := checkpoint.Sign(&checkpoint.Checkpoint{
-		Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.Start,
+		Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.GenesisMillis,
 		Document: doc.Version, DocumentDigest: doc.Digest(),
 	}, c.fed.LogKeys["b"])
 	if err1 != nil || err2 != nil {

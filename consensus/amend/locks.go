@@ -126,7 +126,7 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 // effect, and the next poll repeats it.
 func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
-		return v.DueReport(doc.Version)
+		return v.NextLockReportDigest(doc.Version)
 	})
 	if err != nil {
 		return err

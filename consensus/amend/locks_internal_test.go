@@ -178,7 +178,7 @@ func TestProvesBootstrap_RequiresEmptyReport(t *testing.T) {
 			r.Apply(fsm.EncodeAdvanceLock(2, attestation.LockMove{Origin: "b", To: headOn(1, 5)}))
 		}
 
-		digest, err := r.View().DueReport(2)
+		digest, err := r.View().NextLockReportDigest(2)
 		signed := federation.Endorsement{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], r.Document().ReportText(digest))}
 		step := &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
 		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
@@ -263,8 +263,8 @@ func TestHandover_ReportQuorumIsSafeAndReachable(t *testing.T) {
 // TestSelectLock_IgnoresUnprovableReports: such a report neither counts nor stops the origin.
 func TestSelectLock_IgnoresUnprovableReports(t *testing.T) {
 	mirror := testregion.NewShortHistory(t, "b")
-	ancient := checkpoint.HeadOf(mirror.CertifiedDay(1).Checkpoint())
-	latest := checkpoint.HeadOf(mirror.OutliveHashes().Checkpoint())
+	ancient := checkpoint.HeadOf(mirror.CertifyNextDay(1).Checkpoint())
+	latest := checkpoint.HeadOf(mirror.PruneAllHashes().Checkpoint())
 
 	opens := map[string]any{"region": "b", "session": "unsealed"}
 	mirror.Accept(mirror.Fed.Agent("late", mirror.Now).Sign(action.SessionOpen, opens, ""))

@@ -133,7 +133,7 @@ func TestHandover_IgnoresReportForgedByFormerVoter(t *testing.T) {
 // honest origin, and region a has no mirror of its ledger.
 func TestHandover_KeepsHonestOriginPendingOnlyWhileMirrorLags(t *testing.T) {
 	c := newCluster(t, 10)
-	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
+	b, operator := c.regions["b"], c.fed.Operator("b", testregion.GenesisMillis)
 	for _, name := range []string{"a", "c", "d", "e", "f", "g", "h", "i", "j"} {
 		b.Accept(operator.Register("b", c.fed.Agent("agent-"+name, b.Now)))
 		c.mustVote(name, b.View().Ledger(), b.Machine.Size())

@@ -28,7 +28,7 @@ func newSignedRequest(t *testing.T, doc *federation.Document, voter, signer stri
 }
 
 func newRequests(region string, doc func() *federation.Document) *Requests {
-	return &Requests{Region: region, Document: doc, Wall: time.Now, Log: testnet.Quiet()}
+	return &Requests{Region: region, Document: doc, Wall: time.Now, Log: testnet.DiscardLogger()}
 }
 
 func wantPending(t *testing.T, when string, requests *Requests, voters ...string) {
@@ -102,7 +102,7 @@ func TestRequests_SurviveRestartsAndDocumentChanges(t *testing.T) {
 			Request: newSignedRequest(t, doc, "b-4", "b-operator"),
 			Host:    restored.Host,
 			Access:  net.Nodes["b"][0].Access,
-			Log:     testnet.Quiet(),
+			Log:     testnet.DiscardLogger(),
 		}
 
 		first, server := serve("a")

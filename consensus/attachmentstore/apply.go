@@ -29,7 +29,7 @@ func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	block := make([]byte, 0, size)
 	for position, ofProof := range attachments {
 		for _, item := range ofProof {
-			block = AppendRecord(block, &Record{Entry: proposedEntryBase + int64(position), Text: item})
+			block = AppendRecord(block, &Record{Entry: proposedEntryBase + int64(position), Attachment: item})
 		}
 	}
 	return block

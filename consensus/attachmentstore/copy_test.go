@@ -25,7 +25,7 @@ func TestCopy_LinkMoveAndDiscard(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	checkErase(t, from, 1, entry.Erasure{Index: 9, Attachments: [][32]byte{newRecord(4, "", "", "erased at the sender").Text.Sum()}})
+	checkErase(t, from, 1, entry.Erasure{Index: 9, Attachments: [][32]byte{newRecord(4, "", "", "erased at the sender").Attachment.Sum()}})
 	if dirContains(t, sent, "erased at the sender") {
 		t.Error("an attachment is erased and still in a copy of the state")
 	}
@@ -37,7 +37,7 @@ func TestCopy_LinkMoveAndDiscard(t *testing.T) {
 	}
 
 	received += "2"
-	to.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{newRecord(3, "", "", "erased meanwhile").Text.Sum()}}})
+	to.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{newRecord(3, "", "", "erased meanwhile").Attachment.Sum()}}})
 	if err := to.MoveFrom(received); err != nil {
 		t.Fatal(err)
 	}

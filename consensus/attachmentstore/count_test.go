@@ -29,7 +29,7 @@ func TestCount_PredictsErasure(t *testing.T) {
 	expect(entry.Erasure{Session: "letter"}, attachmentstore.Count{})
 
 	mistyped := [32]byte{1}
-	expect(entry.Erasure{Attachments: [][32]byte{mistyped, other.Text.Sum()}},
+	expect(entry.Erasure{Attachments: [][32]byte{mistyped, other.Attachment.Sum()}},
 		attachmentstore.Count{Attachments: 1, Bytes: 5, First: 9, Last: 9, Unknown: [][32]byte{mistyped}})
 
 	_, err := s.Erase([]entry.Erasure{{Session: "letters", Index: 10}}, 0)

@@ -21,7 +21,7 @@ func TestErase(t *testing.T) {
 	mustAppend(t, s, newRecord(5, "s1", "alice", "first secret"), newRecord(5, "s1", "alice", "second"))
 	mustAppend(t, s, newRecord(6, "s2", "alice", "third"), newRecord(7, "s2", "bob", "fourth"), newRecord(20, "s1", "bob", "late"))
 	checkTexts(t, s, 5, "first secret", "second")
-	bySum := entry.Erasure{Index: 8, Attachments: [][32]byte{newRecord(5, "", "", "first secret").Text.Sum()}}
+	bySum := entry.Erasure{Index: 8, Attachments: [][32]byte{newRecord(5, "", "", "first secret").Attachment.Sum()}}
 	bySession := entry.Erasure{Index: 9, Session: "s1"}
 	byAgent := entry.Erasure{Index: 10, Agent: "alice"}
 	checkErase(t, s, 1, bySum)
@@ -53,7 +53,7 @@ func TestErase_MemoryCoversOnlyEarlierAttachmentsOfAuthor(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	fact := attachment.Attachment{Text: "fact"}
 	by := func(entry int64, session, agent string) *attachmentstore.Record {
-		return &attachmentstore.Record{Entry: entry, Session: session, Agent: agent, Text: fact}
+		return &attachmentstore.Record{Entry: entry, Session: session, Agent: agent, Attachment: fact}
 	}
 	mustAppend(t, s, by(1, "", "a"), by(2, "", "a"), by(3, "", "b"), by(4, "s", "a"), by(6, "", "a"))
 	checkErase(t, s, 2, entry.Erasure{Index: 5, Memories: []entry.MemoryAttachment{{Author: "a", Text: fact.Sum()}}})
@@ -72,7 +72,7 @@ func TestErase_MemorySkipsUnrelatedSegments(t *testing.T) {
 		t.Helper()
 		all = append(all, entry.Erasure{
 			Index:    int64(10 + len(all)),
-			Memories: []entry.MemoryAttachment{{Author: "a", Text: r.Text.Sum()}},
+			Memories: []entry.MemoryAttachment{{Author: "a", Text: r.Attachment.Sum()}},
 		})
 		checkErase(t, s, 1, all...)
 	}
@@ -90,7 +90,7 @@ func TestErase_MemorySkipsUnrelatedSegments(t *testing.T) {
 
 	mustAppend(t, s, third)
 	forget(first)
-	all = append(all, entry.Erasure{Index: 11, Attachments: [][32]byte{newRecord(3, "s", "a", "step").Text.Sum()}})
+	all = append(all, entry.Erasure{Index: 11, Attachments: [][32]byte{newRecord(3, "s", "a", "step").Attachment.Sum()}})
 	checkErase(t, s, 1, all...)
 	if err := os.Remove(filepath.Join(dir, "00000004-4-4")); err != nil { // reading it would fail
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestErase_OverwritesDamagedAttachment(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	checkErase(t, openStore(t, dir), 1, entry.Erasure{Index: 2, Attachments: [][32]byte{secret.Text.Sum()}})
+	checkErase(t, openStore(t, dir), 1, entry.Erasure{Index: 2, Attachments: [][32]byte{secret.Attachment.Sum()}})
 	if dirContains(t, dir, "swordfish") {
 		t.Error("the rest of a damaged attachment is still on the disk after its erasure")
 	}

@@ -30,10 +30,10 @@ func openStore(t testing.TB, dir string) *attachmentstore.Store {
 
 func newRecord(entry int64, session, agent, text string) *attachmentstore.Record {
 	return &attachmentstore.Record{
-		Entry:   entry,
-		Session: session,
-		Agent:   agent,
-		Text:    attachment.Attachment{Salt: [32]byte{byte(entry)}, Text: text},
+		Entry:      entry,
+		Session:    session,
+		Agent:      agent,
+		Attachment: attachment.Attachment{Salt: [32]byte{byte(entry)}, Text: text},
 	}
 }
 
@@ -57,14 +57,14 @@ func mustAppend(t testing.TB, s *attachmentstore.Store, records ...*attachmentst
 // checkTexts checks the texts of a ledger entry's attachments.
 func checkTexts(t testing.TB, s *attachmentstore.Store, entry int64, texts ...string) {
 	t.Helper()
-	got, _, err := s.From(entry, entry, math.MaxInt64)
+	got, _, err := s.ReadRange(entry, entry, math.MaxInt64)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	var found []string
 	for _, record := range got {
-		found = append(found, record.Text.Text)
+		found = append(found, record.Attachment.Text)
 	}
 
 	if fmt.Sprint(found) != fmt.Sprint(texts) {

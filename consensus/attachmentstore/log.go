@@ -161,7 +161,7 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 		return nil, ErrReleased
 	}
 
-	records, _, err := l.Attachments.From(entries.first, entries.last, math.MaxInt64)
+	records, _, err := l.Attachments.ReadRange(entries.first, entries.last, math.MaxInt64)
 	for i := range records {
 		block = AppendRecord(block, &records[i])
 	}

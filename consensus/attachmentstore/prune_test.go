@@ -108,7 +108,7 @@ func TestPrune_NeverHidesMemoryFromReaders(t *testing.T) {
 	t.Cleanup(readers.Wait)
 	readers.Go(func() {
 		for t.Context().Err() == nil {
-			found, _, err := log.Attachments.From(memoryEntry, memoryEntry, math.MaxInt64)
+			found, _, err := log.Attachments.ReadRange(memoryEntry, memoryEntry, math.MaxInt64)
 			if err != nil || len(found) != 1 {
 				t.Errorf("a reader found the memory %d times (%v), want once", len(found), err)
 				return

@@ -59,9 +59,9 @@ func NewStoppedReader(dir string) (*Reader, error) {
 	return reader, nil
 }
 
-// From returns the attachments of the ledger entries from first to last, as [Store.From] does. It holds one segment in
-// memory at a time.
-func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
+// ReadRange returns the attachments of the ledger entries from first to last, as [Store.ReadRange] does. It holds one
+// segment in memory at a time.
+func (r *Reader) ReadRange(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	next = last + 1
 	for _, seg := range r.segments {
 		if seg.first >= next || seg.last < first {
@@ -92,7 +92,7 @@ func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64
 		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
 			return records[:i], records[i].Entry
 		}
-		bytesMax -= int64(len(records[i].Text.Text))
+		bytesMax -= int64(len(records[i].Attachment.Text))
 	}
 	return records, end
 }

@@ -27,19 +27,19 @@ const (
 
 // Record is an attachment that belongs to an entry of the ledger.
 type Record struct {
-	Entry   int64  // index of the entry whose envelope has the attachment's digest
-	Session string // session of the proof; "" if there is none
-	Agent   string // agent that signed the proof
-	Text    attachment.Attachment
+	Entry      int64  // index of the entry whose envelope has the attachment's digest
+	Session    string // session of the proof; "" if there is none
+	Agent      string // agent that signed the proof
+	Attachment attachment.Attachment
 }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // AppendRecord appends the encoding of a record to b. A sequence of encoded records is called a block.
 func AppendRecord(b []byte, r *Record) []byte {
-	b = appendHeader(b, r.Entry, r.Session, r.Agent, r.Text.Sum(), attachment.SaltBytes+len(r.Text.Text))
-	b = append(b, r.Text.Salt[:]...)
-	return append(b, r.Text.Text...)
+	b = appendHeader(b, r.Entry, r.Session, r.Agent, r.Attachment.Sum(), attachment.SaltBytes+len(r.Attachment.Text))
+	b = append(b, r.Attachment.Salt[:]...)
+	return append(b, r.Attachment.Text...)
 }
 
 // appendHeader appends a record's header, with its checksum, to b. The caller appends the body.
@@ -128,5 +128,5 @@ func (f *frame) toRecord() Record {
 		Salt: [attachment.SaltBytes]byte(f.body),
 		Text: string(f.body[attachment.SaltBytes:]),
 	}
-	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: content}
+	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Attachment: content}
 }

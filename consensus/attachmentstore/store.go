@@ -246,9 +246,9 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 	return location, nil
 }
 
-// Arrived returns the lowest ledger entry that has received an attachment since the last call, or [math.MaxInt64] if
-// none has. The first call returns 0.
-func (s *Store) Arrived() (entry int64) {
+// TakeLowestArrived returns the lowest ledger entry that has received an attachment since the last call, or
+// [math.MaxInt64] if none has. The first call returns 0.
+func (s *Store) TakeLowestArrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entry = s.lowestArrived
@@ -329,9 +329,9 @@ func (s *Store) Read(location Location) ([]byte, error) {
 	return intact, nil
 }
 
-// From returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
+// ReadRange returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
 // bytesMax, it stops at the end of an entry. next is the first entry that it has not returned.
-func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
+func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	s.moveMu.RLock()
 	defer s.moveMu.RUnlock()
 

@@ -71,13 +71,13 @@ func TestStore_ReadsAndCopiesEntryRanges(t *testing.T) {
 	mustAppend(t, s, newRecord(5, "s", "a", "five"), newRecord(3, "s", "a", "more of three"), newRecord(9, "s", "b", "nine"))
 	read := func(s *attachmentstore.Store, first, last, bytesMax int64) string {
 		t.Helper()
-		list, next, err := s.From(first, last, bytesMax)
+		list, next, err := s.ReadRange(first, last, bytesMax)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var texts []string
 		for i := range list {
-			texts = append(texts, list[i].Text.Text)
+			texts = append(texts, list[i].Attachment.Text)
 		}
 		return fmt.Sprint(strings.Join(texts, ","), " ", next)
 	}
@@ -134,7 +134,7 @@ func TestStore_Missing(t *testing.T) {
 	long := strings.Repeat("x", attachment.TextBytesMax)
 	s := openStore(t, t.TempDir())
 	mustAppend(t, s, newRecord(1, "s", "a", "stored"), newRecord(1, "s", "a", long))
-	s.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{newRecord(1, "s", "a", "erased").Text.Sum()}}})
+	s.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{newRecord(1, "s", "a", "erased").Attachment.Sum()}}})
 	fresh := encodeRecord(1, "new")
 
 	for name, c := range map[string]struct{ block, want []byte }{
@@ -163,7 +163,7 @@ func TestStore_PagesReturnEachAttachmentOnce(t *testing.T) {
 	for _, bytesMax := range []int64{1, 255, 256, 257, math.MaxInt64} {
 		var expected int64
 		for from := int64(0); from < entries; {
-			page, next, err := s.From(from, entries-1, bytesMax)
+			page, next, err := s.ReadRange(from, entries-1, bytesMax)
 			if err != nil {
 				t.Fatal(err)
 			}

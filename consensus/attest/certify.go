@@ -14,7 +14,7 @@ import (
 
 // loadCertified reads this region's latest applied certificate, and drops the uncertified checkpoints that it covers.
 func (m *Machine) loadCertified(v *fsm.View) error {
-	certified, err := v.Attestation().Certified()
+	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certified <= m.own.certifiedSeals {
 		return err
 	}

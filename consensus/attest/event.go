@@ -70,7 +70,7 @@ type (
 	}
 )
 
-// Output is something that the caller must do: a [Publish], [Offer], [Propose], [NewCertificate] or [Alarm].
+// Output is something that the caller must do: a [Publish], [RequestExchange], [Propose], [NewCertificate] or [Alarm].
 type Output any
 
 // Topic is a gossip topic.
@@ -94,9 +94,9 @@ type (
 		Topic Topic
 		Data  []byte
 	}
-	// Offer requests an exchange with a region, because one of the two regions lacks a message. The caller picks a
-	// different voter each time.
-	Offer struct{ Region string }
+	// RequestExchange requests an exchange with a region, because one of the two regions lacks a message. The caller
+	// picks a different voter each time.
+	RequestExchange struct{ Region string }
 	// Propose is a command for this region's Raft.
 	Propose struct {
 		Command   []byte

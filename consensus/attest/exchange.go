@@ -85,7 +85,7 @@ func (m *Machine) requestExchangeIfDue(r *regionState) {
 			a.exchangeAt = m.now + a.backoff
 		}
 	}
-	m.emit(Offer{r.name})
+	m.emit(RequestExchange{r.name})
 }
 
 // requestExchangeNow requests an exchange with r without the usual delay, if any message is missing. A new leader uses

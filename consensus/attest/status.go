@@ -2,14 +2,14 @@ package attest
 
 // MachineStatus describes a [Machine] for status reports and metrics.
 type MachineStatus struct {
-	Leading    bool
-	Certified  int64 // seals of this region that are certified or covered by a later certificate
-	Size       int64 // certified entries of this region
-	Waiting    int   // checkpoints of this region that are signed but not certified
-	Regions    []RegionStatus
-	Counts     Counts
-	NeededEach int    // cosignatures that a certificate needs
-	Unsigned   string // why this node cannot sign for its region, or ""; set by the driver
+	Leading            bool
+	Certified          int64 // seals of this region that are certified or covered by a later certificate
+	Size               int64 // certified entries of this region
+	Waiting            int   // checkpoints of this region that are signed but not certified
+	Regions            []RegionStatus
+	Counts             Counts
+	CosignaturesNeeded int    // cosignatures that a certificate needs
+	Unsigned           string // why this node cannot sign for its region, or ""; set by the driver
 }
 
 // RegionStatus describes another region.
@@ -29,12 +29,12 @@ type RegionStatus struct {
 // Status returns the current status. Regions contains this region only if there is evidence against it.
 func (m *Machine) Status() MachineStatus {
 	st := MachineStatus{
-		Leading:    m.leading,
-		Certified:  m.own.certifiedSeals,
-		Size:       m.own.certifiedSize,
-		Waiting:    len(m.own.uncertified),
-		Counts:     m.counts,
-		NeededEach: m.cosignaturesNeeded,
+		Leading:            m.leading,
+		Certified:          m.own.certifiedSeals,
+		Size:               m.own.certifiedSize,
+		Waiting:            len(m.own.uncertified),
+		Counts:             m.counts,
+		CosignaturesNeeded: m.cosignaturesNeeded,
 	}
 
 	for _, name := range m.regionNames {

@@ -203,7 +203,7 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 
 	// Skip seals from an earlier federation document, because the origin no longer signs them.
 	minSealSize := max(votableFrom, origin.lock.Size)
-	number, err := mirror.SealUnder(m.cfg.Document.Version, minSealSize)
+	number, err := mirror.SealFromDocument(m.cfg.Document.Version, minSealSize)
 	if err != nil {
 		return err
 	}

@@ -288,7 +288,7 @@ func TestRefusal_ByDivergedUnverifiedMirror(t *testing.T) {
 	w.sealNextCheckpoint()
 	w.runVotingRounds("a", 1000)
 	voter := w.nodes["b-1"]
-	voter.mirrors["a"].state = testregion.Imported(t, "a", w.nodes["a-1"].state)
+	voter.mirrors["a"].state = testregion.NewImportedMirror(t, "a", w.nodes["a-1"].state)
 
 	voter.step(attest.Diverged{Origin: "a"})
 	w.wantEvents("refusal by b", 0)
@@ -625,7 +625,7 @@ func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
 	before := votes()
 
 	// The world lists the seals of each mirror from the first one on, which an import lacks.
-	mirror := testregion.Imported(t, "a", origin.state)
+	mirror := testregion.NewImportedMirror(t, "a", origin.state)
 	w.sources[mirror] = sourceOf(w, voter.mirrors["a"].state)
 	w.sources[mirror].state = mirror
 	voter.mirrors["a"].state = mirror

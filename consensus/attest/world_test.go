@@ -270,7 +270,7 @@ func (n *node) performOutput(o attest.Output) {
 		if n.isLeader() { // Raft accepts proposals only from the leader
 			n.region.proposed = append(n.region.proposed, o.Command)
 		}
-	case attest.Offer:
+	case attest.RequestExchange:
 		w.logEvent("%s: offer %s", n.id, o.Region)
 		w.stats["offer"]++
 	case attest.NewCertificate:

@@ -87,7 +87,7 @@ func (c *CertificateCache) AddEvidence(origin string) {
 // Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there
 // is evidence against it.
 func (c *CertificateCache) Status(doc *federation.Document, own string) attest.MachineStatus {
-	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
+	st := attest.MachineStatus{CosignaturesNeeded: federation.Quorum(len(doc.Regions)) - 1}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

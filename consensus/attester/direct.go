@@ -228,7 +228,7 @@ func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream netw
 func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
 	// The frame names its region because the peer ID alone is ambiguous: a Byzantine region can list another region's
 	// voter as its own.
-	if frame.Region == p.cfg.Access.Region() || !p.cfg.Access.Place(from).Of(frame.Region) {
+	if frame.Region == p.cfg.Access.Region() || !p.cfg.Access.Place(from).IsInRegion(frame.Region) {
 		return fmt.Errorf("%v is not a known voter of another region %.63q", from, frame.Region)
 	}
 

@@ -308,7 +308,7 @@ func (d *Driver) performOutput(output attest.Output) error {
 	// A region that has lost entries has also forgotten checkpoints and locks, so it could equivocate; see
 	// [LossDetector].
 	switch output.(type) {
-	case attest.Publish, attest.Propose, attest.Offer:
+	case attest.Publish, attest.Propose, attest.RequestExchange:
 		if d.isMuted() {
 			return nil
 		}
@@ -323,7 +323,7 @@ func (d *Driver) performOutput(output attest.Output) error {
 		}
 	case attest.Propose:
 		d.startProposal(output)
-	case attest.Offer:
+	case attest.RequestExchange:
 		return d.startExchange(output.Region)
 	case attest.NewCertificate:
 		d.handleNewCertificate(output)

@@ -97,14 +97,14 @@ func TestDriver_SurvivesLeaderChangesAndRestarts(t *testing.T) {
 // TestDriver_CertifiesAfterPartitionHeals: a region that is cut off continues, and is attested when it is back.
 func TestDriver_CertifiesAfterPartitionHeals(t *testing.T) {
 	runFederation(t, 4, false, func(t *testing.T, f *testFederation) {
-		f.net.CutOff("a", true, true)
+		f.net.SetPartitioned("a", true, true)
 		f.regions["a"].appendAndSeal()
 		testnet.Advance(time.Minute)
 		if f.regions["a"].isCertified(1) {
 			t.Fatal("a region that is cut off has a certificate")
 		}
 
-		f.net.CutOff("a", false, false)
+		f.net.SetPartitioned("a", false, false)
 		for _, a := range f.regions["a"].voters {
 			for _, b := range f.allVoters() {
 				if b.region != a.region {

@@ -47,7 +47,7 @@ func (d *Driver) handleExchangeRequest(
 	if err := request.Check(); err != nil {
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: err.Error()}
 	}
-	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
+	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).IsInRegion(request.Region) {
 		detail := fmt.Sprintf("%v is not a known voter of another region %.63q",
 			from, request.Region)
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
@@ -133,7 +133,7 @@ func (d *Driver) finishExchanges(regions []string) error {
 			continue
 		}
 
-		if err := d.performOutput(attest.Offer{Region: region}); err != nil {
+		if err := d.performOutput(attest.RequestExchange{Region: region}); err != nil {
 			return err
 		}
 	}

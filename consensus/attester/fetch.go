@@ -83,7 +83,7 @@ func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 		switch {
 		case req.Of == "" && place.Role != p2p.Foreign:
 			return c.respondWithNewer(req, cfg.Document())
-		case !place.Of(req.Of):
+		case !place.IsInRegion(req.Of):
 			return nil, &p2p.RemoteError{Code: "region", Detail: "peers can only request " +
 				"certificates for their own region"}
 		case place.Role == p2p.Voter && req.Lost != nil:

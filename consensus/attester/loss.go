@@ -29,8 +29,8 @@ import (
 var (
 	// ErrEntriesLost means that the region's committed ledger does not contain one of the region's certificates.
 	ErrEntriesLost = errors.New("this region has lost attested entries")
-	// ErrNotAsked means that the voter has just started, and is still querying its peers.
-	ErrNotAsked = errors.New("this voter is still querying its peers for the region's latest certificate")
+	// ErrQueryingPeers means that the voter has just started, and is still querying its peers.
+	ErrQueryingPeers = errors.New("this voter is still querying its peers for the region's latest certificate")
 
 	errUnconfirmed = errors.New("this voter holds a certificate for entries that it has not applied")
 )
@@ -145,7 +145,7 @@ func (d *LossDetector) Check() error {
 	case <-d.startupDone:
 		return nil
 	default:
-		return ErrNotAsked
+		return ErrQueryingPeers
 	}
 }
 

@@ -71,7 +71,7 @@ func (b *lossFixture) startDetector(voter int) *LossDetector {
 		Access:     node.Access,
 		Connecting: func() bool { return false },
 		Disabled:   func() bool { return false },
-		Logger:     testnet.Quiet(),
+		Logger:     testnet.DiscardLogger(),
 	})
 	check.NoError(b.t, err)
 
@@ -157,7 +157,7 @@ func TestLossDetector_BoundsWaitForSlowPeer(t *testing.T) {
 		b.serveCertificate(b.net.Nodes["b"][1], 2*startupWaitMax, b.newCertificate(b.net.Fed, 1), nil)
 		began := time.Now()
 		d := b.startDetector(0)
-		if err := d.Check(); !errors.Is(err, ErrNotAsked) {
+		if err := d.Check(); !errors.Is(err, ErrQueryingPeers) {
 			t.Errorf("at the start: %v, want ErrNotAsked", err)
 		}
 

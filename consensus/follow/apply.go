@@ -34,7 +34,7 @@ func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
 	isVoter := f.isTrustedVoter(p)
 	f.setStatus(func(st *FollowerStatus) {
 		st.Peer = p
-		st.Votes = isVoter
+		st.PeerIsVoter = isVoter
 	})
 
 	// Reset the per-stream state, so that this peer is not blamed for what the previous one sent or withheld.
@@ -96,7 +96,7 @@ func (f *Follower) newRequest() *requestBody {
 // It is a two-stage pipeline: while a short-lived goroutine applies one frame, the calling goroutine reads the next one
 // and verifies its signatures. An idle stream therefore needs only one goroutine.
 func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Stream, isVoter bool) error {
-	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.OpenEntries, frames: f.cfg.Frames}
+	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.ParseEntries, frames: f.cfg.Frames}
 	reader.watchdog = startWatchdog(stream)
 	defer reader.watchdog.stop()
 	f.reader.Store(reader)

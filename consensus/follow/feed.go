@@ -29,9 +29,9 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.notifyLocked()
 }
 
-// Certified announces that the ledger may have a new certificate, and wakes the senders that are waiting for one. It
-// doesn't block.
-func (f *Feed) Certified() {
+// NotifyCertificate announces that the ledger may have a new certificate, and wakes the senders that are waiting for
+// one. It doesn't block.
+func (f *Feed) NotifyCertificate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

@@ -26,7 +26,7 @@ func TestFeed_AdvanceWakesAllWaiters(t *testing.T) {
 func TestFeed_CertifiedWakesWithoutChangingSize(t *testing.T) {
 	f := NewFeed(3)
 	changed := f.Changed()
-	f.Certified()
+	f.NotifyCertificate()
 	select {
 	case <-changed:
 	default:

@@ -74,12 +74,12 @@ type Config struct {
 	// not deliver. It must verify them, and an error counts against the peer.
 	OnCertificate func(note []byte) error
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
-	OnAdvance   func(size int64, sealed bool)
-	OpenEntries OpenEntries      // [ParseEntries], or the same with a cache
-	Frames      *FrameCache      // shared with other nodes of this process; may be nil
-	Wall        func() time.Time // wall clock, to check the log times of a foreign ledger
-	Metrics     prometheus.Registerer
-	Logger      *slog.Logger
+	OnAdvance    func(size int64, sealed bool)
+	ParseEntries EntryParser      // [ParseEntries], or the same with a cache
+	Frames       *FrameCache      // shared with other nodes of this process; may be nil
+	Wall         func() time.Time // wall clock, to check the log times of a foreign ledger
+	Metrics      prometheus.Registerer
+	Logger       *slog.Logger
 
 	checkpoints *checkpointTracker                                   // set by a mirror that follows its region
 	openStream  func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
@@ -240,7 +240,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		f.setStatus(func(s *FollowerStatus) {
 			s.Peer = ""
 			s.Following = false
-			s.Votes = false
+			s.PeerIsVoter = false
 		})
 
 		switch {

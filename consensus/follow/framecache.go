@@ -76,7 +76,7 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 
 // parseOnce returns the result of parse for the frame's entries. It reuses the result of any follower that has parsed
 // them with the same value of verify.
-func (s *sharedFrame) parseOnce(parse OpenEntries, verify bool) parseResult {
+func (s *sharedFrame) parseOnce(parse EntryParser, verify bool) parseResult {
 	slot := &s.parsed
 	if verify {
 		slot = &s.verified

@@ -361,17 +361,17 @@ func startFollowerWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...fu
 	t.Helper()
 	r := &runningFollower{t: t, mesh: n, replica: replica, done: make(chan error, 1)}
 	cfg := Config{
-		Host:        namedHost{id: "follower"},
-		Region:      "a",
-		Replica:     replica,
-		Peers:       n.list,
-		Voters:      n.list,
-		Wall:        time.Now,
-		Logger:      discardLogger(),
-		OpenEntries: ParseEntries,
-		OnAdvance:   func(int64, bool) { r.advances.Add(1) },
-		OnExecuted:  func(*entry.Seal) {},
-		openStream:  n.open,
+		Host:         namedHost{id: "follower"},
+		Region:       "a",
+		Replica:      replica,
+		Peers:        n.list,
+		Voters:       n.list,
+		Wall:         time.Now,
+		Logger:       discardLogger(),
+		ParseEntries: ParseEntries,
+		OnAdvance:    func(int64, bool) { r.advances.Add(1) },
+		OnExecuted:   func(*entry.Seal) {},
+		openStream:   n.open,
 	}
 
 	for _, c := range change {

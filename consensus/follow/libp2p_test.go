@@ -83,15 +83,15 @@ func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region s
 	t.Helper()
 	r := &hostFollower{replica: newEmptyReplica(t, fed, region), done: make(chan error, 1)}
 	f, err := New(Config{
-		Host:        h,
-		Region:      region,
-		Replica:     r.replica,
-		Peers:       func() []peer.ID { return peers },
-		Voters:      func() []peer.ID { return peers },
-		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*entry.Seal) {},
-		OpenEntries: ParseEntries,
-		Logger:      discardLogger(),
+		Host:         h,
+		Region:       region,
+		Replica:      r.replica,
+		Peers:        func() []peer.ID { return peers },
+		Voters:       func() []peer.ID { return peers },
+		OnAdvance:    func(int64, bool) {},
+		OnExecuted:   func(*entry.Seal) {},
+		ParseEntries: ParseEntries,
+		Logger:       discardLogger(),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func (l *replayLimiter) acquire(region string, executed [][]byte) (release func(
 }
 
 // wrapParser returns a parser that holds a slot while it calls parse.
-func (l *replayLimiter) wrapParser(region string, parse OpenEntries) OpenEntries {
+func (l *replayLimiter) wrapParser(region string, parse EntryParser) EntryParser {
 	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		release := l.acquire(region, nil)
 		defer release()

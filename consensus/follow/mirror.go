@@ -141,9 +141,9 @@ func (m *Mirror) Read(fn func(*fsm.View) error) error {
 	return fsm.WithView(m.replica, fn)
 }
 
-// Suspect reports that reading the mirror failed with err. The mirror is closed, and its store is checked before it is
-// used again. If the store is damaged, the mirror is rebuilt.
-func (m *Mirror) Suspect(err error) {
+// ReportReadError reports that reading the mirror failed with err. The mirror is closed, and its store is checked
+// before it is used again. If the store is damaged, the mirror is rebuilt.
+func (m *Mirror) ReportReadError(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stopFollowing != nil {
@@ -303,7 +303,7 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 		OnExecuted:         m.handleSeal,
 		avoidFor:           cfg.avoidFor,
 		Wall:               cfg.Wall,
-		OpenEntries:        m.parent.limiter.wrapParser(m.region, cfg.OpenEntries),
+		ParseEntries:       m.parent.limiter.wrapParser(m.region, cfg.ParseEntries),
 		Frames:             cfg.Frames,
 		Metrics:            cfg.Metrics,
 		Logger:             cfg.Logger,

@@ -91,10 +91,10 @@ func TestMirror_ChecksStoreAfterReadError(t *testing.T) {
 		n.add("a1", handlerFor(o.server()))
 		d := newMirrorStores(fed)
 		s := startMirrors(t, d, recorder, n, map[string][]peer.ID{"a": {"a1"}})
-		newMirror(s, "a").Suspect(errDisk) // the mirror is not open
+		newMirror(s, "a").ReportReadError(errDisk) // the mirror is not open
 		synctest.Wait()
 		wantMirrored(t, o, s.Of("a"))
-		s.Of("a").Suspect(errDisk)
+		s.Of("a").ReportReadError(errDisk)
 		advanceClock(time.Minute)
 		wantMirrored(t, o, s.Of("a"))
 		if opened, discarded := d.count("a"); opened != 2 || discarded != 0 {
@@ -102,7 +102,7 @@ func TestMirror_ChecksStoreAfterReadError(t *testing.T) {
 		}
 
 		deleteSessionRecord(t, d.stores["a"], "s20")
-		s.Of("a").Suspect(errDisk)
+		s.Of("a").ReportReadError(errDisk)
 		advanceClock(2 * time.Minute)
 		wantMirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 1 || len(recorder.refusals()) != 0 {
@@ -224,7 +224,7 @@ func TestMirror_SurvivesResourceExhaustion(t *testing.T) {
 		}
 
 		failSnapshot.Store(true)
-		s.Of("a").Suspect(errDisk)
+		s.Of("a").ReportReadError(errDisk)
 		advanceClock(2 * time.Minute)
 		wantMirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || failSnapshot.Load() {

@@ -115,8 +115,8 @@ func TestVerifier_RecordsNothingOnLaggingVoter(t *testing.T) {
 
 func TestVerifier_ExistsOnlyForImportedStore(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	r.CertifiedDay(1)
-	imported := &storedMirror{Stored: fsm.Stored{Machine: testregion.Imported(t, "a", r.Machine)}}
+	r.CertifyNextDay(1)
+	imported := &storedMirror{Stored: fsm.Stored{Machine: testregion.NewImportedMirror(t, "a", r.Machine)}}
 
 	for name, c := range map[string]struct {
 		replica MirrorReplica
@@ -134,7 +134,7 @@ func TestVerifier_ExistsOnlyForImportedStore(t *testing.T) {
 
 func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	certified := r.CertifiedDay(1).Size
+	certified := r.CertifyNextDay(1).Size
 	own := testregion.New(t, r.Fed, "b")
 	own.AdoptNewKeys("b")
 

@@ -147,12 +147,12 @@ type MirrorsConfig struct {
 	Certificate func(region string) (size int64, note []byte)
 	// Certified returns the number of a region's entries that are known to be certified. A standby with
 	// fewer entries is updated. It must not block.
-	Certified   func(region string) int64
-	Wall        func() time.Time // as in [Config], like OpenEntries
-	OpenEntries OpenEntries
-	Frames      *FrameCache
-	Metrics     prometheus.Registerer
-	Logger      *slog.Logger
+	Certified    func(region string) int64
+	Wall         func() time.Time // as in [Config], like OpenEntries
+	ParseEntries EntryParser
+	Frames       *FrameCache
+	Metrics      prometheus.Registerer
+	Logger       *slog.Logger
 
 	openStream func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor   time.Duration                                        // changed by tests

@@ -94,18 +94,18 @@ func (noState) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
 // mirrorsConfig returns a configuration that lacks only the regions, their stores and their peers.
 func mirrorsConfig(h host.Host) MirrorsConfig {
 	return MirrorsConfig{
-		Host:        h,
-		Keep:        func(string, *fsm.View) (int64, error) { return 0, nil },
-		OnExecuted:  func(string, *entry.Seal) {},
-		OnRefused:   func(*Refusal) {},
-		Connected:   func(peer.ID) bool { return true },
-		Own:         noState{},
-		Certified:   func(string) int64 { return 0 },
-		Pause:       func(string) string { return "" },
-		OnOpened:    func(string) {},
-		Wall:        time.Now,
-		OpenEntries: ParseEntries,
-		Logger:      discardLogger(),
+		Host:         h,
+		Keep:         func(string, *fsm.View) (int64, error) { return 0, nil },
+		OnExecuted:   func(string, *entry.Seal) {},
+		OnRefused:    func(*Refusal) {},
+		Connected:    func(peer.ID) bool { return true },
+		Own:          noState{},
+		Certified:    func(string) int64 { return 0 },
+		Pause:        func(string) string { return "" },
+		OnOpened:     func(string) {},
+		Wall:         time.Now,
+		ParseEntries: ParseEntries,
+		Logger:       discardLogger(),
 	}
 }
 

@@ -132,7 +132,7 @@ func TestMirrors_KeepVoterThatAnotherRegionLists(t *testing.T) {
 
 			for restart := range 10 {
 				access := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: discardLogger()})
-				if !access.Place(id).Of("a") || !slices.Contains(access.ForeignVoters("a"), id) {
+				if !access.Place(id).IsInRegion("a") || !slices.Contains(access.ForeignVoters("a"), id) {
 					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d",
 						order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
 				}
@@ -170,7 +170,7 @@ func TestMirrors_AuthorizeVotersAddedInLedger(t *testing.T) {
 		if access.Role(id) != p2p.Foreign || access.RegionOf(id) != "a" || access.Allow(id, p2p.ProtocolEntries) != nil || len(access.ForeignVoters("a")) != 4 {
 			t.Errorf("after: %v", s.Voters())
 		}
-		if got := access.Listed(id); len(got) != 1 || got[0] != "/ip4/10.0.0.9/tcp/4" {
+		if got := access.ListedAddresses(id); len(got) != 1 || got[0] != "/ip4/10.0.0.9/tcp/4" {
 			t.Errorf("its addresses: %v", got)
 		}
 		closeMirrors(t, s)

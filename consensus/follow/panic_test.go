@@ -53,7 +53,7 @@ func TestPanic_HaltsOnlyItsMirror(t *testing.T) {
 			}
 		},
 		"parsing": func(cfg *MirrorsConfig, _ *mirrorStores, hit func()) {
-			cfg.OpenEntries = func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
+			cfg.ParseEntries = func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 				if strings.Contains(string(entries[0]), `"region":"a","time"`) {
 					hit()
 				}

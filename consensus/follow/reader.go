@@ -23,7 +23,7 @@ type receivedFrame struct {
 	parseResult
 }
 
-// parseResult is the result of [OpenEntries].
+// parseResult is the result of [EntryParser].
 type parseResult struct {
 	parsed     []*entry.Entry // entries up to the first one that cannot be parsed
 	valid      int            // how many leading entries passed all checks
@@ -52,7 +52,7 @@ type frameReader struct {
 	stream   Stream
 	watchdog *watchdog // of stream
 	verify   bool      // whether to verify the signatures in entries
-	parse    OpenEntries
+	parse    EntryParser
 	frames   *FrameCache // may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
@@ -118,26 +118,26 @@ func (r *frameReader) readAndParse() *receivedFrame {
 	return received
 }
 
-// OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies
+// EntryParser parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies
 // the signatures of their envelopes. It returns how many leading entries are valid, and the error for the next one.
 // Neither arguments nor results may be changed.
-type OpenEntries func(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error)
+type EntryParser func(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error)
 
-// NewEntryParser returns the default [OpenEntries]. It caches the senders' prepared public keys across frames, because
+// NewEntryParser returns the default [EntryParser]. It caches the senders' prepared public keys across frames, because
 // most senders occur only once or twice in each frame. It is safe for concurrent use.
-func NewEntryParser() OpenEntries {
+func NewEntryParser() EntryParser {
 	verifier := pci.NewVerifier()
 	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		return parseEntries(verifier, entries, verify)
 	}
 }
 
-// ParseEntries is an [OpenEntries] that caches nothing between calls.
+// ParseEntries is an [EntryParser] that caches nothing between calls.
 func ParseEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error) {
 	return parseEntries(pci.NewVerifier(), entries, verify)
 }
 
-// parseEntries implements [OpenEntries] with the key cache in verifier.
+// parseEntries implements [EntryParser] with the key cache in verifier.
 func parseEntries(
 	verifier *pci.Verifier, entries [][]byte, verify bool,
 ) (parsed []*entry.Entry, valid int, invalidErr error) {

@@ -26,7 +26,7 @@ type sender struct {
 	task               periodic.Task
 	lastSendNanos      atomic.Int64  // when the last run that sent data began, in Unix nanoseconds
 	sentSize           atomic.Int64  // number of entries that the follower has
-	certificatePending atomic.Bool   // copy of pos.sparse.pending for [Feed.Certified]
+	certificatePending atomic.Bool   // copy of pos.sparse.pending for [Feed.NotifyCertificate]
 	immediateLimiter   *rate.Limiter // limits undelayed runs for seals and certificates; may be nil
 
 	// Owned by the task's function.

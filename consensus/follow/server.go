@@ -80,7 +80,7 @@ func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 
 // mayReadMirrors reports whether the peer belongs to this node's region.
 func (srv *Server) mayReadMirrors(from peer.ID) bool {
-	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).Of(srv.cfg.Region)
+	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).IsInRegion(srv.cfg.Region)
 }
 
 // Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks all readers and

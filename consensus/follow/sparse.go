@@ -36,7 +36,7 @@ type sparsePosition struct {
 // skipSuperseded starts at s, and skips each seal whose successor follows within supersedeMillis. It returns the seal
 // at which it stops.
 func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
-	certified, err := v.Attestation().Certified()
+	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil {
 		return nil, err
 	}

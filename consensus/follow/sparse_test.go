@@ -39,7 +39,7 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 			seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
 			advanceClock(5 * time.Millisecond)
 			o.apply(fed.Certify(seal))
-			o.feed.Certified()
+			o.feed.NotifyCertificate()
 			advanceClock(5 * time.Millisecond)
 		}
 		advanceClock(2 * frameInterval)

@@ -168,7 +168,7 @@ func TestStandby_ReopensAfterReadError(t *testing.T) {
 		s := newStandbyFixture(t, n)
 		s.certified.Store(s.origin.machine.Size())
 		advanceClock(time.Second)
-		s.mirrors.Of("a").Suspect(errors.New("a bad block"))
+		s.mirrors.Of("a").ReportReadError(errors.New("a bad block"))
 		s.origin.grow(5).seal()
 		s.certified.Store(s.origin.machine.Size())
 		advanceClock(2 * time.Second)

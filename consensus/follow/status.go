@@ -10,14 +10,14 @@ const statusErrorMax = 512
 
 // FollowerStatus describes a follower.
 type FollowerStatus struct {
-	Peer       peer.ID // the current peer, or ""
-	Votes      bool    // Peer is a voter of this region, so the signatures in its entries are not verified
-	Following  bool    // Peer has responded
-	CaughtUp   bool    // since New, the replica has had all entries of a peer at least once
-	Size       int64   // number of entries in the replica
-	Seals      int64
-	LagEntries int64 // entries that the peer has and the replica lacks
-	LagMillis  int64 // the same in log time
+	Peer        peer.ID // the current peer, or ""
+	PeerIsVoter bool    // Peer is a voter of this region, so the signatures in its entries are not verified
+	Following   bool    // Peer has responded
+	CaughtUp    bool    // since New, the replica has had all entries of a peer at least once
+	Size        int64   // number of entries in the replica
+	Seals       int64
+	LagEntries  int64 // entries that the peer has and the replica lacks
+	LagMillis   int64 // the same in log time
 	// Age is an upper bound for the time since the replica last had everything that its region had committed. It is a
 	// year if that never happened.
 	Age        time.Duration
@@ -56,7 +56,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.status.Size = f.pos.size
 	f.status.Seals = f.pos.seals
 	switch {
-	case f.status.Votes:
+	case f.status.PeerIsVoter:
 		clear(f.suspects) // a voter has confirmed the root
 	case advanced && len(f.suspects) < peersMax:
 		f.suspects[f.status.Peer] = struct{}{}

@@ -236,7 +236,7 @@ func TestStateSync_RotatesEdgeAfterStalledImport(t *testing.T) {
 	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 		o.advanceHorizon().prune()
 		oneHash, err := fsm.Query(o.machine, func(view *fsm.View) (*fsm.Batch, error) {
-			return fsm.ReadBatch(view.Ledger(), fsm.Want{First: 256, Size: o.machine.Size(), Edge: true}, 1)
+			return fsm.ReadBatch(view.Ledger(), fsm.BatchRequest{First: 256, Size: o.machine.Size(), Edge: true}, 1)
 		})
 		check.NoError(t, err)
 

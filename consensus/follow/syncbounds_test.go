@@ -49,8 +49,8 @@ func (s unreadableSnapshot) Get(key []byte) ([]byte, error) {
 
 func TestSyncBounds_RequireComparableLock(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	pruned := checkpoint.HeadOf(r.CertifiedDay(1).Checkpoint())
-	latest := checkpoint.HeadOf(r.OutliveHashes().Checkpoint())
+	pruned := checkpoint.HeadOf(r.CertifyNextDay(1).Checkpoint())
+	latest := checkpoint.HeadOf(r.PruneAllHashes().Checkpoint())
 	fork := checkpoint.TreeHead{Size: latest.Size}
 
 	st := &unreadableStore{Store: r.Store}

@@ -77,7 +77,7 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 
 // sendBatches sends the hashes and entries that an import wants, in batches that each have a proof against the
 // snapshot's root.
-func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error {
+func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.BatchRequest) error {
 	for {
 		// Open a new view for each batch, so that a slow reader never delays pruning.
 		var batch *fsm.Batch

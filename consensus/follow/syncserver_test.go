@@ -19,7 +19,7 @@ func TestServer_EnforcesAccessAndTimeoutsForStateSync(t *testing.T) {
 			return stream
 		}
 
-		for _, request := range []requestBody{{Snapshot: &filePosition{}}, {Batches: &fsm.Want{Size: 3}}} {
+		for _, request := range []requestBody{{Snapshot: &filePosition{}}, {Batches: &fsm.BatchRequest{Size: 3}}} {
 			if fr, err := readFrame(ask(request, "b")); err != nil || fr.Code != refusedRegion {
 				t.Errorf("a stranger that asks for a mirror got %+v and %v, want a refusal", fr, err)
 			}

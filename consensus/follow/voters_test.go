@@ -82,7 +82,7 @@ func TestFollower_ReturnsToVotersAfterOutage(t *testing.T) {
 				r := startFollower(t, fed, n, withNamedVoters(n))
 				advanceClock(time.Hour)
 				wantSameLedger(t, neighbor, r.replica)
-				if s := r.follower.Status(); s.Peer != "r1" || s.Votes || !slices.Equal(r.follower.Suspects(), []peer.ID{"r1"}) {
+				if s := r.follower.Status(); s.Peer != "r1" || s.PeerIsVoter || !slices.Equal(r.follower.Suspects(), []peer.ID{"r1"}) {
 					t.Fatalf("it follows %+v, suspects %v", s, r.follower.Suspects())
 				}
 				if tries := n.streamsOpened("v1"); tries < 30 || tries > 120 {
@@ -93,7 +93,7 @@ func TestFollower_ReturnsToVotersAfterOutage(t *testing.T) {
 				if !c.misled {
 					advanceClock(voterProbeMax)
 					wantSameLedger(t, honest, r.replica)
-					if s := r.follower.Status(); s.Peer != "v1" || !s.Votes || len(r.follower.Suspects()) != 0 {
+					if s := r.follower.Status(); s.Peer != "v1" || !s.PeerIsVoter || len(r.follower.Suspects()) != 0 {
 						t.Errorf("it follows %+v, suspects %v", s, r.follower.Suspects())
 					}
 					_ = r.stop()

@@ -63,8 +63,8 @@ type requestBody struct {
 	Sparse bool `cbor:"10,keyasint,omitempty"`
 
 	// State sync requests one of these instead of entries and seals.
-	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
-	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
+	Snapshot *filePosition     `cbor:"8,keyasint,omitempty"`
+	Batches  *fsm.BatchRequest `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
 }
 
 // check returns [ErrMalformed] if a field of the request is out of range.

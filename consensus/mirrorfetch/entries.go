@@ -25,7 +25,7 @@ func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 		}
 
 		size := f.machine.Size()
-		batch, err := f.fetchBatch(ctx, from, fsm.Want{From: size, First: size, Size: target.Size})
+		batch, err := f.fetchBatch(ctx, from, fsm.BatchRequest{From: size, First: size, Size: target.Size})
 		if err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 }
 
 // fetchBatch requests one batch from a server, and returns it unverified.
-func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.Want) (*fsm.Batch, error) {
+func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.BatchRequest) (*fsm.Batch, error) {
 	res, err := f.call(ctx, from, request{Batch: &want})
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries
 
 		// The machine holds only one offered document at a time, so commit the earlier entries before offering the next
 		// one.
-		digest, needsDocument := parsed[i].NeedsDocument()
+		digest, needsDocument := parsed[i].RequiredDocument()
 		if !needsDocument {
 			continue
 		}

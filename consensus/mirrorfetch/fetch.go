@@ -83,14 +83,14 @@ type State int
 
 // The states of a region.
 const (
-	Silent  State = iota // no voter responds
-	Busy                 // its voters are running, but have no capacity for the request
-	Heard                // it has responded, but has no entries that extend the ledger
-	Failed               // it refuses the request, or sends what cannot be verified
-	Ended                // it has such entries, but its approval was revoked or has expired
-	Pending              // it has such entries, and needs the approval of an operator
-	Pruned               // it has approved, but has only a snapshot instead of the next entry
-	Serving              // it has approved, and has the next entry
+	Silent        State = iota // no voter responds
+	Busy                       // its voters are running, but have no capacity for the request
+	NothingNew                 // it has responded, but has no entries that extend the ledger
+	Failed                     // it refuses the request, or sends what cannot be verified
+	ApprovalEnded              // it has such entries, but its approval was revoked or has expired
+	Pending                    // it has such entries, and needs the approval of an operator
+	Pruned                     // it has approved, but has only a snapshot instead of the next entry
+	Serving                    // it has approved, and has the next entry
 )
 
 // fetcher is one run of [Fetch]. Only one goroutine uses it.
@@ -283,9 +283,9 @@ func (f *fetcher) stateOf(s *remoteServer) (_ State, problem string) {
 	case s.offer.Version > f.lightClient.Latest().Version:
 		return Failed, "it claims a later federation document, which cannot be verified"
 	case !f.hasLongerCertificate(s) || f.result.Forked:
-		return Heard, ""
+		return NothingNew, ""
 	case s.offer.Approval == approvalEnded:
-		return Ended, ""
+		return ApprovalEnded, ""
 	case !f.hasNextEntry(s) && f.cfg.Replace == nil:
 		return Failed, "peer has pruned the next entry, and a voter cannot continue from a snapshot: recover from a " +
 			"backup instead"

@@ -19,7 +19,7 @@ import (
 
 func TestFetch_WaitsOnlyForMissingEntriesAndSilentRegions(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
 
 		result, took := d.fetch(d.config())
@@ -35,7 +35,7 @@ func TestFetch_WaitsOnlyForMissingEntriesAndSilentRegions(t *testing.T) {
 		}
 
 		had := d.machine.Size()
-		lost := d.origin.CertifiedDay(2)
+		lost := d.origin.CertifyNextDay(2)
 		result, took = d.fetch(d.config())
 		isReported := result.Entries == had && result.Attested == lost.Size && result.stateOf("b") == Pending
 		if !isReported || took < testWait || d.others["b"].countApprovalRequests() == 0 {
@@ -67,7 +67,7 @@ func (busyStream) Read([]byte) (int, error) {
 
 func TestFetch_WaitsForBusyRegion(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
 
 		// As with --join, the operator names the voter.
@@ -85,16 +85,16 @@ func TestFetch_WaitsForBusyRegion(t *testing.T) {
 // The document has changed twice since the backup, b lags, and the mirrors end with entries that are not attested.
 func TestFetch_ReachesLongestCertificate(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.others["b"].mirror = d.copyOfOrigin()
 
 		for _, region := range []*testregion.Region{d.origin, d.others["c"].Region, d.others["d"].Region} {
 			region.Adopt(changeRules)
 			region.Adopt(changeRules)
 		}
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.appendUncertified()
 
 		d.others["b"].approve(d.key, "a")
@@ -114,7 +114,7 @@ func TestFetch_ReachesLongestCertificate(t *testing.T) {
 // A mirror records a certificate only with the next frame, which a dead origin never sends.
 func TestFetch_UsesCertificateThatNoMirrorRecorded(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
 		d.appendUncertified()
 		seal := d.origin.Seal()
@@ -158,7 +158,7 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 			size := d.machine.Size()
 			check.NoError(d.t, fork.Machine.ApplyEntries(check.Must(d.origin.View().Ledger().Entries(1, size, math.MaxInt))))
 			fork.Now = d.origin.Now
-			fork.CertifiedDay(20)
+			fork.CertifyNextDay(20)
 			entries := check.Must(fork.View().Ledger().Entries(size, math.MaxInt64, math.MaxInt))
 			return func(_ context.Context, _ *request, res *response) {
 				res.Batch.Entries = entries[:min(len(entries), len(res.Batch.Entries))]
@@ -186,18 +186,18 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 		}),
 		"the certificate of another region": offering(func(d *recoveryFixture) []byte {
 			other := testregion.NewShortHistory(d.t, "b")
-			return other.Certify(other.CertifiedDay(30))
+			return other.Certify(other.CertifyNextDay(30))
 		}),
 	} {
 		t.Run(name, func(t *testing.T) {
 			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-				d.origin.CertifiedDay(2)
+				d.origin.CertifyNextDay(2)
 				d.backUp()
-				d.origin.CertifiedDay(2)
+				d.origin.CertifyNextDay(2)
 				for _, region := range []*testregion.Region{d.origin, d.others["b"].Region, d.others["c"].Region} {
 					region.Adopt(changeRules)
 				}
-				d.origin.CertifiedDay(2)
+				d.origin.CertifyNextDay(2)
 
 				d.others["b"].tamper = prepare(d)
 				d.others["b"].approve(d.key, "a")

@@ -106,7 +106,7 @@ func newMirrorHolder(t testing.TB, name string, mirror *fsm.Machine) *mirrorHold
 		Vouch:       vouchers.Vouch,
 		Voters:      func() []string { return nil },
 		Wall:        func() time.Time { return time.UnixMilli(h.Now) },
-		OnRequest: func(string, federation.Key) {
+		OnApprovalNeeded: func(string, federation.Key) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.approvalRequests++
@@ -263,9 +263,9 @@ func addressOf(fed *fsmtest.Federation, region string) string {
 // growAndPrune lets days pass, and prunes the origin's ledger so that it begins after the backup. The regions b and d
 // get a snapshot, and c keeps a complete copy.
 func (d *recoveryFixture) growAndPrune(days int) {
-	d.origin.CertifiedDay(ledger.TileWidth)
+	d.origin.CertifyNextDay(ledger.TileWidth)
 	for range days {
-		d.origin.CertifiedDay(1)
+		d.origin.CertifyNextDay(1)
 	}
 	d.others["c"].mirror = d.copyOfOrigin()
 

@@ -45,10 +45,10 @@ type Server struct {
 	Vouch func(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error)
 	// Voters returns the multiaddrs of this region's other voters, with /p2p/ID.
 	Voters func() []string
-	// OnRequest is called whenever a recovery lacks entries that this node has, and needs an approval. An operator of
-	// the origin has signed for its key.
-	OnRequest func(origin string, key federation.Key)
-	Wall      func() time.Time
+	// OnApprovalNeeded is called whenever a recovery lacks entries that this node has, and needs an approval. An
+	// operator of the origin has signed for its key.
+	OnApprovalNeeded func(origin string, key federation.Key)
+	Wall             func() time.Time
 }
 
 // serverLimits returns the size, concurrency and rate limits of a [Server].
@@ -158,7 +158,7 @@ func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.
 
 // buildOffer describes this node's mirror of origin to the recovery that has this key and whose ledger ends at head. If
 // the mirror can extend that ledger and the operators have not decided yet, it asks them for an approval with
-// OnRequest.
+// OnApprovalNeeded.
 func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.TreeHead) offer {
 	latestSize, latest := s.Certificate(origin)
 	offered := offer{
@@ -186,7 +186,7 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 
 	isForked := len(offered.Proof) > 0 && offered.Root != head.Root
 	if served.Size > head.Size && !isForked && offered.Approval == approvalNone {
-		s.OnRequest(origin, key)
+		s.OnApprovalNeeded(origin, key)
 	}
 	return offered
 }

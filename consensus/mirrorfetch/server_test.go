@@ -19,7 +19,7 @@ import (
 
 func TestServer_ServesOnlyApprovedRecovery(t *testing.T) {
 	origin := testregion.NewShortHistory(t, "a")
-	seal := origin.CertifiedDay(3)
+	seal := origin.CertifyNextDay(3)
 	operators := origin.Fed.Operators
 	key := fsmtest.Key("recovery")
 	recoveryKey := fsmtest.Key("recovery key of a")
@@ -74,7 +74,7 @@ func TestServer_ServesOnlyApprovedRecovery(t *testing.T) {
 			check.NoError(t, err)
 
 			for _, req := range []request{
-				{Batch: &fsm.Want{Size: seal.Size}},
+				{Batch: &fsm.BatchRequest{Size: seal.Size}},
 				{Document: &seal.DocumentDigest},
 				{Snapshot: &filePosition{Size: seal.Size}},
 			} {
@@ -113,7 +113,7 @@ func TestApproval_RequiresRegionAndExpiry(t *testing.T) {
 // FuzzRequest checks that no request with a valid credential, but without an approval, gets entries.
 func FuzzRequest(f *testing.F) {
 	origin := testregion.NewShortHistory(f, "a")
-	seal := origin.CertifiedDay(3)
+	seal := origin.CertifyNextDay(3)
 	b := newMirrorHolder(f, "b", origin.Machine)
 	approved := fsmtest.Key("approved")
 	b.approve(approved, "a")
@@ -123,7 +123,7 @@ func FuzzRequest(f *testing.F) {
 		request{LedgerHead: &checkpoint.TreeHead{Size: -1}},
 		request{Adoption: 2},
 		request{Voucher: &voucherRequest{Version: 1, Checkpoint: seal.Body()}},
-		request{Batch: &fsm.Want{From: 1, First: 2, Size: seal.Size, Edge: true}},
+		request{Batch: &fsm.BatchRequest{From: 1, First: 2, Size: seal.Size, Edge: true}},
 		request{Document: &seal.DocumentDigest},
 		request{Snapshot: &filePosition{Size: seal.Size, Offset: -1}},
 	)

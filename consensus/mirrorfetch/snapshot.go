@@ -226,13 +226,13 @@ func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.
 // That is all that can be compared once the hashes are pruned. The certified state takes nothing from the current
 // ledger but the attachments of these entries, because a node serves no attachment without its entry.
 func compareKeptEntries(current, imported *fsm.View, size int64) error {
-	return imported.KeptBetween(0, size, func(kept *entry.Entry) error {
-		want, err := imported.EntryText(kept.Index)
+	return imported.PermanentEntriesBetween(0, size, func(kept *entry.Entry) error {
+		want, err := imported.EntryBytes(kept.Index)
 		if err != nil {
 			return err
 		}
 
-		got, err := current.EntryText(kept.Index)
+		got, err := current.EntryBytes(kept.Index)
 		if err != nil && !errors.Is(err, merkle.ErrPruned) {
 			return localError{err}
 		}

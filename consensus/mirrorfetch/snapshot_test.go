@@ -49,10 +49,10 @@ func TestFetch_RecoversFromPrunedMirrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-				had := d.origin.CertifiedDay(2).Size
+				had := d.origin.CertifyNextDay(2).Size
 				d.backUp()
 				d.growAndPrune(test.days)
-				seal := d.origin.CertifiedDay(1)
+				seal := d.origin.CertifyNextDay(1)
 				d.catchUpMirror(d.others["c"].mirror, seal)
 				d.others["b"].approve(d.key, "a")
 
@@ -81,7 +81,7 @@ func TestFetch_DetectsOldForkByKeptEntries(t *testing.T) {
 		d.others["b"].approve(d.key, "a")
 
 		d.origin = testregion.NewShortHistory(t, "a")
-		had := d.origin.CertifiedDay(2).Size
+		had := d.origin.CertifyNextDay(2).Size
 		d.backUp()
 		for _, name := range []string{"c", "d"} {
 			check.NoError(t, d.others[name].host.Close())
@@ -96,7 +96,7 @@ func TestFetch_DetectsOldForkByKeptEntries(t *testing.T) {
 
 func TestFetch_ExplainsThatVoterCannotUseSnapshot(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		had := d.origin.CertifiedDay(2).Size
+		had := d.origin.CertifyNextDay(2).Size
 		d.backUp()
 		d.growAndPrune(4)
 		d.others["b"].approve(d.key, "a")

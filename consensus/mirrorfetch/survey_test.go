@@ -15,9 +15,9 @@ import (
 // All voters of b were replaced, and the operator knows only a read replica there.
 func TestFetch_DiscoversUnlistedVoters(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 
 		b := d.others["b"]
 		b.approve(d.key, "a")
@@ -52,12 +52,12 @@ func TestFetch_ReportsForkAndKeepsLedger(t *testing.T) {
 	for name, sessions := range map[string]int{"shorter": 1, "longer": 20} {
 		t.Run(name, func(t *testing.T) {
 			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-				d.origin.CertifiedDay(12)
+				d.origin.CertifyNextDay(12)
 
 				// The origin is now a reverted copy, and the mirrors keep the true ledger.
 				d.origin = testregion.NewShortHistory(t, "a")
 				d.origin.Session("mallory", "s")
-				had := d.origin.CertifiedDay(sessions).Size
+				had := d.origin.CertifyNextDay(sessions).Size
 				d.backUp()
 				for _, name := range []string{"c", "d"} {
 					check.NoError(t, d.others[name].host.Close())
@@ -75,15 +75,15 @@ func TestFetch_ReportsForkAndKeepsLedger(t *testing.T) {
 // The regions change keys while a is down, so its last certificate has no quorum of active keys.
 func TestFetch_RequiresVouchersForRetiredCertificate(t *testing.T) {
 	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		d.backUp()
-		d.origin.CertifiedDay(2)
+		d.origin.CertifyNextDay(2)
 		honest := d.copyOfOrigin()
 
 		// Region b has the retired keys, and certifies a longer ledger with them.
 		d.others["c"].mirror = honest
 		d.others["d"].mirror = honest
-		forged := d.origin.CertifiedDay(5)
+		forged := d.origin.CertifyNextDay(5)
 		for _, other := range d.others {
 			other.AdoptNewKeys("d")
 			other.approve(d.key, "a")

@@ -80,9 +80,9 @@ type request struct {
 	Voucher    *voucherRequest      `cbor:"4,keyasint,omitempty"`
 
 	// These need an approval.
-	Batch    *fsm.Want     `cbor:"5,keyasint,omitempty"`
-	Document *[32]byte     `cbor:"6,keyasint,omitempty"` // digest of a document that an entry names
-	Snapshot *filePosition `cbor:"7,keyasint,omitempty"`
+	Batch    *fsm.BatchRequest `cbor:"5,keyasint,omitempty"`
+	Document *[32]byte         `cbor:"6,keyasint,omitempty"` // digest of a document that an entry names
+	Snapshot *filePosition     `cbor:"7,keyasint,omitempty"`
 }
 
 type voucherRequest struct {

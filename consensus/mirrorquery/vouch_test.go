@@ -23,7 +23,7 @@ func withOtherState(point *checkpoint.Checkpoint) *checkpoint.Checkpoint {
 
 func TestVouch_CoversOnlyStatesThatRegionVerified(t *testing.T) {
 	v := newTestVoter(t)
-	own := v.own.CertifiedDay(1).Checkpoint()
+	own := v.own.CertifyNextDay(1).Checkpoint()
 	v.own.AdoptNewKeys("d")
 	v.own.AdoptNewKeys("d")
 
@@ -57,7 +57,7 @@ func TestVouch_ExpiresAfterTwoKeyChanges(t *testing.T) {
 		v.wantVoucher(t, "the imported state "+when, imported, want)
 	}
 
-	v.mirror = testregion.Imported(t, "b", v.mirror)
+	v.mirror = testregion.NewImportedMirror(t, "b", v.mirror)
 	wantBoth("before either is verified", noVoucher)
 
 	v.vote(t, voted)

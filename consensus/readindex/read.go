@@ -63,9 +63,9 @@ type Reader struct {
 	Voters       func() []peer.ID // the other voters
 	NearestVoter func() peer.ID   // "" if none is known
 
-	CanCatchUp func() error     // returns an error if no node would send entries to this one
-	Expect     func(size int64) // is called with the leader's size before the reader waits for it
-	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
+	CanCatchUp   func() error     // returns an error if no node would send entries to this one
+	Expect       func(size int64) // is called with the leader's size before the reader waits for it
+	OnDivergence func(error)      // is called with each ErrLedgerDiffers
 
 	lastResponder atomic.Value // peer.ID of the voter that returned the last read index
 }
@@ -146,11 +146,12 @@ func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	return nil
 }
 
-// reportDivergence builds the [ErrLedgerDiffers] for two conflicting prefixes, passes it to OnDiffers, and returns it.
+// reportDivergence builds the [ErrLedgerDiffers] for two conflicting prefixes, passes it to OnDivergence, and returns
+// it.
 func (r *Reader) reportDivergence(local, want Prefix) error {
 	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x",
 		ErrLedgerDiffers, local.Size, want.Size, want.Root, local.Root)
-	r.OnDiffers(err)
+	r.OnDivergence(err)
 	return err
 }
 

@@ -64,7 +64,7 @@ func newReadReplicaReader(t *testing.T, own, regionState *fsm.Machine) *Reader {
 		Host: nodes[3].Host, State: own, Feed: follow.NewFeed(own.Size()),
 		Raft: func() Raft { return nil }, Leader: func() peer.ID { return "" },
 		Voters: func() []peer.ID { return []peer.ID{nodes[1].ID()} }, NearestVoter: nodes[1].ID,
-		CanCatchUp: func() error { return nil }, Expect: func(int64) {}, OnDiffers: func(error) {},
+		CanCatchUp: func() error { return nil }, Expect: func(int64) {}, OnDivergence: func(error) {},
 	}
 }
 
@@ -81,7 +81,7 @@ func TestReader_DetectsDivergedReadReplica(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newReadReplicaReader(t, newLedger(t, c.agents...), newLedger(t, "alice"))
 				var reported error
-				r.OnDiffers = func(err error) { reported = err }
+				r.OnDivergence = func(err error) { reported = err }
 				v, err := r.View(t.Context())
 				if err == nil {
 					err = v.Close()
@@ -112,12 +112,12 @@ func TestReader_FailsWhileReadReplicaLags(t *testing.T) {
 func TestReader_ReportsPrunedPrefixOnlyAsPruned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		voters := testregion.NewShortHistory(t, "a")
-		voters.CertifiedDay(2)
+		voters.CertifyNextDay(2)
 		old := voters.View()
-		voters.OutliveHashes()
+		voters.PruneAllHashes()
 
 		r := newReadReplicaReader(t, voters.Machine, voters.Machine)
-		r.OnDiffers = func(err error) { t.Errorf("reported a difference: %v", err) }
+		r.OnDivergence = func(err error) { t.Errorf("reported a difference: %v", err) }
 		if err := r.Confirm(t.Context(), old); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, ErrNoLeader) {
 			t.Errorf("confirming a ledger that is older than the voters' hashes: %v, want only ErrPruned", err)
 		}

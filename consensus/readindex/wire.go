@@ -37,12 +37,12 @@ type request struct {
 }
 
 type response struct {
-	Total    int64  `cbor:"1,keyasint"`           // size of the whole ledger
-	Answered bool   `cbor:"2,keyasint"`           // by the leader, or by any voter for a stale read
-	Leader   string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
-	Size     int64  `cbor:"4,keyasint,omitempty"`
-	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
-	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the root of the requested size was pruned
+	Total     int64  `cbor:"1,keyasint"`           // size of the whole ledger
+	HasResult bool   `cbor:"2,keyasint"`           // by the leader, or by any voter for a stale read
+	Leader    string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
+	Size      int64  `cbor:"4,keyasint,omitempty"`
+	Root      []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
+	Pruned    bool   `cbor:"6,keyasint,omitempty"` // the root of the requested size was pruned
 }
 
 // Serve handles the read requests of other nodes. raft returns this node's Raft, or nil while the node is a read
@@ -57,7 +57,7 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	}
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 		res, err := handleRequest(ctx, raft(), req)
-		if err == nil && !res.Answered && req.Relay {
+		if err == nil && !res.HasResult && req.Relay {
 			res = relayToLeader(ctx, h, req, res)
 		}
 		return res, err
@@ -106,12 +106,12 @@ func handleRequest(ctx context.Context, raft Raft, req *request) (*response, err
 
 	p, err := readLocalPrefix(ctx, raft, req)
 	if errors.Is(err, merkle.ErrPruned) {
-		return &response{Answered: true, Pruned: true}, nil
+		return &response{HasResult: true, Pruned: true}, nil
 	}
 	if err != nil {
 		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // without a result, the caller tries the leader
 	}
-	return &response{Total: p.Total, Answered: true, Size: p.Size, Root: p.Root[:]}, nil
+	return &response{Total: p.Total, HasResult: true, Size: p.Size, Root: p.Root[:]}, nil
 }
 
 // readLocalPrefix reads the requested prefix from this voter's state. The read is linearizable and works only on the
@@ -152,7 +152,7 @@ func (r *Reader) requestPrefix(ctx context.Context, to peer.ID, req *request) (p
 	if err := p2p.Call(ctx, r.Host, to, p2p.ProtocolRead, req, &res); err != nil {
 		return p, "", err
 	}
-	if !res.Answered {
+	if !res.HasResult {
 		return p, res.Leader, fmt.Errorf("%v is not the leader", to)
 	}
 	if res.Pruned && req.Size > 0 {

@@ -90,13 +90,13 @@ func (r *Region) storeAttachments(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.attachmentLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns the attachments of the ledger entries from first to last, as [attachmentstore.Store.From]
-// does. It returns ErrClosed before Raft runs.
+// AttachmentsFrom returns the attachments of the ledger entries from first to last, as
+// [attachmentstore.Store.ReadRange] does. It returns ErrClosed before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
 	}
-	return r.attachmentLog.Attachments.From(first, last, bytesMax)
+	return r.attachmentLog.Attachments.ReadRange(first, last, bytesMax)
 }
 
 // CountAttachments returns what an erasure would cover on this voter; see [attachmentstore.Store.Count].
@@ -121,11 +121,11 @@ func (r *Region) awaitAttachments() error {
 }
 
 // AttachmentsArrived returns the lowest ledger entry that has received an attachment since the last call; see
-// [attachmentstore.Store.Arrived]. It returns 0 before Raft runs.
+// [attachmentstore.Store.TakeLowestArrived]. It returns 0 before Raft runs.
 func (r *Region) AttachmentsArrived() int64 {
 	select {
 	case <-r.raftStarted:
-		return r.attachmentLog.Attachments.Arrived()
+		return r.attachmentLog.Attachments.TakeLowestArrived()
 	default:
 		return 0
 	}
@@ -169,7 +169,7 @@ func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	}
 }
 
-// keptEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.KeptEntries].
+// keptEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.PermanentEntries].
 func (r *Region) keptEntries() (map[int64]bool, error) {
 	kept := map[int64]bool{}
 	err := r.replica.withState(func(state StateMachine) error {
@@ -178,7 +178,7 @@ func (r *Region) keptEntries() (map[int64]bool, error) {
 			return err
 		}
 
-		err = view.KeptEntries(func(e *entry.Entry) error {
+		err = view.PermanentEntries(func(e *entry.Entry) error {
 			kept[e.Index] = true
 			return nil
 		})

@@ -37,10 +37,10 @@ type Phase uint8
 
 // The phases, in their order.
 const (
-	PhaseUnknown   Phase = iota // no store, or not checked yet
-	PhaseBootstrap              // the bootstrap file exists; the voter has never voted
-	PhaseStarted                // Raft runs; the log has no commands
-	PhasePast                   // the log or the state has commands
+	PhaseUnknown     Phase = iota // no store, or not checked yet
+	PhaseBootstrap                // the bootstrap file exists; the voter has never voted
+	PhaseStarted                  // Raft runs; the log has no commands
+	PhaseHasCommands              // the log or the state has commands
 )
 
 // addedMarker is the content of the marker files "added" and "senders".
@@ -128,7 +128,7 @@ func (r *Region) prepareDataDir(ctx context.Context) error {
 		return err
 	}
 	if stored.hasCommands {
-		r.setPhase(PhasePast)
+		r.setPhase(PhaseHasCommands)
 	}
 
 	hasBootstrapFile, err := exists(r.path(BootstrapName))
@@ -240,7 +240,7 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 // onStored is called after entries or a received snapshot were stored. hasCommands says whether they include a command.
 func (r *Region) onStored(hasCommands bool) {
 	if hasCommands {
-		r.setPhase(PhasePast)
+		r.setPhase(PhaseHasCommands)
 	}
 
 	// The node may vote from now on. If it lost its store later, the marker file would let it start as if it were new.
@@ -332,7 +332,7 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 			switch {
 			case err != nil:
 				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
-			case peer.Phase == PhasePast && minPhase == PhaseBootstrap:
+			case peer.Phase == PhaseHasCommands && minPhase == PhaseBootstrap:
 				// No command is proposed until every bootstrap voter has deleted its bootstrap file. So this data
 				// directory was restored or recreated, and has forgotten its votes (docs/design/decisions/0007).
 				return &ClaimError{By: id, Err: fmt.Errorf(
@@ -363,7 +363,7 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 func (r *Region) queryPeer(ctx context.Context, id raft.ServerID, timeout time.Duration) (Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return r.cfg.AskPeer(ctx, id)
+	return r.cfg.QueryPeer(ctx, id)
 }
 
 // path returns the path of a file in the data directory.

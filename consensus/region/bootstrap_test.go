@@ -57,7 +57,7 @@ func TestBootstrap_WaitsForAllVoters(t *testing.T) {
 			if there, _ := exists(filepath.Join(n.dataDir, BootstrapName)); there {
 				t.Errorf("%s still has its bootstrap file", n.id)
 			}
-			if p := n.current().Phase(); p != PhasePast {
+			if p := n.current().Phase(); p != PhaseHasCommands {
 				t.Errorf("%s is %v", n.id, p)
 			}
 		}

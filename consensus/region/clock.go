@@ -48,7 +48,9 @@ func MedianClock(offsets []time.Duration) time.Duration {
 type clockSample struct{ monotonic, wall time.Time }
 
 // sampleClock reads both clocks. Round(0) strips the monotonic reading, which would hide a jump of the wall clock.
-func (r *Region) sampleClock() clockSample { return clockSample{time.Now(), r.cfg.Wall().Round(0)} }
+func (r *Region) sampleClock() clockSample {
+	return clockSample{time.Now(), r.cfg.WallClock().Round(0)}
+}
 
 // jumpUntil returns how far the wall clock has jumped forward, relative to the monotonic clock, between this sample and
 // a later one.
@@ -102,8 +104,8 @@ func (r *Region) queryClocks(ctx context.Context) []peerClock {
 // too slowly for a precise measurement.
 func (r *Region) queryClock(ctx context.Context, id raft.ServerID) *peerClock {
 	start := time.Now()
-	wall := r.cfg.Wall()
-	peer, err := r.cfg.AskPeer(ctx, id)
+	wall := r.cfg.WallClock()
+	peer, err := r.cfg.QueryPeer(ctx, id)
 	roundTrip := time.Since(start)
 	if err != nil || roundTrip > clockTimeout {
 		r.cfg.Logger.Debug("a voter did not report its clock", "peer", string(id), "error", err)
@@ -154,7 +156,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 
 // describeClocks formats the current time of this node and of the other voters for an error message.
 func (r *Region) describeClocks(clocks []peerClock) string {
-	now := r.cfg.Wall()
+	now := r.cfg.WallClock()
 	text := "local time is " + now.UTC().Format(time.RFC3339)
 	for _, c := range clocks {
 		text += fmt.Sprintf(", on %s %s", c.id, now.Add(c.offset).UTC().Format(time.RFC3339))

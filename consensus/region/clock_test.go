@@ -54,9 +54,9 @@ func TestClockSample_MeasuresJump(t *testing.T) {
 func withSkewedClocks(c **cluster) func(id raft.ServerID, cfg *Config) {
 	wall := func(id raft.ServerID) time.Time { return time.Now().Add(time.Duration((*c).nodes[id].skew.Load())) }
 	return func(id raft.ServerID, cfg *Config) {
-		cfg.Wall = func() time.Time { return wall(id) }
-		ask := cfg.AskPeer
-		cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
+		cfg.WallClock = func() time.Time { return wall(id) }
+		ask := cfg.QueryPeer
+		cfg.QueryPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 			peer, err := ask(ctx, of)
 			peer.ClockMillis = wall(of).UnixMilli()
 			return peer, err

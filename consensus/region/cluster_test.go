@@ -62,10 +62,10 @@ func (c *cluster) newNode(id raft.ServerID) *node {
 
 // setNoopCallbacks sets the callbacks that few tests need.
 func (c *Config) setNoopCallbacks() {
-	c.Logger, c.Wall = slog.New(slog.DiscardHandler), time.Now
+	c.Logger, c.WallClock = slog.New(slog.DiscardHandler), time.Now
 	c.KnownVoter = func(raft.ServerID) bool { return false }
 	c.MayVote = func(context.Context, uint64) (LogPosition, error) { return LogPosition{}, nil }
-	c.PeerText = func(id raft.ServerID) string { return string(id) }
+	c.DescribePeer = func(id raft.ServerID) string { return string(id) }
 	c.OnFailure, c.OnApplied = func(error) {}, func(uint64, *fsm.Result) {}
 	c.Hooks = Hooks{
 		RPCRefused: func(raft.ServerID, error) {},
@@ -94,7 +94,7 @@ func (c *cluster) config(n *node) Config {
 		OpenLog: func(dir string) (LogBacking, error) {
 			return n.log, os.MkdirAll(dir, dirMode)
 		},
-		AskPeer: func(ctx context.Context, id raft.ServerID) (Peer, error) {
+		QueryPeer: func(ctx context.Context, id raft.ServerID) (Peer, error) {
 			peer, err := c.reachPeer(ctx, n.id, id)
 			if err != nil {
 				return Peer{}, err

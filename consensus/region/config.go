@@ -31,9 +31,9 @@ type Config struct {
 	// OpenLog opens the Raft store in a directory; bolt and a write-ahead log.
 	OpenLog func(dir string) (LogBacking, error)
 
-	// AskPeer queries the status of another voter.
-	AskPeer func(ctx context.Context, id raft.ServerID) (Peer, error)
-	Wall    func() time.Time // reads the wall clock, which timestamps Raft entries
+	// QueryPeer queries the status of another voter.
+	QueryPeer func(ctx context.Context, id raft.ServerID) (Peer, error)
+	WallClock func() time.Time // reads the wall clock, which timestamps Raft entries
 
 	// KnownVoter reports whether a source other than Raft's configuration shows that a peer is a voter. Such a peer may
 	// send entries and snapshots, and request votes. A lagging voter's configuration may not list the current leader
@@ -79,9 +79,9 @@ type Config struct {
 	SealGap func() time.Duration
 
 	Logger *slog.Logger
-	// PeerText describes a voter in log messages, for example with its name and address. Raft's goroutines do not
+	// DescribePeer describes a voter in log messages, for example with its name and address. Raft's goroutines do not
 	// call it.
-	PeerText func(id raft.ServerID) string
+	DescribePeer func(id raft.ServerID) string
 	// OnFailure is called once in its own goroutine when the replica stops. It must not call Close, which waits for
 	// it.
 	OnFailure func(error)

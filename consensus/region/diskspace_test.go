@@ -150,8 +150,8 @@ func TestLowDisk_TransfersToVoterWithSpace(t *testing.T) {
 				return DiskSpace{1 << 40, 1 << 40}, nil
 			}
 
-			ask := cfg.AskPeer
-			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
+			ask := cfg.QueryPeer
+			cfg.QueryPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				peer, err := ask(ctx, of)
 				_, peer.DiskLow = low.Load(of)
 				return peer, err
@@ -193,8 +193,8 @@ func TestLowDisk_SkipsUnresponsiveVoter(t *testing.T) {
 				return DiskSpace{1 << 40, 1 << 40}, nil
 			}
 
-			ask := cfg.AskPeer
-			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
+			ask := cfg.QueryPeer
+			cfg.QueryPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				if silent.Load() == of {
 					<-ctx.Done()
 					return Peer{}, ctx.Err()

@@ -105,7 +105,7 @@ func (r *Region) findFasterVoter(ctx context.Context, ownWriteTime time.Duration
 		}
 
 		// A voter with a skewed clock would transfer leadership back.
-		clockIsRight := time.UnixMilli(peer.ClockMillis).Sub(r.cfg.Wall()).Abs() <= ClockOffMax
+		clockIsRight := time.UnixMilli(peer.ClockMillis).Sub(r.cfg.WallClock()).Abs() <= ClockOffMax
 		isUpToDate := r.Acknowledged(id)+maxAppendEntries >= r.replica.appliedIndex.Load()
 		if clockIsRight && isUpToDate {
 			return id, true

@@ -65,7 +65,7 @@ func TestErasure_RemovesAttachmentFromEveryDisk(t *testing.T) {
 		})
 		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
 			records, _, err := n.current().AttachmentsFrom(entry, entry, 1)
-			if got := fmt.Sprint(records); err != nil || (want == "") != (len(records) == 0) || want != "" && records[0].Text.Text != want {
+			if got := fmt.Sprint(records); err != nil || (want == "") != (len(records) == 0) || want != "" && records[0].Attachment.Text != want {
 				t.Errorf("%s has the attachments %s of entry %d, want %q: %v", n.id, got, entry, want, err)
 			}
 		}

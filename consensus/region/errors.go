@@ -33,7 +33,7 @@ var (
 	// ErrFailed is wrapped by every error of a replica that has stopped; [Region.Failed] returns the reason.
 	ErrFailed = errors.New("this replica has stopped")
 
-	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [OlderCopy].
+	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [NewOlderCopyError].
 	ErrOlderCopy = errors.New("this disk was rolled back to an older copy")
 
 	// ErrLeaderLacksEntries is returned if a leader's log lacks Raft entries that this voter has applied.
@@ -47,9 +47,9 @@ var (
 	errSnapshotStream      = errors.New("bad snapshot stream")
 )
 
-// OlderCopy returns the [*ClaimError] for a voter that runs from an older copy of its disk: its log ends at index last,
-// but a peer claims that it acknowledged a later entry. peerName describes that peer in the message.
-func OlderCopy(last, acknowledged uint64, peer raft.ServerID, peerName string) error {
+// NewOlderCopyError returns the [*ClaimError] for a voter that runs from an older copy of its disk: its log ends at
+// index last, but a peer claims that it acknowledged a later entry. peerName describes that peer in the message.
+func NewOlderCopyError(last, acknowledged uint64, peer raft.ServerID, peerName string) error {
 	return &ClaimError{By: peer, Err: fmt.Errorf(
 		"%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost its record of "+
 			"past votes and must not vote again: replace it with `bizra invite voter --replace NAME`",

@@ -79,7 +79,7 @@ func (t *transport) pauseUntilAppend(to *peerTransport, last uint64) (appended b
 	defer cancel()
 
 	select {
-	case <-t.cfg.LogGrown(last):
+	case <-t.cfg.AppendedAfter(last):
 		return true
 	case <-to.heartbeatFailed:
 	case <-to.done:

@@ -19,7 +19,7 @@ func (r *Region) watchLeadership() {
 
 	changes := r.raft.Load().LeaderCh()
 	unresponsive := &unresponsiveVoters{
-		logger: r.cfg.Logger, describe: r.cfg.PeerText, outages: map[raft.ServerID]outage{},
+		logger: r.cfg.Logger, describe: r.cfg.DescribePeer, outages: map[raft.ServerID]outage{},
 	}
 	observations, stopObserving := observeHeartbeats(r.raft.Load())
 	defer stopObserving()

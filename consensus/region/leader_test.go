@@ -104,8 +104,8 @@ func TestLeader_TransfersElsewhereIfBestClockLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
 		c = newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
-			ask := cfg.AskPeer
-			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
+			ask := cfg.QueryPeer
+			cfg.QueryPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				if c.net.reachable(id, of) {
 					return ask(ctx, of)
 				}

@@ -117,7 +117,7 @@ type logStore struct {
 	trailingEntries, trailingBytes uint64
 	// slowestFollower returns the first index that a responsive follower needs, or 0.
 	slowestFollower func() uint64
-	// noTrailing is set during [Region.CutLog]. The log then keeps only what other voters need.
+	// noTrailing is set during [Region.CompactLog]. The log then keeps only what other voters need.
 	noTrailing atomic.Bool
 	// onStored is called after entries were stored. Its argument says whether one of them is a command.
 	onStored func(commands bool)

@@ -424,7 +424,7 @@ func TestCompaction_OnDemandLeavesNoOldEntries(t *testing.T) {
 		}
 
 		<-time.After(2 * catchUpIdleMax)
-		check.NoError(t, leader.current().CutLog(t.Context()))
+		check.NoError(t, leader.current().CompactLog(t.Context()))
 		if first, last, err := logRange(leader.current().logs); err != nil || first != last {
 			t.Errorf("the log has the entries %d to %d, want only the last: %v", first, last, err)
 		}

@@ -47,7 +47,7 @@ func (r *Region) supportsCandidate(last LogPosition) bool {
 // maskUnsupportedCandidate rewrites a vote request to show an empty log if this voter does not support its candidate;
 // see [Region.supportsCandidate]. Raft then denies the vote, which is always safe.
 func (t *transport) maskUnsupportedCandidate(lastTerm, lastIndex *uint64) {
-	if t.cfg.MayLead != nil && !t.cfg.MayLead(LogPosition{Term: *lastTerm, Index: *lastIndex}) {
+	if t.cfg.SupportsCandidate != nil && !t.cfg.SupportsCandidate(LogPosition{Term: *lastTerm, Index: *lastIndex}) {
 		*lastTerm = 0
 		*lastIndex = 0
 	}
@@ -71,7 +71,7 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries
 			reason := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
 				"from older copies of their disks, so some acknowledged proofs may exist only on this disk. Stop "+
 				"the other voters and run `bizra region recover` on this data directory",
-				ErrLeaderLacksEntries, r.cfg.PeerText(leader), applied.Index)
+				ErrLeaderLacksEntries, r.cfg.DescribePeer(leader), applied.Index)
 			err := &ClaimError{By: leader, Err: reason}
 			r.fail(err)
 			return err

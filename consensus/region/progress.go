@@ -171,7 +171,7 @@ func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) er
 		return nil
 	}
 
-	err := OlderCopy(last, acknowledged, leader, r.cfg.PeerText(leader))
+	err := NewOlderCopyError(last, acknowledged, leader, r.cfg.DescribePeer(leader))
 	r.fail(err)
 	return err
 }

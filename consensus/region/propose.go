@@ -255,7 +255,7 @@ func (g *proposalGate) set(err error, held chan struct{}) {
 // RaiseVersion commits the command that activates the next state version. A voter whose binary does not support that
 // version then stops, so the caller must check all voters first. program is this node's release.
 func (r *Region) RaiseVersion(version int64, program string) error {
-	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaise(stamp, version, program) })
+	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaiseVersion(stamp, version, program) })
 }
 
 // StepDocument commits the region's next step toward the next federation document; see [fsm.EncodeDocumentStep].

@@ -180,7 +180,7 @@ func (c *realCluster) newRegion(n *realNode) *Region {
 			return openRealState(dir)
 		},
 		VerifyState: verifyRealState,
-		AskPeer: func(_ context.Context, id raft.ServerID) (Peer, error) {
+		QueryPeer: func(_ context.Context, id raft.ServerID) (Peer, error) {
 			o, err := find(id)
 			if err != nil {
 				return Peer{}, err
@@ -359,7 +359,7 @@ func (c *realCluster) checkAttachment(n *realNode, entry int64, want string) {
 	check.Eventually(c.t, check.Patience, "the ledger entry", func() bool { return n.current().Status().Entries > entry })
 
 	got, _, err := n.current().AttachmentsFrom(entry, entry, math.MaxInt64)
-	if err != nil || len(got) != 1 || got[0].Text.Text != want {
+	if err != nil || len(got) != 1 || got[0].Attachment.Text != want {
 		c.t.Errorf("entry %d has the attachments %v (%v), want only %q", entry, got, err, want)
 	}
 }

@@ -183,7 +183,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 // checkMayVote returns an error if Config.MayVote forbids this voter to rejoin. It also records the longest log among
 // the other voters, for [Region.supportsCandidate]. It does nothing if neither the log nor the state has commands.
 func (r *Region) checkMayVote(ctx context.Context) error {
-	if r.Phase() != PhasePast {
+	if r.Phase() != PhaseHasCommands {
 		return nil
 	}
 
@@ -249,16 +249,16 @@ func (r *Region) startRaft() error {
 		Admit:             r.admitRPC,
 		CheckAcknowledged: r.checkAcknowledged,
 		CheckLeaderLog:    r.checkLeaderLog,
-		MayLead:           r.supportsCandidate,
+		SupportsCandidate: r.supportsCandidate,
 		RPCTimeout:        r.cfg.RPCTimeout,
 		TransferTimeout:   r.cfg.ElectionTimeout,
 		HeartbeatInterval: r.cfg.heartbeatInterval(),
-		LogGrown:          r.logs.appends.appendedAfter,
-		Stored:            r.logs.awaitDurable,
-		Receive:           r.snapshots.receive,
+		AppendedAfter:     r.logs.appends.appendedAfter,
+		AwaitDurable:      r.logs.awaitDurable,
+		ReceiveSnapshot:   r.snapshots.receive,
 		Progress:          &r.progress,
 		Logger:            r.cfg.Logger,
-		OnRefused:         r.cfg.Hooks.RPCRefused,
+		OnRejected:        r.cfg.Hooks.RPCRefused,
 	})
 
 	r.mu.Lock()
@@ -511,10 +511,10 @@ func (r *Region) takeSnapshot() error {
 	return err
 }
 
-// CutLog takes a snapshot, and removes all Raft entries before it that no responsive voter needs. A voter calls it
+// CompactLog takes a snapshot, and removes all Raft entries before it that no responsive voter needs. A voter calls it
 // after pruning its ledger. Otherwise, the log of a quiet region would keep the pruned proofs for months, prevent the
 // deletion of their attachments, and send both to new voters. It does nothing before Raft runs.
-func (r *Region) CutLog(ctx context.Context) error {
+func (r *Region) CompactLog(ctx context.Context) error {
 	select {
 	case <-r.raftStarted:
 	default:

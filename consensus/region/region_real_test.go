@@ -117,7 +117,7 @@ func TestRealRegion_AttestsOnlyOnLeader(t *testing.T) {
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "all to have the certificate", func() (ok bool) {
 			n.withView(t, func(v *fsm.View) {
-				certified, err := v.Attestation().Certified()
+				certified, err := v.Attestation().CertifiedSealCount()
 				ok = err == nil && certified == 1
 			})
 			return ok

@@ -47,8 +47,9 @@ type transportConfig struct {
 	// CheckLeaderLog is called with a leader's term, and the positions in its log that a request reveals. An error
 	// rejects the request. It may be nil.
 	CheckLeaderLog func(leader raft.ServerID, term uint64, has ...LogPosition) error
-	// MayLead reports whether a candidate whose log ends at last may get votes. If it is nil, Raft alone decides.
-	MayLead func(last LogPosition) bool
+	// SupportsCandidate reports whether a candidate whose log ends at last may get votes. If it is nil, Raft alone
+	// decides.
+	SupportsCandidate func(last LogPosition) bool
 	// RPCTimeout limits one RPC, excluding the time that its entries need on a slow link. For snapshots, see
 	// snapshotBytesPerTimeout.
 	RPCTimeout time.Duration
@@ -56,18 +57,18 @@ type transportConfig struct {
 	TransferTimeout time.Duration
 	// HeartbeatInterval is the interval between heartbeats to one peer. If it is 0, Raft's own rate applies.
 	HeartbeatInterval time.Duration
-	// LogGrown is [appendNotifier.appendedAfter]. If it is nil, idle pipelines do not pause.
-	LogGrown func(last uint64) <-chan struct{}
-	// Stored waits until the entry at index is on this node's own disk, or returns an error; see [overlappedLog].
-	Stored func(index uint64, stop <-chan struct{}) error
-	// Receive stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release is
-	// called when Raft has responded. If it is nil, Raft reads the data itself.
-	Receive func(
+	// AppendedAfter is [appendNotifier.appendedAfter]. If it is nil, idle pipelines do not pause.
+	AppendedAfter func(last uint64) <-chan struct{}
+	// AwaitDurable waits until the entry at index is on this node's own disk, or returns an error; see [overlappedLog].
+	AwaitDurable func(index uint64, stop <-chan struct{}) error
+	// ReceiveSnapshot stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release
+	// is called when Raft has responded. If it is nil, Raft reads the data itself.
+	ReceiveSnapshot func(
 		ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 	) (name string, release func(), err error)
-	Progress  *voterProgress // updated with what other voters acknowledge
-	Logger    *slog.Logger
-	OnRefused func(from raft.ServerID, err error)
+	Progress   *voterProgress // updated with what other voters acknowledge
+	Logger     *slog.Logger
+	OnRejected func(from raft.ServerID, err error)
 }
 
 // transport is a raft.Transport over authenticated streams.
@@ -131,7 +132,7 @@ func (t *transport) reportRejectedPeer(from raft.ServerID, err error) {
 		return
 	}
 	t.cfg.Logger.Warn("rejected a Raft peer", "peer", string(from), "error", err)
-	t.cfg.OnRefused(from, err)
+	t.cfg.OnRejected(from, err)
 }
 
 // peerTransport returns the transport for a peer. On first use, it creates it and starts forwarding its RPCs.
@@ -224,8 +225,8 @@ func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
 	defer peer.layer.snapshotsReceiving.Add(-1)
 
 	request, ok := rpc.Command.(*raft.InstallSnapshotRequest)
-	if ok && t.cfg.Receive != nil {
-		name, release, err := t.cfg.Receive(t.ctx, peer.id, request, rpc.Reader)
+	if ok && t.cfg.ReceiveSnapshot != nil {
+		name, release, err := t.cfg.ReceiveSnapshot(t.ctx, peer.id, request, rpc.Reader)
 		_, _ = io.Copy(io.Discard, rpc.Reader) // unread data must not be parsed as RPCs
 		if err != nil {
 			t.cfg.Logger.Warn("failed to receive a snapshot; the sender will retry",
@@ -283,8 +284,8 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	}
 
 	onAcknowledged := func(request *raft.AppendEntriesRequest) { t.cfg.Progress.recordAcknowledgment(id, request) }
-	wrapped := newPipeline(inner, &peer.layer.inFlightBytes, t.cfg.Stored, onAcknowledged)
-	if t.cfg.LogGrown != nil {
+	wrapped := newPipeline(inner, &peer.layer.inFlightBytes, t.cfg.AwaitDurable, onAcknowledged)
+	if t.cfg.AppendedAfter != nil {
 		wrapped.awaitAppend = func(last uint64) bool { return t.pauseUntilAppend(peer, last) }
 	}
 	peer.pipeline.Store(wrapped)
@@ -343,7 +344,7 @@ func (t *transport) AppendEntries(
 	}
 
 	// Raft counts the response toward a commit, and assumes that the leader's own write is complete; see overlappedLog.
-	return awaitLocalWrite(t.cfg.Stored, args, t.ctx.Done())
+	return awaitLocalWrite(t.cfg.AwaitDurable, args, t.ctx.Done())
 }
 
 // sendHeartbeat waits until a heartbeat to the peer is due, and sends it in compact form; see [withoutSender].

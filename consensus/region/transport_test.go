@@ -73,14 +73,14 @@ func newTestTransport(cfg transportConfig) *transport {
 	cfg.TransferTimeout = cmp.Or(cfg.TransferTimeout, time.Second)
 	cfg.Progress = cmp.Or(cfg.Progress, &voterProgress{})
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Stored == nil {
-		cfg.Stored = func(uint64, <-chan struct{}) error { return nil }
+	if cfg.AwaitDurable == nil {
+		cfg.AwaitDurable = func(uint64, <-chan struct{}) error { return nil }
 	}
 	if cfg.CheckAcknowledged == nil {
 		cfg.CheckAcknowledged = func(raft.ServerID, uint64) error { return nil }
 	}
-	if cfg.OnRefused == nil {
-		cfg.OnRefused = func(raft.ServerID, error) {}
+	if cfg.OnRejected == nil {
+		cfg.OnRejected = func(raft.ServerID, error) {}
 	}
 	return newTransport(cfg)
 }
@@ -125,7 +125,7 @@ func newTestPeers(t *testing.T, count int) []*testPeer {
 
 		trans := newTestTransport(transportConfig{
 			Network: HostNetwork(h, accessFor(t, ids...)), Admit: s.admit,
-			OnRefused: func(_ raft.ServerID, err error) {
+			OnRejected: func(_ raft.ServerID, err error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.rejected = append(s.rejected, err)
@@ -386,7 +386,7 @@ func TestTransport_ReportsNoRejectionDuringShutdown(t *testing.T) {
 	var reported []error
 	tr := &transport{}
 	tr.cfg.Logger = slog.New(slog.DiscardHandler)
-	tr.cfg.OnRefused = func(_ raft.ServerID, err error) { reported = append(reported, err) }
+	tr.cfg.OnRejected = func(_ raft.ServerID, err error) { reported = append(reported, err) }
 	for _, err := range []error{fmt.Errorf("an RPC: %w", ErrClosed), raft.ErrTransportShutdown, errRejected} {
 		tr.reportRejectedPeer("a", err)
 	}

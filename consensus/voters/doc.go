@@ -6,7 +6,7 @@
 //   - [Seals] compares this replica's seals with the other voters'. It stops a replica that differs from the majority,
 //     and reports up to which seal a majority agrees.
 //   - [VoteCheck] stops a voter whose disk is an old copy, or whose region was recovered without it.
-//   - [Twins] detects duplicate nodes, which run with the same key, and split brain after a recovery.
+//   - [DuplicateDetector] detects duplicate nodes, which run with the same key, and split brain after a recovery.
 //   - [Voters] changes Raft's configuration to the desired voters, which the operators have listed in the ledger.
 //   - [Versions] activates the next state version when enough nodes and regions support it.
 //   - [KeySender] and [ServeKeys] transfer the region's keys to a new voter, and to no one else.

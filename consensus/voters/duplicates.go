@@ -31,8 +31,8 @@ const (
 	duplicateCheckPeersMax = 32              // peers that are queried in one round
 )
 
-// ErrTwin stops the newer of two processes that run with the same node key.
-var ErrTwin = errors.New("another process is running with this node's key")
+// ErrDuplicateKey stops the newer of two processes that run with the same node key.
+var ErrDuplicateKey = errors.New("another process is running with this node's key")
 
 // processInfo distinguishes processes that share a node key, and generations of a region.
 type processInfo struct {
@@ -56,8 +56,8 @@ type stopRequest struct {
 	EarlierAddress string `cbor:"2,keyasint"` // of the older process
 }
 
-// Twin is a detected duplicate: a second process with a node's key, or a second generation of this region.
-type Twin struct {
+// Duplicate is a detected duplicate: a second process with a node's key, or a second generation of this region.
+type Duplicate struct {
 	Peer peer.ID
 	// Region is true if the peer votes in another generation of this region. The first address is then this node's.
 	// Otherwise, the addresses are those of two processes with the peer's key, the older one first.
@@ -66,20 +66,20 @@ type Twin struct {
 	Seen      time.Time
 }
 
-// Twins detects duplicate nodes, which are two processes with one node key, and split brain, in which two generations
-// of a region both accept proofs. It queries each connection to a peer for the process behind it. Both processes must
-// respond, so a dead connection to a restarted node does not count.
+// DuplicateDetector detects duplicate nodes, which are two processes with one node key, and split brain, in which two
+// generations of a region both accept proofs. It queries each connection to a peer for the process behind it. Both
+// processes must respond, so a dead connection to a restarted node does not count.
 //
 // A voter stops the newer of two duplicate nodes, which is always safe. It never stops a generation, because only an
 // operator knows which one to keep.
 //
 // Set all exported fields before Start. It is safe for concurrent use.
-type Twins struct {
+type DuplicateDetector struct {
 	Host       host.Host
 	Access     *p2p.Access
 	Started    time.Time
 	Recoveries func() int64
-	Led        func() bool // whether this node is a voter with a leader
+	HasLeader  func() bool // whether this node is a voter with a leader
 	Stop       func(error) // stops this node
 	Logger     *slog.Logger
 
@@ -88,46 +88,46 @@ type Twins struct {
 	clearedConns map[string]bool // IDs of connections that need no more queries; owned by task
 
 	mu    sync.Mutex // guards found
-	found map[peer.ID]Twin
+	found map[peer.ID]Duplicate
 }
 
 // Start watches the host's connections until Close.
-func (d *Twins) Start(ctx context.Context) {
+func (d *DuplicateDetector) Start(ctx context.Context) {
 	d.notify = &network.NotifyBundle{ConnectedF: func(network.Network, network.Conn) { d.Check() }}
 	d.Host.Network().Notify(d.notify)
 	d.task.Start(duplicateCheckRetry, func() time.Duration { return d.checkPeers(ctx) })
 }
 
 // Check schedules the next round of checks soon. It does not block.
-func (d *Twins) Check() { d.task.RunWithin(duplicateCheckDelay) }
+func (d *DuplicateDetector) Check() { d.task.RunWithin(duplicateCheckDelay) }
 
 // Close stops watching.
-func (d *Twins) Close() error {
+func (d *DuplicateDetector) Close() error {
 	d.Host.Network().StopNotify(d.notify)
 	d.task.Stop()
 	return nil
 }
 
 // Found returns the duplicates that were seen in the last ten minutes, sorted by peer. d may be nil.
-func (d *Twins) Found() []Twin {
+func (d *DuplicateDetector) Found() []Duplicate {
 	if d == nil {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.found, func(_ peer.ID, dup Twin) bool { return time.Since(dup.Seen) > duplicateShownFor })
-	return slices.SortedFunc(maps.Values(d.found), func(a, b Twin) int { return cmp.Compare(a.Peer, b.Peer) })
+	maps.DeleteFunc(d.found, func(_ peer.ID, dup Duplicate) bool { return time.Since(dup.Seen) > duplicateShownFor })
+	return slices.SortedFunc(maps.Values(d.found), func(a, b Duplicate) int { return cmp.Compare(a.Peer, b.Peer) })
 }
 
 // recordDuplicate stores a duplicate with the current time, and logs it if it is new. It drops a new one if
 // [duplicatesMax] are already stored.
-func (d *Twins) recordDuplicate(dup Twin) {
-	known := slices.ContainsFunc(d.Found(), func(other Twin) bool { return other.Peer == dup.Peer })
+func (d *DuplicateDetector) recordDuplicate(dup Duplicate) {
+	known := slices.ContainsFunc(d.Found(), func(other Duplicate) bool { return other.Peer == dup.Peer })
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	if d.found == nil {
-		d.found = make(map[peer.ID]Twin)
+		d.found = make(map[peer.ID]Duplicate)
 	}
 	if !known && len(d.found) >= duplicatesMax {
 		return
@@ -142,11 +142,11 @@ func (d *Twins) recordDuplicate(dup Twin) {
 }
 
 // ownProcessInfo describes this process and the generation of its region.
-func (d *Twins) ownProcessInfo() *processInfo {
+func (d *DuplicateDetector) ownProcessInfo() *processInfo {
 	self := &processInfo{
 		StartedNanos: d.Started.UnixNano(),
 		Recoveries:   d.Recoveries(),
-		HasLeader:    d.Led(),
+		HasLeader:    d.HasLeader(),
 		Addresses:    p2p.OwnAddresses(d.Host),
 	}
 	if own, ok := d.Access.Document().Region(d.Access.Region()); ok {
@@ -158,7 +158,7 @@ func (d *Twins) ownProcessInfo() *processInfo {
 // checkPeers runs one round of checks, and returns the time until the next. It queries a node of this region only if it
 // has connections from several addresses, or if this node is a voter of a recovered region and must look for the other
 // generation. So most nodes send no queries.
-func (d *Twins) checkPeers(ctx context.Context) time.Duration {
+func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 	next := duplicateCheckIdle
 	cleared := map[string]bool{}
 	queried := 0
@@ -172,10 +172,10 @@ func (d *Twins) checkPeers(ctx context.Context) time.Duration {
 
 	for _, p := range d.Host.Network().Peers() {
 		conns := d.Host.Network().ConnsToPeer(p)
-		isSuspect := isRecoveredVoter || p2p.ManyOrigins(conns)
+		isSuspect := isRecoveredVoter || p2p.HasMultipleRemoteAddrs(conns)
 
 		// Removed voters are checked too, because a recovery removes the voters of the previous generation.
-		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.Removed(p)) {
+		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.IsRemoved(p)) {
 			continue
 		}
 		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !d.clearedConns[c.ID()] }) {
@@ -201,7 +201,9 @@ func (d *Twins) checkPeers(ctx context.Context) time.Duration {
 
 // checkConnections queries each connection to a peer, and reports whether all lead to one process of this node's
 // generation. If two processes respond, it records the duplicate and tells the newer one to stop.
-func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []network.Conn) (isSingleProcess bool) {
+func (d *DuplicateDetector) checkConnections(
+	ctx context.Context, id peer.ID, conns []network.Conn,
+) (isSingleProcess bool) {
 	type response struct {
 		*processInfo
 		conn network.Conn
@@ -231,26 +233,27 @@ func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []networ
 		return false // the node restarted between the two responses
 	}
 
-	d.recordDuplicate(Twin{Peer: id, Addresses: [2]string{earlierAddress, p2p.AddressOf(last.conn, last.Addresses)}})
+	addresses := [2]string{earlierAddress, p2p.AddressOf(last.conn, last.Addresses)}
+	d.recordDuplicate(Duplicate{Peer: id, Addresses: addresses})
 	d.queryProcess(ctx, last.conn, &statusRequest{Process: self, Stop: &stopRequest{last.StartedNanos, earlierAddress}})
 	return false
 }
 
 // checkGeneration records split brain if this node and peer p both accept proofs, but in different generations of the
 // region, and p is not one of this generation's voters. address is the address of p.
-func (d *Twins) checkGeneration(p peer.ID, self, other *processInfo, address string) {
+func (d *DuplicateDetector) checkGeneration(p peer.ID, self, other *processInfo, address string) {
 	if self.HasLeader && other.HasLeader && !self.isSameGeneration(other) && d.Access.Role(p) != p2p.Voter {
 		own := "this node"
 		if len(self.Addresses) > 0 {
 			own = self.Addresses[0]
 		}
-		d.recordDuplicate(Twin{Peer: p, Region: true, Addresses: [2]string{own, address}})
+		d.recordDuplicate(Duplicate{Peer: p, Region: true, Addresses: [2]string{own, address}})
 	}
 }
 
 // queryProcess sends a status request over one specific connection. It returns the process at the other end, or nil if
 // it does not respond.
-func (d *Twins) queryProcess(ctx context.Context, c network.Conn, request *statusRequest) *processInfo {
+func (d *DuplicateDetector) queryProcess(ctx context.Context, c network.Conn, request *statusRequest) *processInfo {
 	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
 	var s NodeStatus
@@ -262,7 +265,7 @@ func (d *Twins) queryProcess(ctx context.Context, c network.Conn, request *statu
 
 // handleQuery responds to another node's duplicate check with this process's information. It stops this node if a voter
 // requests that, and checks whether the sender belongs to another generation.
-func (d *Twins) handleQuery(from peer.ID, request *statusRequest) *processInfo {
+func (d *DuplicateDetector) handleQuery(from peer.ID, request *statusRequest) *processInfo {
 	self := d.ownProcessInfo()
 	stop := request.Stop
 
@@ -270,7 +273,7 @@ func (d *Twins) handleQuery(from peer.ID, request *statusRequest) *processInfo {
 	if stop != nil && stop.StartedNanos == self.StartedNanos && d.Access.Role(from) == p2p.Voter {
 		d.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, delete it. If "+
 			"it is the original, stop the other process, delete that process's data directory, and restart this node",
-			ErrTwin, stop.EarlierAddress))
+			ErrDuplicateKey, stop.EarlierAddress))
 	}
 	if conns := d.Host.Network().ConnsToPeer(from); len(conns) > 0 {
 		d.checkGeneration(from, self, request.Process, p2p.AddressOf(conns[0], request.Process.Addresses))

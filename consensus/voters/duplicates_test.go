@@ -22,7 +22,7 @@ import (
 
 // detectorProcess is a process that looks for duplicate nodes.
 type detectorProcess struct {
-	*Twins
+	*DuplicateDetector
 	stopped atomic.Pointer[error]
 }
 
@@ -52,12 +52,12 @@ func startDetectorProcess(
 	}
 
 	w := &detectorProcess{}
-	w.Twins = &Twins{
+	w.DuplicateDetector = &DuplicateDetector{
 		Host:       h,
 		Access:     access,
 		Started:    time.Now(),
 		Recoveries: func() int64 { return recoveries },
-		Led:        func() bool { return true },
+		HasLeader:  func() bool { return true },
 		Stop:       func(err error) { w.stopped.Store(&err) },
 		Logger:     log,
 	}
@@ -100,7 +100,7 @@ func TestDuplicates_OnlyVoterStopsDuplicateNode(t *testing.T) {
 	clone.dial(t, voter)
 	original.dial(t, voter)
 	check.Eventually(t, check.Patience, "the voter stops the clone", func() bool { return clone.stopped.Load() != nil })
-	if err := *clone.stopped.Load(); !errors.Is(err, ErrTwin) || original.stopped.Load() != nil {
+	if err := *clone.stopped.Load(); !errors.Is(err, ErrDuplicateKey) || original.stopped.Load() != nil {
 		t.Errorf("the clone stopped with %v; the original stopped: %v", err, original.stopped.Load() != nil)
 	}
 }
@@ -146,9 +146,9 @@ func TestDuplicates_AreLimitedAndExpire(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		detector := &Twins{Logger: slog.New(slog.DiscardHandler)}
+		detector := &DuplicateDetector{Logger: slog.New(slog.DiscardHandler)}
 		for i := range duplicatesMax + 1 {
-			detector.recordDuplicate(Twin{Peer: peer.ID(fmt.Sprint(i))})
+			detector.recordDuplicate(Duplicate{Peer: peer.ID(fmt.Sprint(i))})
 		}
 		before := len(detector.Found())
 		<-time.After(duplicateShownFor + time.Second)

@@ -273,13 +273,13 @@ func (s fakeRaftNode) sendKeys(_ context.Context, node federation.Key) error {
 
 func (s fakeRaftNode) votersConfig() Config {
 	return Config{
-		Region:   s,
-		Read:     s.read,
-		Stale:    s.readStale,
-		Ask:      s.getStatus,
-		SendKeys: s.sendKeys,
-		Learn:    func(peer.ID, []string) {},
-		Logger:   slog.New(slog.DiscardHandler),
+		Region:      s,
+		Read:        s.read,
+		ReadStale:   s.readStale,
+		GetStatus:   s.getStatus,
+		SendKeys:    s.sendKeys,
+		OnAddresses: func(peer.ID, []string) {},
+		Logger:      slog.New(slog.DiscardHandler),
 	}
 }
 

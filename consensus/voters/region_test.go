@@ -74,11 +74,11 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		Document:      net.Fed.Document.Canonical(),
 		OpenState:     l.openState,
 		VerifyState:   func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
-		AskPeer:       l.statusClient.Peer,
-		Wall:          time.Now,
+		QueryPeer:     l.statusClient.Peer,
+		WallClock:     time.Now,
 		KnownVoter:    func(raft.ServerID) bool { return false },
 		MayVote:       func(context.Context, uint64) (region.LogPosition, error) { return region.LogPosition{}, nil },
-		PeerText:      func(id raft.ServerID) string { return string(id) },
+		DescribePeer:  func(id raft.ServerID) string { return string(id) },
 		OnFailure:     func(error) {},
 		OnApplied:     l.onApplied,
 		Logger:        quiet,
@@ -107,14 +107,14 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		Self:       n.ID(),
 		Voters:     func() []peer.ID { return RaftVoters(l.region.Configuration()) },
 		Read:       l.readStale,
-		Ask:        l.statusClient.Seals,
+		GetSeals:   l.statusClient.Seals,
 		OnDiverged: func(d *Divergence) { l.diverged.Store(d) },
 		OnAgreed:   func(int64) {},
 		Logger:     quiet,
 	}
 
 	l.seals = NewSeals(compare)
-	compare.Read, compare.Ask = WithheldReader(l.readStale), l.statusClient.Withheld
+	compare.Read, compare.GetSeals = WithheldReader(l.readStale), l.statusClient.Withheld
 	l.withheld = NewSeals(compare)
 	keys := KeySender{
 		Host:          n.Host,
@@ -125,15 +125,15 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	}
 
 	l.voters = New(Config{
-		Region:   l.region,
-		Read:     LinearizableReader(l.region),
-		Stale:    l.readStale,
-		Ask:      l.statusClient.Status,
-		SendKeys: keys.SendKeys,
-		Learn:    func(peer.ID, []string) {},
-		Logger:   quiet,
-		interval: 100 * time.Millisecond,
-		retryMin: 200 * time.Millisecond,
+		Region:      l.region,
+		Read:        LinearizableReader(l.region),
+		ReadStale:   l.readStale,
+		GetStatus:   l.statusClient.Status,
+		SendKeys:    keys.SendKeys,
+		OnAddresses: func(peer.ID, []string) {},
+		Logger:      quiet,
+		interval:    100 * time.Millisecond,
+		retryMin:    200 * time.Millisecond,
 	})
 
 	l.queue, err = submit.New(submit.Config{

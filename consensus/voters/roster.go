@@ -297,9 +297,9 @@ func (ro *Roster) CanCatchUp() error {
 	return nil
 }
 
-// Age returns how stale this voter's state may be: 0 on the leader, and otherwise the time since its last contact with
-// the leader. It is the maximum duration for a voter that is no longer listed.
-func (ro *Roster) Age(r *region.Region) time.Duration {
+// Staleness returns how stale this voter's state may be: 0 on the leader, and otherwise the time since its last contact
+// with the leader. It is the maximum duration for a voter that is no longer listed.
+func (ro *Roster) Staleness(r *region.Region) time.Duration {
 	switch {
 	case r.IsLeader():
 		return 0

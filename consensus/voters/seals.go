@@ -59,8 +59,8 @@ type SealsConfig struct {
 	Voters func() []peer.ID
 	// Read reads this node's state, possibly stale.
 	Read Reader
-	// Ask requests seal digests from a voter; see [StatusClient.Seals]. It may return additional ones.
-	Ask func(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error)
+	// GetSeals requests seal digests from a voter; see [StatusClient.Seals]. It may return additional ones.
+	GetSeals func(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error)
 	// OnDiverged is called once if this replica must stop. Close waits for it.
 	OnDiverged func(*Divergence)
 	// OnAgreed is called with each newer seal that a majority agrees on.
@@ -292,7 +292,7 @@ func (s *Seals) requestSeals(id peer.ID) {
 		numbers = append(numbers, n)
 	}
 	s.requests.Go(func() {
-		digests, err := s.cfg.Ask(s.ctx, id, numbers)
+		digests, err := s.cfg.GetSeals(s.ctx, id, numbers)
 		select {
 		case s.responses <- sealResponse{id, digests, err}:
 		case <-s.ctx.Done():

@@ -67,7 +67,7 @@ func (r *fakeRegion) startComparing() {
 
 func (x *fakeReplica) startComparing() {
 	x.seals = NewSeals(SealsConfig{
-		Self: x.id, Voters: func() []peer.ID { return x.region.voters }, Read: x.read, Ask: x.requestSeals,
+		Self: x.id, Voters: func() []peer.ID { return x.region.voters }, Read: x.read, GetSeals: x.requestSeals,
 		OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler), OnDiverged: func(d *Divergence) {
 			x.mu.Lock()
 			defer x.mu.Unlock()
@@ -468,7 +468,7 @@ func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 				Self:       n.ID(),
 				Voters:     net.VoterIDs,
 				Read:       m.read,
-				Ask:        client.Seals,
+				GetSeals:   client.Seals,
 				OnDiverged: func(d *Divergence) { diverged <- d },
 				OnAgreed:   func(int64) {},
 				Logger:     slog.New(slog.DiscardHandler),

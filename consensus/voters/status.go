@@ -90,7 +90,7 @@ type statusRequest struct {
 	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested seals
 	Withheld []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld seals
 	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
-	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [Twins]
+	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [DuplicateDetector]
 	Stop     *stopRequest `cbor:"5,keyasint,omitempty"`
 }
 
@@ -100,7 +100,7 @@ type StatusConfig struct {
 	StateVersion int64 // latest that this program supports
 	Region       string
 	Raft         func() region.ReplicaStatus
-	// Retention has the node's retention options, which the voters compare. See [CutOptions].
+	// Retention has the node's retention options, which the voters compare. See [TruncateOptions].
 	Retention string
 	// Recoveries returns how often the region was recovered from one disk.
 	Recoveries func() int64
@@ -116,12 +116,12 @@ type StatusConfig struct {
 	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can
 	// measure. It may be nil.
 	CommitLatencyBuckets func() []uint64
-	// Twins responds when other nodes check for duplicate keys. It may be nil.
-	Twins *Twins
+	// Duplicates responds when other nodes check for duplicate keys. It may be nil.
+	Duplicates *DuplicateDetector
 }
 
-// CutOptions truncates a node's retention options to the size that a status can carry, as valid UTF-8.
-func CutOptions(text string) string {
+// TruncateOptions truncates a node's retention options to the size that a status can carry, as valid UTF-8.
+func TruncateOptions(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), statusOptionsBytesMax)], "")
 }
 
@@ -140,13 +140,13 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 		}
 
 		status.Acknowledged = cfg.Acknowledged(from)
-		removed := access.Removed(from)
+		removed := access.IsRemoved(from)
 		if removed {
 			// A removed voter gets only what it needs to learn that the region was recovered without it.
 			status = &NodeStatus{Region: status.Region, Recoveries: status.Recoveries}
 		}
-		if request.Process != nil && cfg.Twins != nil {
-			status.Process = cfg.Twins.handleQuery(from, request)
+		if request.Process != nil && cfg.Duplicates != nil {
+			status.Process = cfg.Duplicates.handleQuery(from, request)
 		}
 		if request.Probe && !removed {
 			status.Probe = cfg.probePeer(ctx, from, probeLimiter)
@@ -340,7 +340,7 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusLatestSeals+SealsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
-	if tooManySeals || textTooLong || probeTooLong || s.Phase > region.PhasePast {
+	if tooManySeals || textTooLong || probeTooLong || s.Phase > region.PhaseHasCommands {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil

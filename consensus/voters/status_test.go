@@ -32,7 +32,7 @@ func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		m := newMachineWithSeals(t, net, 20)
-		raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhasePast, AppliedIndex: 41, Entries: 21}
+		raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhaseHasCommands, AppliedIndex: 41, Entries: 21}
 		serveStatus(t, net.Nodes[0], StatusConfig{
 			Version: "v1.2.3",
 			Raft:    func() region.ReplicaStatus { return raftStatus },
@@ -46,7 +46,7 @@ func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.Version != "v1.2.3" || s.Region != "a" || s.Role != "Leader" || s.Phase != region.PhasePast || s.AppliedIndex != 41 || s.Entries != 21 {
+		if s.Version != "v1.2.3" || s.Region != "a" || s.Role != "Leader" || s.Phase != region.PhaseHasCommands || s.AppliedIndex != 41 || s.Entries != 21 {
 			t.Errorf("Status = %+v, want v1.2.3, the leader of a, past the bootstrap, at index 41 with 21 entries", s)
 		}
 		if s.ClockMillis < before || s.ClockMillis > time.Now().UnixMilli() {
@@ -69,7 +69,7 @@ func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
 			t.Errorf("seals %v, want %v", numbers, want)
 		}
 
-		if p, err := client.Peer(t.Context(), to.RaftID()); err != nil || p.Phase != region.PhasePast || p.ClockMillis < before {
+		if p, err := client.Peer(t.Context(), to.RaftID()); err != nil || p.Phase != region.PhaseHasCommands || p.ClockMillis < before {
 			t.Errorf("as a peer: %+v, %v", p, err)
 		}
 		if _, err := client.Peer(t.Context(), "nobody"); err == nil {
@@ -117,7 +117,7 @@ func TestStatus_EnforcesLimits(t *testing.T) {
 			"another region": {Region: "b"},
 			"too many seals": {Region: "a", Seals: make([]SealDigest, statusLatestSeals+SealsPerRequestMax+1)},
 			"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},
-			"no such phase":  {Region: "a", Phase: region.PhasePast + 1},
+			"no such phase":  {Region: "a", Phase: region.PhaseHasCommands + 1},
 		} {
 			if client.validateStatus("peer", s) == nil {
 				t.Errorf("%s: taken", name)

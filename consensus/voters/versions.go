@@ -43,7 +43,7 @@ type Versions struct {
 	State    fsm.ViewOpener
 	Raft     func() VersionRaft // nil while the node is a read replica
 	Document func() *federation.Document
-	// Regions returns the result of [Versions.OfRegion] in each region, as far as gossip has reported it.
+	// Regions returns the result of [Versions.RegionVersion] in each region, as far as gossip has reported it.
 	Regions func() map[string]int64
 	Name    func(peer.ID) string // of a voter
 	Logger  *slog.Logger
@@ -70,8 +70,8 @@ func (v *Versions) peerVersions() map[peer.ID]int64 {
 	return versions
 }
 
-// OfRegion returns the latest state version that every node in the region's Raft configuration supports.
-func (v *Versions) OfRegion() int64 {
+// RegionVersion returns the latest state version that every node in the region's Raft configuration supports.
+func (v *Versions) RegionVersion() int64 {
 	common := v.Known
 	for _, known := range v.peerVersions() {
 		common = min(common, known)

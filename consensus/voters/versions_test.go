@@ -75,7 +75,7 @@ func TestVersions_ActivateOnlyWhenSupported(t *testing.T) {
 		if s, err := v.Status(); err != nil || r.raised != c.raised || s.Newer != c.newer || !slices.Equal(s.WaitsFor, c.waitsFor) {
 			t.Errorf("%s: activated %d, status %+v, %v; want %+v", name, r.raised, s, err, c)
 		}
-		if got, want := v.OfRegion(), min(next, c.other); got != want {
+		if got, want := v.RegionVersion(), min(next, c.other); got != want {
 			t.Errorf("%s: the region knows version %d, want %d", name, got, want)
 		}
 	}

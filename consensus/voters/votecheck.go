@@ -36,7 +36,7 @@ type VoteCheck struct {
 	Others func() []peer.ID
 	// Recoveries returns how often the region was recovered from one disk, according to this node's ledger.
 	Recoveries func() (int64, error)
-	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
+	GetStatus  func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
 	Name       func(peer.ID) string                                                      // of a voter, for errors
 	Logger     *slog.Logger
 }
@@ -109,7 +109,7 @@ func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error {
 	// A disk that lacks entries which it has acknowledged is an old copy, and has forgotten its votes too.
 	if s.Acknowledged > last {
-		return region.OlderCopy(last, s.Acknowledged, raft.ServerID(from.String()), c.Name(from))
+		return region.NewOlderCopyError(last, s.Acknowledged, raft.ServerID(from.String()), c.Name(from))
 	}
 	return c.checkRecoveries(from, s)
 }
@@ -118,7 +118,7 @@ func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error 
 // response, or nil.
 func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *NodeStatus) {
 	for {
-		if s, err := c.Ask(ctx, p); err == nil {
+		if s, err := c.GetStatus(ctx, p); err == nil {
 			latest = s
 		}
 
@@ -163,7 +163,7 @@ func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.
 			continue
 		}
 		for _, p := range c.Others() {
-			if _, err := c.Ask(ctx, p); err != nil {
+			if _, err := c.GetStatus(ctx, p); err != nil {
 				c.Logger.Debug("voter is not responding", "peer", p, "error", err)
 			}
 		}

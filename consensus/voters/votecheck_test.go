@@ -20,7 +20,7 @@ func voteCheckWith(s *NodeStatus) *VoteCheck {
 		Others:     func() []peer.ID { return []peer.ID{"down", "up"} },
 		Recoveries: func() (int64, error) { return 1, nil },
 		Name:       peer.ID.String,
-		Ask: func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
+		GetStatus: func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 			if p == "up" && s != nil {
 				return s, nil
 			}
@@ -78,7 +78,7 @@ func TestMayVote_WaitsForLogOfStartingVoter(t *testing.T) {
 		opens := time.Now().Add(voteCheckTimeout / 2)
 
 		c := voteCheckWith(nil)
-		c.Ask = func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
+		c.GetStatus = func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 			switch {
 			case p == "up":
 				return &NodeStatus{LastEntry: region.LogPosition{Term: 2, Index: 20}}, nil

@@ -51,14 +51,14 @@ type Membership interface {
 type Config struct {
 	Region Membership
 	// Read reads the state linearizably. Stale reads what this node has applied.
-	Read, Stale Reader
-	// Ask requests a node's status with a time limit, see [StatusClient.Status].
-	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
+	Read, ReadStale Reader
+	// GetStatus requests a node's status with a time limit, see [StatusClient.Status].
+	GetStatus func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
 	// SendKeys sends a node the region's keys and starts its Raft, see [KeySender.SendKeys].
 	SendKeys func(ctx context.Context, node federation.Key) error
-	// Learn is called repeatedly with the addresses that the ledger lists for a voter. It must not block.
-	Learn  func(p peer.ID, addresses []string)
-	Logger *slog.Logger
+	// OnAddresses is called repeatedly with the addresses that the ledger lists for a voter. It must not block.
+	OnAddresses func(p peer.ID, addresses []string)
+	Logger      *slog.Logger
 
 	interval, retryMin time.Duration // changed by tests
 }
@@ -163,7 +163,7 @@ func (v *Voters) run() {
 // reconcileOnce makes at most one membership change toward the desired voters, and reports whether it did. Only the
 // leader makes changes, and a requested leadership transfer comes first.
 func (v *Voters) reconcileOnce() bool {
-	desired, err := v.readDesiredVoters(v.ctx, v.cfg.Stale)
+	desired, err := v.readDesiredVoters(v.ctx, v.cfg.ReadStale)
 	if err != nil {
 		v.cfg.Logger.Debug("failed to read the desired voter set", "error", err)
 		return false
@@ -172,7 +172,7 @@ func (v *Voters) reconcileOnce() bool {
 	// Followers need the addresses too, because they may become the leader.
 	for _, voter := range desired {
 		if voter.id != v.self && len(voter.Addresses) > 0 {
-			v.cfg.Learn(voter.peer, voter.Addresses)
+			v.cfg.OnAddresses(voter.peer, voter.Addresses)
 		}
 	}
 
@@ -330,7 +330,7 @@ func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error
 // checkCaughtUp returns nil if a new voter has applied the Raft log to within [CaughtUpEntries] of the leader. It
 // returns [ErrNotCaughtUp] if the voter is further behind or still starting, and another error if it cannot be reached.
 func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
-	status, err := v.cfg.Ask(ctx, voter.peer)
+	status, err := v.cfg.GetStatus(ctx, voter.peer)
 	if err != nil {
 		return err
 	}
@@ -384,7 +384,7 @@ func (v *Voters) isAlive(ctx context.Context, id raft.ServerID) bool {
 	if err != nil {
 		return false
 	}
-	s, err := v.cfg.Ask(ctx, p)
+	s, err := v.cfg.GetStatus(ctx, p)
 	return err == nil && s.Role != "" && s.Role != raft.Shutdown.String()
 }
 

@@ -380,7 +380,7 @@ func TestVoters_FollowerLearnsAddresses(t *testing.T) {
 		s := fakeRaftNode{c, c.id("B")} // a follower must know the list too, because it may become the leader
 		learned := make(chan peer.ID, 100)
 		cfg := s.votersConfig()
-		cfg.Learn = func(p peer.ID, addresses []string) {
+		cfg.OnAddresses = func(p peer.ID, addresses []string) {
 			if len(addresses) != 1 || addresses[0] != "/ip4/192.0.2.1/tcp/4001" {
 				t.Errorf("%v is at %v", p, addresses)
 			}

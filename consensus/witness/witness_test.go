@@ -320,12 +320,12 @@ func TestClient_RecoversFromPrunedWitnessSize(t *testing.T) {
 	_, s, w := newWitnessedRegion(t)
 	r := testregion.NewShortHistory(t, "a")
 	w.state = r.Machine
-	r.CertifiedDay(2)
+	r.CertifyNextDay(2)
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil {
 		t.Fatal(err)
 	}
 
-	seal := r.OutliveHashes()
+	seal := r.PruneAllHashes()
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); !errors.Is(err, merkle.ErrPruned) {
 		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
 	}
@@ -333,7 +333,7 @@ func TestClient_RecoversFromPrunedWitnessSize(t *testing.T) {
 	s.mu.Lock()
 	s.tree = tlog.Tree{N: seal.Size, Hash: seal.Root}
 	s.mu.Unlock()
-	next := r.CertifiedDay(1)
+	next := r.CertifyNextDay(1)
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(next.Body())) != 1 {
 		t.Errorf("the witness has caught up, but does not cosign: %v", err)
 	}

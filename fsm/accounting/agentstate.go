@@ -111,7 +111,7 @@ func frequentDenialThresholds() reputation.Breaker {
 	return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6}
 }
 
-// NoteRuleDenial records a denial that costs no reputation, for [View.OftenDenied]. No gate reads that record.
+// NoteRuleDenial records a denial that costs no reputation, for [View.FrequentlyDenied]. No gate reads that record.
 func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 	key := stateRuleDenials.Key(s.agent.Account())
 	denied := reputation.Clean()

@@ -144,7 +144,7 @@ func TestBreaker_IgnoresRuleDenialsOfAgentWithInstances(t *testing.T) {
 	r.JoinInstances("one", "two")
 	wantOftenDenied := func(at int64, want string) {
 		t.Helper()
-		if got, err := r.View().Accounting().OftenDenied(at); err != nil || strings.Join(got, " ") != want {
+		if got, err := r.View().Accounting().FrequentlyDenied(at); err != nil || strings.Join(got, " ") != want {
 			t.Fatalf("the agents with frequent denials are %q (%v), want %q", got, err, want)
 		}
 	}

@@ -120,9 +120,9 @@ func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegi
 	}
 }
 
-// Exhausted returns the log time at which the agent's quota resets, and the reason with which to deny its proofs until
-// then. untilMillis is 0 if the quota is not exhausted.
-func (s *AgentState) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
+// ExhaustedUntil returns the log time at which the agent's quota resets, and the reason with which to deny its proofs
+// until then. untilMillis is 0 if the quota is not exhausted.
+func (s *AgentState) ExhaustedUntil(ex *module.Exec) (untilMillis int64, reason string) {
 	return s.quota.used.exhaustedUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
@@ -145,7 +145,7 @@ func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, r
 	return kv.Save(ex.Outer, usageKey(agent.Admitted), &state.quota.used)
 }
 
-// IsQuotaReason reports whether a reason is that of [AgentState.Exhausted].
+// IsQuotaReason reports whether a reason is that of [AgentState.ExhaustedUntil].
 func IsQuotaReason(reason string) bool {
 	return reason == reasonQuota || reason == ReasonSharedQuota || reason == reasonInvitationQuota
 }

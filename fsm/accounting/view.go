@@ -78,9 +78,9 @@ func (v View) OpenBreakers(nowMillis int64) (names []string, err error) {
 	return v.listOpenBreakers(stateReputation, v.doc.Constitution.Breaker, nowMillis)
 }
 
-// OftenDenied returns the names of the agents with instances whose calls the rules deny so often that the default
+// FrequentlyDenied returns the names of the agents with instances whose calls the rules deny so often that the default
 // breaker of any other agent would be open. nowMillis is as in [View.Conduct].
-func (v View) OftenDenied(nowMillis int64) (names []string, err error) {
+func (v View) FrequentlyDenied(nowMillis int64) (names []string, err error) {
 	return v.listOpenBreakers(stateRuleDenials, frequentDenialThresholds(), nowMillis)
 }
 

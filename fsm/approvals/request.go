@@ -171,26 +171,27 @@ func (r reader) loadApprovalFor(req *request, agent *registry.Agent) (*approval,
 // requestTimeoutMillis returns how long a call's request stays pending: the shortest timeout among the rules that
 // require approval, or a day if there are none.
 func requestTimeoutMillis(call *toolcall.Call) int64 {
-	if len(call.Asking) == 0 {
+	if len(call.ApprovalRules) == 0 {
 		return effect.Day.Millis()
 	}
 
-	shortest := call.Asking[0].WaitMillis()
-	for _, rule := range call.Asking {
+	shortest := call.ApprovalRules[0].WaitMillis()
+	for _, rule := range call.ApprovalRules {
 		shortest = min(shortest, rule.WaitMillis())
 	}
 	return shortest
 }
 
-// NewRequest is a request that is not stored yet. [Ask] cannot store it, because a denial discards the transaction.
+// NewRequest is a request that is not stored yet. [RequireApproval] cannot store it, because a denial discards the
+// transaction.
 type NewRequest struct {
 	request      request
 	obsoleteKeys [][]byte // keys of the account's requests that are gone
 }
 
-// Ask denies a call that requires approval, so the error is never nil. If the call creates a new request or replaces an
-// earlier one, Ask also returns it, for [Record].
-func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
+// RequireApproval denies a call that requires approval, so the error is never nil. If the call creates a new request or
+// replaces an earlier one, Ask also returns it, for [SaveRequest].
+func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	call := attempt.Call
 	denial := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
 	if call.Request == nil || attempt.Sender.SelfRegistering { // the denial undoes the registration
@@ -220,7 +221,7 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 		Terms:          termsDigest(call, attempt.action()),
 		Binding:        attempt.binding(),
 		Memory:         attempt.action() == action.MemoryStore,
-		Rules:          call.AskingNames(),
+		Rules:          call.ApprovalRuleNames(),
 		Conversation:   call.Conversation,
 		DeadlineMillis: ex.Now.Log + requestTimeoutMillis(call),
 	}
@@ -252,8 +253,8 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	return added, denial
 }
 
-// Record stores the request of a denied proof. Call it once it is certain that the proof gets an entry.
-func Record(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
+// SaveRequest stores the request of a denied proof. Call it once it is certain that the proof gets an entry.
+func SaveRequest(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
 	for _, key := range added.obsoleteKeys {
 		ex.Tx.Delete(key)
 	}

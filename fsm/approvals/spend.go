@@ -92,7 +92,7 @@ func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error)
 
 	// More rules may require approval now than when the person signed, for example because a limit has been reached
 	// since.
-	authorized, err := r.isSignerAuthorized(granted, agent, append(attempt.Call.AskingNames(), granted.Rules...))
+	authorized, err := r.isSignerAuthorized(granted, agent, append(attempt.Call.ApprovalRuleNames(), granted.Rules...))
 	switch {
 	case err != nil:
 		return nil, err
@@ -115,7 +115,7 @@ func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	case a.isStanding():
 		// The approved rule must be the only one that requires approval. Otherwise any step could claim the approver's
 		// consent. A memory is never covered, because nobody has read its text.
-		return !isMemory && len(call.Asking) == 1 && constitution.RuleDigest(call.Asking[0]) == a.Effects
+		return !isMemory && len(call.ApprovalRules) == 1 && constitution.RuleDigest(call.ApprovalRules[0]) == a.Effects
 	case a.Effects != digestOfEffects(call.Effects), a.Binding != attempt.binding():
 		return false
 	case a.Request != 0:
@@ -128,7 +128,7 @@ func (a *approval) covers(attempt *Attempt, state *callState) bool {
 
 	// The approval was given in advance. It then has no deadline, and binds a private call only by its effects, so it
 	// does not satisfy a rule with by or within. A memory is exempt, because its call ID binds all of it.
-	needsRequest := slices.ContainsFunc(call.Asking, func(r *effect.Rule) bool {
+	needsRequest := slices.ContainsFunc(call.ApprovalRules, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
 	return isMemory || !needsRequest

@@ -73,9 +73,9 @@ func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
 // PruneCertificate deletes the certificate of a seal, which must not be the latest certified one.
 func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number)) }
 
-// Certified returns the number of seals that are certified or covered by a later seal's certificate. The last of them
-// has its own certificate.
-func (v View) Certified() (int64, error) {
+// CertifiedSealCount returns the number of seals that are certified or covered by a later seal's certificate. The last
+// of them has its own certificate.
+func (v View) CertifiedSealCount() (int64, error) {
 	var progress certifiedRecord
 	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &progress)
 	return progress.Next, err

@@ -38,7 +38,7 @@ func TestCertify_CoversEarlierSeals(t *testing.T) {
 
 	r.ApplyAttestation(fsm.EncodeCertify(3, r.SignCheckpoint(seals[3])), "")
 	v := r.View()
-	if n, err := v.Attestation().Certified(); err != nil || n != 4 {
+	if n, err := v.Attestation().CertifiedSealCount(); err != nil || n != 4 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 

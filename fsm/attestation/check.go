@@ -63,7 +63,7 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 		return err
 	}
 
-	certified, err := v.Certified()
+	certified, err := v.CertifiedSealCount()
 	if err == nil && certified != next {
 		err = fmt.Errorf("%w: %d checkpoints are recorded as certified, but the certificates cover %d",
 			kv.ErrDiverged, certified, next)

@@ -113,7 +113,7 @@ func TestLockReport_IsCompleteOnlyAfterFinishedHandover(t *testing.T) {
 func wantDueLocks(t *testing.T, m *fsm.Machine, locks string) {
 	t.Helper()
 	want := `{"complete":true,"locks":{` + locks + `},"pending":[]}`
-	got, err := fsm.Query(m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(m.ActiveDocument().Version) })
+	got, err := fsm.Query(m, func(v *fsm.View) ([32]byte, error) { return v.NextLockReportDigest(m.ActiveDocument().Version) })
 	if err != nil || got != federation.DigestOf([]byte(want)) {
 		t.Errorf("DueReport = %x, %v; want the digest of %s", got, err, want)
 	}
@@ -125,7 +125,7 @@ func TestLockReport_HasLocksAndOwnSeal(t *testing.T) {
 	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
 	wantDueLocks(t, r.Machine, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(seal.Checkpoint()), ours.Head(20)))
 
-	if _, err := r.View().DueReport(1); err == nil {
+	if _, err := r.View().NextLockReportDigest(1); err == nil {
 		t.Error("DueReport(1) succeeds under version 2, want an error")
 	}
 }

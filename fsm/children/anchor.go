@@ -26,9 +26,9 @@ type regionLedger struct {
 	UntilMillis int64 // see [regionLedger.charge]
 }
 
-// Extend applies child.anchor. It accepts a certificate of the sender's own ledger if it extends the last anchor and is
-// signed by a quorum of the child.
-func Extend(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
+// ApplyAnchor applies child.anchor. It accepts a certificate of the sender's own ledger if it extends the last anchor
+// and is signed by a quorum of the child.
+func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	last := &from.ledger.Last
 	signers := from.record.signerDocument()
 	next, err := checkpoint.ParseUnverified(act.Certificate)

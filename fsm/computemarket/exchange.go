@@ -145,12 +145,12 @@ func (x *Exchange) Due(ex *module.Exec) (bool, error) {
 	if err != nil || opened == nil {
 		return false, err
 	}
-	return opened.Due(ex.Now.Log), nil
+	return opened.IsEpochDue(ex.Now.Log), nil
 }
 
 // Settle settles all epochs that have ended, and removes expired reservations. Call it only if [Exchange.Due] is true.
 func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
-	settled, err := x.market.Epoch(ex.Now.Log)
+	settled, err := x.market.SettleEpoch(ex.Now.Log)
 	if err != nil {
 		return nil, err
 	}

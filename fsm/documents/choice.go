@@ -151,7 +151,7 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		approvalBy(proposal.Envelope.Sender.PublicKey, proposal.Envelope.TimestampMicros()/1000))
 	if cosigned := proposal.Cosigners; cosigned != nil {
 		payload := &proposal.Envelope.Payload
-		for _, operator := range ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, cosigned) {
+		for _, operator := range ex.Doc.ValidCosigners(ex.Region.Name, payload.Action, payload.Data, cosigned) {
 			if operator != proposal.Envelope.Sender.PublicKey {
 				isCurrent := choice.recordApproval(approvalBy(operator, cosigned.AtMillis))
 				allCurrent = allCurrent && isCurrent

@@ -221,7 +221,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *fsmrig.Rig)) {
 		t.Error("the region adopted a document that keeps more entries than it has")
 	}
 	another := withNewKeys(func(own *federation.Region) { own.Keeps = federation.LedgerPrefix{Entries: 2, Root: [32]byte{1}} })
-	if continues, err := r.View().Continues(another.Document); continues || err != nil {
+	if continues, err := r.View().ContinuesLedger(another.Document); continues || err != nil {
 		t.Errorf("the leader would adopt a document that keeps entries of another ledger: %v, %v", continues, err)
 	}
 	root, err := r.View().Ledger().Root(2)

@@ -67,7 +67,7 @@ func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.
 		return true
 	}
 
-	cosigners := ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, proposal.Cosigners)
+	cosigners := ex.Doc.ValidCosigners(ex.Region.Name, payload.Action, payload.Data, proposal.Cosigners)
 	return slices.ContainsFunc(cosigners, after.IsOperator)
 }
 

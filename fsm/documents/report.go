@@ -40,7 +40,7 @@ func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (t
 	// Other regions act on a report before a checkpoint covers it. Without the region's signature, a compromised former
 	// voter could serve them a forged one.
 	if federation.DigestOf(text) != step.Report ||
-		!ex.Doc.SignedReport(ex.Region.Name, step.Report, step.Endorsements) {
+		!ex.Doc.IsReportSigned(ex.Region.Name, step.Report, step.Endorsements) {
 		return false, nil
 	}
 

@@ -21,7 +21,7 @@ func TestLockReport_RecordsTrueLocksOnce(t *testing.T) {
 		signed := []federation.Endorsement{{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], doc.ReportText(digest))}}
 		return &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: signed}
 	}
-	due, err := r.View().DueReport(2)
+	due, err := r.View().NextLockReportDigest(2)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,7 +64,7 @@ func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 // ImportEntry records the document or lock report that an imported entry references, if any, and adds its digest to
 // needed.
 func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
-	if digest, references := e.NeedsDocument(); references {
+	if digest, references := e.RequiredDocument(); references {
 		_, activates := e.Activates()
 		saveReference(tx, e.Index, digest, activates)
 		needed[digest] = true

@@ -108,8 +108,8 @@ func splitHashes(data []byte) (hashes []merkle.Hash) {
 	return hashes
 }
 
-// Pruned returns the [*PrunedError] for a read before the start of the ledger in g.
-func Pruned(g store.Getter) error {
+// NewPrunedError returns the [*PrunedError] for a read before the start of the ledger in g.
+func NewPrunedError(g store.Getter) error {
 	boundary, err := readPruneBoundary(g)
 	if err != nil {
 		return err

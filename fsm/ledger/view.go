@@ -85,7 +85,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	}
 	if errors.Is(err, merkle.ErrPruned) {
 		// Replace the store's error with one that reports where the ledger starts.
-		err = Pruned(g)
+		err = NewPrunedError(g)
 	}
 	if !errors.Is(err, store.ErrNotFound) {
 		return nil, fmt.Errorf("reading entry %d: %w", index, err)

@@ -76,7 +76,7 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 
 // denyUnlessActive denies a grant that is not active at nowMillis, with the reason why.
 func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
-	if reason := g.Refusal(nowMillis); reason != "" {
+	if reason := g.DenialReason(nowMillis); reason != "" {
 		return module.Deny(pci.RejectRoleViolation, reason)
 	}
 	return nil
@@ -108,7 +108,7 @@ func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) 
 	forOperator := false
 	relaxesRule := false
 
-	cosigners := ex.Doc.Cosigned(ex.Region.Name, action.AccessGrant, by.proof.Payload.Data, by.cosigned)
+	cosigners := ex.Doc.ValidCosigners(ex.Region.Name, action.AccessGrant, by.proof.Payload.Data, by.cosigned)
 	for i := range batch.Add {
 		if err := r.checkChangeLimit(version); err != nil {
 			return err

@@ -60,7 +60,7 @@ func checkJoin(
 	}
 
 	// Each key must have signed its own admission, or the invitee could enroll someone else's key.
-	if !join.Consents(invitation.Key) {
+	if !join.VerifyConsents(invitation.Key) {
 		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
 
@@ -326,7 +326,7 @@ func (r *Registry) registerForWorkstation(
 	switch {
 	case workstation.Role != grant.Workstation || !underPrefix:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonPrefix)
-	case !request.Consents(workstation.Key):
+	case !request.VerifyConsent(workstation.Key):
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	case request.Approver:
 		return r.addApprover(ex, workstation, request.Key)

@@ -41,10 +41,10 @@ func (s *Sender) CheckID(env *pci.Envelope) error {
 	return nil
 }
 
-// CheckDecision denies a proof signed by an approver, unless it is a decision about another agent's call. Nodes require
-// a login or a token only for such decisions. The denial must create no entry, or the approver key alone could write to
-// the ledger.
-func CheckDecision(env *pci.Envelope) error {
+// CheckApproverAction denies a proof signed by an approver, unless it is a decision about another agent's call. Nodes
+// require a login or a token only for such decisions. The denial must create no entry, or the approver key alone could
+// write to the ledger.
+func CheckApproverAction(env *pci.Envelope) error {
 	switch env.Payload.Action {
 	case action.ApprovalGrant, action.PatternReport:
 		return nil
@@ -139,7 +139,7 @@ func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	if !found {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
 	}
-	return module.Deny(pci.RejectRoleViolation, g.Refusal(ex.Now.Clock))
+	return module.Deny(pci.RejectRoleViolation, g.DenialReason(ex.Now.Clock))
 }
 
 // checkNameFree denies an agent that would register itself under the name of an invitation. Rules would mistake it for

@@ -62,7 +62,7 @@ func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.Ti
 // Write writes the snapshot at the latest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
 // have that state. It can then succeed after the next certificate.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
-	return view.AtCertified(func(certified *fsm.View, seal *entry.Seal) error {
+	return view.WithCertifiedView(func(certified *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)
 		if err != nil {
 			return err
@@ -282,7 +282,7 @@ func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
 	r := newFrameReader(file)
 	_, err := r.readHeader()
 	for err == nil && r.kind != frameEnd {
-		text, isKept := fsm.SnapshotRecord{Key: r.key, Value: r.value}.KeptEntry()
+		text, isKept := fsm.SnapshotRecord{Key: r.key, Value: r.value}.PermanentEntry()
 		if isKept && r.kind == frameRecord {
 			kept, err := entry.Parse(text)
 			if err != nil {

@@ -63,7 +63,7 @@ func newOriginWithHistory(t testing.TB) *origin {
 	o.advanceSession("long", 170)
 	o.submit(o.operator, action.AttachmentErase, map[string]any{"region": "a", "session": "expired"}, "")
 	o.adoptNextDocument()
-	o.apply(fsm.EncodeRaise(o.now, fsm.LatestStateVersion+1, "test"))
+	o.apply(fsm.EncodeRaiseVersion(o.now, fsm.LatestStateVersion+1, "test"))
 	o.advanceSession("reused", 20)
 
 	for range 4 {

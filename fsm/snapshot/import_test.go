@@ -148,7 +148,7 @@ func TestImport_RejectsForgedBatches(t *testing.T) {
 			}
 		},
 	}
-	read := func(want fsm.Want) *fsm.Batch {
+	read := func(want fsm.BatchRequest) *fsm.Batch {
 		batch, err := fsm.ReadBatch(o.ledgerView(), want, 4000)
 		check.NoError(t, err)
 		return batch
@@ -167,7 +167,7 @@ func TestImport_RejectsForgedBatches(t *testing.T) {
 	check.NoError(t, imp.Finish(t.Context(), ignoreProgress))
 	o.requireEqual(st)
 
-	for _, want := range []fsm.Want{{}, {From: -1, Size: 9}, {From: 9, Size: 9}, {First: 9, Size: 9}, {Size: 1 << 62}} {
+	for _, want := range []fsm.BatchRequest{{}, {From: -1, Size: 9}, {From: 9, Size: 9}, {First: 9, Size: 9}, {Size: 1 << 62}} {
 		if _, err := fsm.ReadBatch(o.ledgerView(), want, 1); !errors.Is(err, merkle.ErrOutOfRange) {
 			t.Errorf("asked for %+v: got %v, want ErrOutOfRange", want, err)
 		}
@@ -191,7 +191,7 @@ func TestImport_WorksWithoutOldHashes(t *testing.T) {
 	o.requireEqual(st)
 }
 
-func TestTrustBeginsAtTheOwnDocument(t *testing.T) {
+func TestImport_TrustsOnlyOwnDocumentChain(t *testing.T) {
 	o := newOrigin(t)
 	o.adoptNextDocument()
 	o.certify()

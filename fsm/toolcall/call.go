@@ -29,7 +29,7 @@ const (
 	tagBytes            = 16 // of a conversation's tag, before it is encoded
 )
 
-// Call has the fields of payload.data that describe a tool call. [Call.Establish] adds to its effects and amounts.
+// Call has the fields of payload.data that describe a tool call. [Call.CollectFacts] adds to its effects and amounts.
 type Call struct {
 	Tool     string
 	Effects  []effect.Effect  // nil if none were given
@@ -50,8 +50,8 @@ type Call struct {
 	DeniedLocally bool // the agent's machine reports that a rule denied the call
 
 	// [Call.ApplyRules] sets these.
-	Asking    []*effect.Rule // the rules that require approval
-	Forbidden bool           // a rule without a limit denies the call
+	ApprovalRules []*effect.Rule // the rules that require approval
+	Forbidden     bool           // a rule without a limit denies the call
 
 	hasInput        bool
 	decisiveCleared []string // IDs in cleared that kept an enforced rule from applying

@@ -22,10 +22,10 @@ type Context struct {
 	ClaimedSNR  float64
 }
 
-// Establish collects the facts that FATE scores about a call, except whether its signed approval is valid. It adds the
-// effects and amounts that the region knows of to c, and applies the rules. It writes the added effects and the ruling
-// to out.
-func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
+// CollectFacts collects the facts that FATE scores about a call, except whether its signed approval is valid. It adds
+// the effects and amounts that the region knows of to c, and applies the rules. It writes the added effects and the
+// ruling to out.
+func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
 	policy := known.Policy
 	facts := fate.Facts{
 		FalseClick:  c.Approval.Click && !known.Attended,
@@ -35,7 +35,7 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 	}
 	if c.targets.Rated() {
 		facts.MeasuredSNR = fate.Value(c.targets.SNR())
-		facts.SNRExempt = effect.GovernOutsideTargets(policy.Rules)
+		facts.SNRExempt = effect.HasOriginRule(policy.Rules)
 	}
 
 	out.Added = c.mergeEvidence(policy, known.Analysis, &facts)
@@ -57,8 +57,8 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 	}
 
 	// A click is attested only by the agent's own key, so it does not satisfy a rule that specifies the approver.
-	needsSignature := slices.ContainsFunc(c.Asking, func(rule *effect.Rule) bool { return rule.By != "" })
-	clickSuffices := len(c.Asking) > 0 && !needsSignature && !facts.RuleDenies
+	needsSignature := slices.ContainsFunc(c.ApprovalRules, func(rule *effect.Rule) bool { return rule.By != "" })
+	clickSuffices := len(c.ApprovalRules) > 0 && !needsSignature && !facts.RuleDenies
 	if c.Approval.Click && known.Attended && clickSuffices {
 		facts.Approved = true
 		facts.Clicked = true

@@ -40,7 +40,7 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	decision := effect.Decide(rules, call)
 	c.Forbidden = decision.Forbidden
 	for _, i := range decision.Asking {
-		c.Asking = append(c.Asking, &rules[i])
+		c.ApprovalRules = append(c.ApprovalRules, &rules[i])
 	}
 	for _, i := range decision.Trials {
 		out.Trials = append(out.Trials, rules[i].Name)
@@ -66,15 +66,15 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 
 // Hold adds a built-in rule to those that require approval.
 func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
-	c.Asking = append(c.Asking, &rule)
+	c.ApprovalRules = append(c.ApprovalRules, &rule)
 	if out.Ruling == nil {
 		out.Ruling = &outcome.RuleDecision{Rule: rule.Name, Verdict: effect.Ask}
 	}
 }
 
-// AskingNames returns the names of the rules that require approval for the call.
-func (c *Call) AskingNames() (names []string) {
-	for _, rule := range c.Asking {
+// ApprovalRuleNames returns the names of the rules that require approval for the call.
+func (c *Call) ApprovalRuleNames() (names []string) {
+	for _, rule := range c.ApprovalRules {
 		names = append(names, rule.Name)
 	}
 	return names

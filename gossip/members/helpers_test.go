@@ -68,7 +68,7 @@ func runFederation(t *testing.T, replicas int, test func(t *testing.T, w *testne
 func startNode(t *testing.T, w *testnet.Net, n *testnet.Node, change ...func(*gossip.Config, *Config)) *node {
 	t.Helper()
 	x := &node{Node: n, metrics: prometheus.NewRegistry()}
-	cfg := gossip.Config{Federation: w.Fed.Document.Name, Regions: 2, Voter: n.Voter, Logger: testnet.Quiet()}
+	cfg := gossip.Config{Federation: w.Fed.Document.Name, Regions: 2, Voter: n.Voter, Logger: testnet.DiscardLogger()}
 	own := Config{
 		Federation: w.Fed.Document.Name,
 		Regions:    2,
@@ -78,7 +78,7 @@ func startNode(t *testing.T, w *testnet.Net, n *testnet.Node, change ...func(*go
 		Version:    "v1",
 		Entries:    func() uint64 { return 7 },
 		Leading:    func() bool { return n.Index == 0 },
-		Logger:     testnet.Quiet(),
+		Logger:     testnet.DiscardLogger(),
 		Metrics:    x.metrics,
 	}
 

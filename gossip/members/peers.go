@@ -148,7 +148,7 @@ func (s *Service) Peers() []Peer {
 		room := max(0, PeersMax-len(listedIn))
 		for _, m := range d.Members[:min(len(d.Members), room)] {
 			// The digest may be older than a voter's removal.
-			if id := p2p.PeerID(m.Node); isKnownRegion && !s.cfg.Access.Removed(id) {
+			if id := p2p.PeerID(m.Node); isKnownRegion && !s.cfg.Access.IsRemoved(id) {
 				listedIn[id] = d.Region
 			}
 		}

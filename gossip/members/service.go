@@ -279,7 +279,7 @@ func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []by
 	var d digest
 	return s.validateMessage(t, payload, &d, func(sender peer.ID, now time.Time) bool {
 		from := s.cfg.Access.Place(sender)
-		isVoterOfRegion := (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.Of(d.Region)
+		isVoterOfRegion := (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.IsInRegion(d.Region)
 		return isVoterOfRegion && s.table.isNewerDigest(d.Region, d.Seq, now)
 	})
 }

@@ -85,7 +85,7 @@ func TestShare_CommittedPatterns(t *testing.T) {
 			State:    a.Machine,
 			Leading:  func() bool { return c.leading },
 			Go:       func(f func()) { f() },
-			Logger:   testnet.Quiet(),
+			Logger:   testnet.DiscardLogger(),
 		})
 
 		s.ShareResult(t.Context(), &fsm.Result{Receipts: c.receipts})

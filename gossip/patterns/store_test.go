@@ -249,7 +249,7 @@ func TestShare_ReachesEveryNode(t *testing.T) {
 					Federation: w.Fed.Document.Name,
 					Regions:    3,
 					Voter:      n.Voter,
-					Logger:     testnet.Quiet(),
+					Logger:     testnet.DiscardLogger(),
 				})
 				if err != nil {
 					t.Fatal(err)

@@ -34,12 +34,12 @@ func newSummaryFixture(t *testing.T) *summaryFixture {
 		fed:       fsmtest.New(2, 1, fsmtest.OpenRegistration),
 		regions:   map[string]*testregion.Region{},
 		stores:    map[string]*Store{},
-		now:       time.UnixMilli(testregion.Start),
+		now:       time.UnixMilli(testregion.GenesisMillis),
 		operators: map[string]*fsmtest.Sender{},
 	}
 
 	for _, name := range []string{"a", "b"} {
-		r.regions[name], r.operators[name] = testregion.New(t, r.fed, name), r.fed.Operator(name, testregion.Start)
+		r.regions[name], r.operators[name] = testregion.New(t, r.fed, name), r.fed.Operator(name, testregion.GenesisMillis)
 		r.restart(name)
 	}
 	return r
@@ -149,7 +149,7 @@ func TestSummary_ResistsFloods(t *testing.T) {
 	r.addChild("b", "y", []string{"common"})
 	r.addChild("a", "flood", fullListOfNames("f"), fullListOfNames("g"), fullListOfNames("h"))
 	for i := range Max/PerAgentMax + 1 {
-		agent := r.fed.Agent(fmt.Sprint("agent-", i), testregion.Start)
+		agent := r.fed.Agent(fmt.Sprint("agent-", i), testregion.GenesisMillis)
 		for _, name := range fullListOfNames(agent.AgentID) {
 			p := pattern.Pattern{
 				Region:       "a",

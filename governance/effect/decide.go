@@ -110,9 +110,9 @@ func AnySelects(matches []Match, call Call) bool {
 	return false
 }
 
-// GovernOutsideTargets reports whether any rule selects calls by origin. If so, those rules determine how a measured
+// HasOriginRule reports whether any rule selects calls by origin. If so, those rules determine how a measured
 // SNR is handled, so their exemptions and audit mode apply. Otherwise, FATE requires approval for every noisy call.
-func GovernOutsideTargets(rules []Rule) bool {
+func HasOriginRule(rules []Rule) bool {
 	for i := range rules {
 		// Only federation rules count. The other layers can only tighten the policy, so they must not introduce
 		// exemptions.

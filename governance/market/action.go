@@ -69,7 +69,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	if err != nil {
 		return StepResult{}, err
 	}
-	if m.Due(nowMillis) {
+	if m.IsEpochDue(nowMillis) {
 		return StepResult{}, ErrEpoch
 	}
 

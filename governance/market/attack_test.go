@@ -114,7 +114,7 @@ func BenchmarkEpoch(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		now += hour
-		if _, err := m.Epoch(now); err != nil {
+		if _, err := m.SettleEpoch(now); err != nil {
 			b.Fatal(err)
 		}
 		if m.Head().Holders == 0 {

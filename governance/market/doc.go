@@ -9,8 +9,8 @@
 // coefficient above [GiniLimitPercent], and leaves the acquirer with more than an equal share. An owner's first unit is
 // always allowed.
 //
-// The caller runs [Market.Epoch] once per hour of log time. It collects tax, removes lapsed licenses, reclaims units
-// from the largest holders until each coefficient is within its limit, and distributes the tax equally.
+// The caller runs [Market.SettleEpoch] once per hour of log time. It collects tax, removes lapsed licenses, reclaims
+// units from the largest holders until each coefficient is within its limit, and distributes the tax equally.
 //
 // The package guarantees:
 //   - Credits are neither created nor destroyed. Initially, all credits are in the treasury.

@@ -15,15 +15,15 @@ type Settlement struct {
 	After   Inequality
 }
 
-// Due reports whether an epoch has ended since the last settlement.
-func (m *Market) Due(nowMillis int64) bool { return m.epochsElapsed(nowMillis) > m.head.Epoch }
+// IsEpochDue reports whether an epoch has ended since the last settlement.
+func (m *Market) IsEpochDue(nowMillis int64) bool { return m.epochsElapsed(nowMillis) > m.head.Epoch }
 
 // epochsElapsed returns the number of epochs that have ended between the market's start and nowMillis.
 func (m *Market) epochsElapsed(nowMillis int64) int64 {
 	return (nowMillis - m.head.StartMillis) / EpochMillis
 }
 
-// Epoch settles all epochs that have ended, in O(n log n) time for n holders:
+// SettleEpoch settles all epochs that have ended, in O(n log n) time for n holders:
 //
 //  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
 //  2. For each resource, it frees the units above the highest cap that keeps the Gini coefficient within its limit.
@@ -31,12 +31,12 @@ func (m *Market) epochsElapsed(nowMillis int64) int64 {
 //  3. It distributes the tax collected since the last epoch equally. Any remainder carries over.
 //
 // Epoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.
-func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
+func (m *Market) SettleEpoch(nowMillis int64) (Settlement, error) {
 	st, err := m.beginStep(nowMillis)
 	if err != nil {
 		return Settlement{}, err
 	}
-	if !m.Due(nowMillis) {
+	if !m.IsEpochDue(nowMillis) {
 		return Settlement{}, ErrEpoch
 	}
 	if err := st.loadAllAccounts(); err != nil {

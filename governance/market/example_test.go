@@ -40,7 +40,7 @@ func Example() {
 		}
 	}
 
-	settled, err := m.Epoch(market.EpochMillis)
+	settled, err := m.SettleEpoch(market.EpochMillis)
 	if err != nil {
 		fmt.Println(err)
 		return

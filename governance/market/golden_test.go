@@ -17,7 +17,7 @@ func TestGolden(t *testing.T) {
 	seen := eventCounts{}
 	for range 3000 {
 		tm.now += r.Int64N(hour / 50)
-		if tm.Due(tm.now) {
+		if tm.IsEpochDue(tm.now) {
 			tm.settleAndCheck(t, seen)
 		}
 		owner := randomOwner(r)

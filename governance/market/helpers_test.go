@@ -79,7 +79,7 @@ func mustGrant(t testing.TB, m *market.Market, now int64, owner string, credits 
 // mustSettleEpoch settles an epoch, then checks the Gini limit and audits the records.
 func mustSettleEpoch(t testing.TB, m *market.Market, now int64) market.Settlement {
 	t.Helper()
-	s, err := m.Epoch(now)
+	s, err := m.SettleEpoch(now)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,8 @@ var (
 	ErrNotBootstrapped = errors.New("market: not bootstrapped yet")
 	// ErrTime is returned if log time moves backward or is out of range.
 	ErrTime = errors.New("market: log time goes backward or is out of range")
-	// ErrEpoch is returned by [Market.Apply] if an epoch must be settled first, and by [Market.Epoch] if none is due.
+	// ErrEpoch is returned by [Market.Apply] if an epoch must be settled first, and by [Market.SettleEpoch] if none is
+	// due.
 	ErrEpoch = errors.New("market: an epoch must be settled when it is due, before other steps")
 	// ErrRecords is returned if the stored records are inconsistent.
 	ErrRecords = errors.New("market: inconsistent records")

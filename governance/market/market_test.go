@@ -11,7 +11,7 @@ import (
 func TestMarket_EnforcesEpochAndTimeOrder(t *testing.T) {
 	m := mustBootstrap(t, abundantRules())
 	mustGrant(t, m, start, "ann", 10)
-	if _, err := m.Epoch(start + hour - 1); !errors.Is(err, market.ErrEpoch) {
+	if _, err := m.SettleEpoch(start + hour - 1); !errors.Is(err, market.ErrEpoch) {
 		t.Errorf("an epoch that is not due: %v", err)
 	}
 	if _, err := m.Apply(start+hour, actorFor("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrEpoch) {
@@ -23,7 +23,7 @@ func TestMarket_EnforcesEpochAndTimeOrder(t *testing.T) {
 
 	mustSettleEpoch(t, m, start+hour)
 	mustApply(t, m, start+hour, actorFor("ann"), market.Pay{To: "ben", Amount: credit})
-	if _, err := m.Epoch(start + hour); !errors.Is(err, market.ErrEpoch) {
+	if _, err := m.SettleEpoch(start + hour); !errors.Is(err, market.ErrEpoch) {
 		t.Errorf("the same epoch again: %v", err)
 	}
 }
@@ -148,7 +148,7 @@ func TestMarket_RejectsCorruptRecords(t *testing.T) {
 		}
 
 		_, stepped := open().Apply(start+1, actorFor("ann"), market.Release{})
-		_, settled := open().Epoch(start + hour)
+		_, settled := open().SettleEpoch(start + hour)
 		_, used := open().Units(start+1, "ann")
 		for what, err := range map[string]error{"step": stepped, "epoch": settled, "units": used} {
 			if !errors.Is(err, market.ErrRecords) {

@@ -209,7 +209,7 @@ func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			tm.now += pick[int64](r, 0, 1, 1000, hour/7, hour/7, hour/7, hour/7, hour/7, hour/2, hour/2, hour, pick[int64](r, hour, 3*hour, 26*hour))
-			if tm.Due(tm.now) {
+			if tm.IsEpochDue(tm.now) {
 				tm.settleAndCheck(t, seen)
 			}
 			owner := randomOwner(r)
@@ -265,7 +265,7 @@ func (tm *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Ac
 // settleAndCheck settles an epoch, audits the market, and checks both Gini limits.
 func (tm *testMarket) settleAndCheck(t fataler, seen eventCounts) {
 	licensed := tm.Head().Issued
-	s, err := tm.Epoch(tm.now)
+	s, err := tm.SettleEpoch(tm.now)
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
 	}
@@ -343,7 +343,7 @@ func FuzzSteps(f *testing.F) {
 
 			license := int64(steps[2])
 			tm.now += int64(steps[5]) * int64(steps[5]) * 2000
-			if tm.Due(tm.now) {
+			if tm.IsEpochDue(tm.now) {
 				tm.settleAndCheck(t, eventCounts{})
 			}
 

@@ -112,7 +112,7 @@ func TestMarket_HandlesEveryStoreFailure(t *testing.T) {
 		if err := m.Adopt(start, abundantRules()); err != nil {
 			return m, err
 		}
-		if _, err := m.Epoch(start + hour); err != nil {
+		if _, err := m.SettleEpoch(start + hour); err != nil {
 			return m, err
 		}
 

@@ -88,16 +88,16 @@ func TestOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if parsed, err := ssh.ParseRawPrivateKey(ours); err != nil || !testagent.Private(key).Equal(*parsed.(*ed25519.PrivateKey)) {
+	if parsed, err := ssh.ParseRawPrivateKey(ours); err != nil || !testagent.Ed25519Key(key).Equal(*parsed.(*ed25519.PrivateKey)) {
 		t.Errorf("OpenSSH does not read the key that we wrote: %v", err)
 	}
 
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(testagent.Private(key))
+	pkcs8, err := x509.MarshalPKCS8PrivateKey(testagent.Ed25519Key(key))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	openssh, err := ssh.MarshalPrivateKey(testagent.Private(key), "ada@example.org")
+	openssh, err := ssh.MarshalPrivateKey(testagent.Ed25519Key(key), "ada@example.org")
 	if err != nil {
 		t.Fatal(err)
 	}

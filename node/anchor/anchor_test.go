@@ -38,9 +38,9 @@ func TestParent_Validate(t *testing.T) {
 
 func TestCheckLast_PrunedAnchorIsNotFork(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	seal := r.CertifiedDay(2)
+	seal := r.CertifyNextDay(2)
 	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
-	r.OutliveHashes()
+	r.PruneAllHashes()
 
 	if err := checkLast(r.View(), seal.Origin, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
 		t.Errorf("comparing with a pruned anchor: %v, want ErrPruned, and that another node is asked", err)

@@ -49,7 +49,7 @@ func (s *Status) Size(v *fsm.View) (int64, error) {
 // Bundle returns the bundle of an entry under the root's certificate. The index must be below [Status.Size].
 func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 	if s.Parent != nil {
-		entry, err := v.Include(index, s.Parent.RootSize)
+		entry, err := v.IncludedEntry(index, s.Parent.RootSize)
 		return s.chain.Bundle(entry), err
 	}
 	seal, _, err := v.LatestCertificate()

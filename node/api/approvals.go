@@ -437,8 +437,8 @@ func (s *Server) findAttachment(index int64, digest [32]byte) (attachment.Attach
 	}
 
 	for i := range records {
-		if records[i].Text.Sum() == digest {
-			return records[i].Text, nil
+		if records[i].Attachment.Sum() == digest {
+			return records[i].Attachment, nil
 		}
 	}
 	return attachment.Attachment{}, err

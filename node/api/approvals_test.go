@@ -51,7 +51,7 @@ func TestApprovals_VisibilityBySender(t *testing.T) {
 		func(d *pci.Draft) { d.Nonce[0]++ }))
 
 	// The fake backend has this attachment for every entry.
-	call, _ := r.Ask(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
+	call, _ := r.CallWithApprovalRequest(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
 	why := attachment.Digest{SHA256: (&attachment.Attachment{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
 
@@ -103,7 +103,7 @@ func TestApprovals_ApproverKeyAloneReadsNothing(t *testing.T) {
 	r, s := newRefundsRegion(t)
 	bot := r.Enroll("bot", "fay")
 	fay := r.Enroll("fay", "fay", "finance")
-	call, _ := r.Ask(bot, "refund", "why")
+	call, _ := r.CallWithApprovalRequest(bot, "refund", "why")
 
 	for _, target := range []string{"/v1/spending", "/v1/agents/bot/requests/" + call} {
 		for key, wantRefusal := range map[*pci.PrivateKey]bool{fay.Key: true, bot.Key: false} {
@@ -119,9 +119,9 @@ func TestApprovals_ClientPaginatesAndVerifiesAttachments(t *testing.T) {
 	r, s := newRefundsRegion(t)
 	bot := r.Enroll("bot", "shop")
 	fay := r.Enroll("fay", "fay", "finance")
-	call, _ := r.Ask(bot, "refund", "why")
+	call, _ := r.CallWithApprovalRequest(bot, "refund", "why")
 	for i := range 24 {
-		r.Ask(bot, "refund", fmt.Sprint(i))
+		r.CallWithApprovalRequest(bot, "refund", fmt.Sprint(i))
 	}
 
 	_, tokens := configWithTokens()
@@ -167,7 +167,7 @@ func TestApprovals_FloodHidesNoOtherAgent(t *testing.T) {
 	for name, calls := range map[string]int{"flood": 40, "flood-too": 40, "a": 1, "b": 1, "c": 1} {
 		agent := r.Enroll(name, "shop")
 		for i := range calls {
-			r.Ask(agent, "refund", fmt.Sprint(i))
+			r.CallWithApprovalRequest(agent, "refund", fmt.Sprint(i))
 		}
 	}
 
@@ -205,7 +205,7 @@ func TestApprovals_WarnOfCallsBeforeKeyChange(t *testing.T) {
 
 	fresh := pods.Join("fresh")
 	fresh.Follow(pods.Document())
-	pods.Ask(fresh, "refund", "again")
+	pods.CallWithApprovalRequest(fresh, "refund", "again")
 
 	s, _ := newServer(t, &fakeBackend{region: pods.Region}, api.Config{CallIndex: newCallIndex(t, pods.Region), Open: true})
 	var page wire.Requests

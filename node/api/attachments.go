@@ -91,8 +91,8 @@ func (s *Server) getProofAttachments(r *http.Request, a args) (*reply, error) {
 		records, _, err := s.backend.Attachments(e.Index, e.Index, attachmentsPageBytesMax)
 		visible := make([]attachment.Attachment, 0, len(records))
 		for i := range records {
-			if isVisible(&records[i].Text) {
-				visible = append(visible, records[i].Text)
+			if isVisible(&records[i].Attachment) {
+				visible = append(visible, records[i].Attachment)
 			}
 		}
 
@@ -121,8 +121,8 @@ func (s *Server) listAttachments(r *http.Request, a args) (*reply, error) {
 			r := &records[i]
 			page.Attachments = append(page.Attachments, wire.EntryAttachment{
 				Index: r.Entry,
-				Salt:  hex.EncodeToString(r.Text.Salt[:]),
-				Text:  r.Text.Text,
+				Salt:  hex.EncodeToString(r.Attachment.Salt[:]),
+				Text:  r.Attachment.Text,
 			})
 		}
 

@@ -182,7 +182,7 @@ func lineOf(call *wire.Call) string {
 }
 
 // TestAuditLog_SenderCannotHideOrRelabelCall compares every reader with what the test knows. The lake is another
-// module, and has TestMetaDoesNotRelabelACall.
+// module, and has TestColumns_MetaCannotRelabelCall.
 func TestAuditLog_SenderCannotHideOrRelabelCall(t *testing.T) {
 	check.E2E(t)
 

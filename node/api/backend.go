@@ -50,8 +50,8 @@ type Backend interface {
 	Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
-	// Attachments returns the attachments of a range of entries, as [attachmentstore.Store.From] does. It reads those
-	// of pruned entries from the archive.
+	// Attachments returns the attachments of a range of entries, as [attachmentstore.Store.ReadRange] does. It reads
+	// those of pruned entries from the archive.
 	Attachments(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 	// CountAttachments is [attachmentstore.Store.Count].
 	CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error)

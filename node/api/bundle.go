@@ -70,7 +70,7 @@ func (s *Server) addStateIfLast(bundle draftBundle, session string) {
 // includeUnlessPruned returns an entry with its inclusion proof in the tree of the given size. It returns nil if the
 // entry is neither in the store nor in the archive.
 func (v view) includeUnlessPruned(index, size int64) (*certificate.Included, error) {
-	included, err := v.Include(index, size)
+	included, err := v.IncludedEntry(index, size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return nil, nil //nolint:nilnil // the part is optional
 	}

@@ -83,9 +83,9 @@ func TestBundle_IncludesApprovalAndResult(t *testing.T) {
 
 func TestBundle_OmitsPrunedApproval(t *testing.T) {
 	r := newApprovedMailRegion(t)
-	r.CertifiedDay(ledger.TileWidth)
+	r.CertifyNextDay(ledger.TileWidth)
 	for range 6 {
-		r.CertifiedDay(1)
+		r.CertifyNextDay(1)
 	}
 	mailed := r.Call(r.Fed.Agent("bot", r.Now), "mail", "approval", mailApproval)
 	if err := r.Machine.Prune(t.Context(), certify(r).Size); err != nil {

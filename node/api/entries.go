@@ -246,10 +246,10 @@ func (s *Server) resolveAttachments(index int64, fields ...*string) bool {
 
 	records, _, _ := s.backend.Attachments(index, index, attachmentsPageBytesMax)
 	for i := range records {
-		digest := attachment.Digest{SHA256: records[i].Text.Sum()}.String()
+		digest := attachment.Digest{SHA256: records[i].Attachment.Sum()}.String()
 		for _, f := range fields {
 			if *f == digest {
-				*f = records[i].Text.Text
+				*f = records[i].Attachment.Text
 			}
 		}
 	}

@@ -157,7 +157,7 @@ func TestEntries(t *testing.T) {
 
 	last := steps[len(steps)-1]
 	t.Run("counts", func(t *testing.T) {
-		forged := strings.Replace(string(fed.Agent("alice", testregion.Start).Sign("session.open", map[string]any{"region": "a", "session": "one"}, "").Canonical()), `"one"`, `"two"`, 1)
+		forged := strings.Replace(string(fed.Agent("alice", testregion.GenesisMillis).Sign("session.open", map[string]any{"region": "a", "session": "one"}, "").Canonical()), `"one"`, `"two"`, 1)
 		doRequest(s, "POST", "/v1/proofs", forged, "Content-Type", wire.MediaJSON)
 		got := mustGetJSON[wire.GateCounts](t, s, "/v1/entries/counts?since=2026-03-02T00:00:00Z&until=2026-03-03T00:00:00Z")
 		for _, c := range got.Counts {

@@ -213,7 +213,7 @@ func (f *fakeBackend) View(_ context.Context, c api.Consistency) (*fsm.View, err
 }
 
 func (f *fakeBackend) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
-	return []attachmentstore.Record{{Entry: first, Text: attachment.Attachment{Text: "why"}}}, last + 1, nil
+	return []attachmentstore.Record{{Entry: first, Attachment: attachment.Attachment{Text: "why"}}}, last + 1, nil
 }
 
 func (*fakeBackend) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
@@ -310,7 +310,7 @@ var fed = fsmtest.New(4, 1, fsmtest.Market, fsmtest.Unlimited, fsmtest.Rules)
 
 // knownProof is the proof that [newRegionOfSize] puts in entry 7, if the ledger is long enough.
 var (
-	knownProof = fed.Agent("alice", testregion.Start).Sign("session.open", openSessionData("known"), "", func(d *pci.Draft) {
+	knownProof = fed.Agent("alice", testregion.GenesisMillis).Sign("session.open", openSessionData("known"), "", func(d *pci.Draft) {
 		d.Nonce = [32]byte{7}
 		d.EnvelopeID = knownUUID
 	})

@@ -51,11 +51,11 @@ func (m *memoryFixture) AttachmentsArrived() int64 {
 	if m.stall != nil {
 		m.stall()
 	}
-	return m.attachments.Arrived()
+	return m.attachments.TakeLowestArrived()
 }
 
 func (m *memoryFixture) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
-	return m.attachments.From(first, last, bytesMax)
+	return m.attachments.ReadRange(first, last, bytesMax)
 }
 
 func newMemoryFixture(t testing.TB) *memoryFixture {
@@ -102,7 +102,7 @@ func (m *memoryFixture) storeWithoutAttachment(agent, scope, text, replaces stri
 	e := m.agents[agent].Sign("memory.store", data, "")
 	index := m.region.Accept(e).Index
 	return fmt.Sprintf("%x", e.Digest()), func() {
-		if _, err := m.attachments.Append(attachmentstore.AppendRecord(nil, &attachmentstore.Record{Entry: index, Agent: agent, Text: beside})); err != nil {
+		if _, err := m.attachments.Append(attachmentstore.AppendRecord(nil, &attachmentstore.Record{Entry: index, Agent: agent, Attachment: beside})); err != nil {
 			m.t.Fatal(err)
 		}
 	}

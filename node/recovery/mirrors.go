@@ -207,7 +207,7 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 	for _, region := range access.ForeignRegions() {
 		peers[region] = access.ForeignVoters(region)
 		for _, id := range peers[region] {
-			book.Learn(id, access.Listed(id))
+			book.Learn(id, access.ListedAddresses(id))
 			h.Peerstore().AddAddrs(id, book.Addresses(id), peerstore.PermanentAddrTTL)
 		}
 	}

@@ -66,7 +66,7 @@ func problemOf(region mirrorfetch.Region) string {
 		return "no voter is responding; if they have moved, specify one with --join: " + region.Problem
 	case mirrorfetch.Busy:
 		return "its voters are too busy to respond"
-	case mirrorfetch.Ended:
+	case mirrorfetch.ApprovalEnded:
 		return "its approval was revoked or has expired"
 	case mirrorfetch.Pending:
 		return "none of its operators has approved the request"
@@ -161,7 +161,7 @@ func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
 	case mirrorfetch.Busy:
 		n.notef("Region %s: %s. This command keeps trying. To continue without that region, interrupt it and rerun "+
 			"it with --timeout 1s.", region.Name, problemOf(region))
-	case mirrorfetch.Ended:
+	case mirrorfetch.ApprovalEnded:
 		n.notef("Region %s: %s. To send a new request, delete %s and rerun this command.",
 			region.Name, problemOf(region), n.keyPath)
 	case mirrorfetch.Pruned:
@@ -169,6 +169,6 @@ func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
 			"another region serves them.", region.Name)
 	case mirrorfetch.Serving:
 		n.notef("Region %s has approved.", region.Name)
-	case mirrorfetch.Heard, mirrorfetch.Pending:
+	case mirrorfetch.NothingNew, mirrorfetch.Pending:
 	}
 }

@@ -45,7 +45,7 @@ func lacksSnapshot(dir *datadir.DataDir, machine *fsm.Machine) (bool, error) {
 		}
 
 		// A new one can be written as long as the machine has the state of its latest certificate.
-		err := v.AtCertified(func(*fsm.View, *entry.Seal) error { return nil })
+		err := v.WithCertifiedView(func(*fsm.View, *entry.Seal) error { return nil })
 		if errors.Is(err, fsm.ErrNoSeal) {
 			return true, nil
 		}

@@ -155,7 +155,7 @@ func TestExpireAside_DeletesEarlyOnlyIfLiveLedgerHasEntries(t *testing.T) {
 // After a readmission, every region imports a snapshot, and only the old mirrors can vouch for it.
 func TestExpireAside_KeepsOldMirrorUntilImportIsVerified(t *testing.T) {
 	old := newLedgerWithSessions(t, 1, "s1")
-	imported := testregion.Imported(t, "a", old)
+	imported := testregion.NewImportedMirror(t, "a", old)
 	doc, err := fsm.Query(old, (*fsm.View).Document)
 	check.NoError(t, err)
 
@@ -174,7 +174,7 @@ func newWholeAndPrunedReplicas(t *testing.T) (whole, pruned *fsm.Machine) {
 	replica := func() *fsm.Machine {
 		region := testregion.NewShortHistory(t, "a")
 		for _, sessions := range []int{ledger.TileWidth, 1, 1, 1} {
-			region.CertifiedDay(sessions)
+			region.CertifyNextDay(sessions)
 		}
 		return region.Machine
 	}

@@ -103,7 +103,7 @@ func (s *trackerFixture) startNode(c servedHistory) peer.ID {
 
 // trackerFixture has the voter tracker of a node in region b, and hosts that serve histories of region a.
 type trackerFixture struct {
-	*Keeper
+	*VoterTracker
 	t      *testing.T
 	hosts  *testhosts.Region
 	served map[peer.ID]*atomic.Pointer[func(int64) ([]byte, error)]
@@ -113,12 +113,12 @@ func (s *trackerFixture) restart(trusted *fsmtest.Federation) {
 	cfg := s.cfg
 	cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: cfg.Log})
 	err1 := cfg.Access.SetDocument(trusted.Document)
-	keeper, err2 := OpenKeeper(cfg)
+	keeper, err2 := OpenVoterTracker(cfg)
 	if err := errors.Join(err1, err2); err != nil {
 		s.t.Fatal(err)
 	}
 
-	s.Keeper = keeper
+	s.VoterTracker = keeper
 	s.t.Cleanup(func() { _ = keeper.Close() })
 }
 
@@ -146,7 +146,7 @@ func (s *trackerFixture) serveHistory(sender *pci.PrivateKey, respond func(from 
 // presentHistory makes a sender present a history to the tracker, and waits for the result.
 func (s *trackerFixture) presentHistory(sender *pci.PrivateKey, logKey pci.Signer, changes ...change) peer.ID {
 	id := s.serveHistory(sender, func(from int64) ([]byte, error) { return encodeResponse(response{Changes: changes}, logKey, from) })
-	s.Shown(id, "a", []byte("news"))
+	s.OnSummary(id, "a", []byte("news"))
 	<-time.After(time.Minute)
 	return id
 }
@@ -168,11 +168,11 @@ func runWithTracker(t *testing.T, trusted *fsmtest.Federation, run func(t *testi
 	synctest.Test(t, func(t *testing.T) {
 		s := &trackerFixture{t: t, hosts: testhosts.InMemory(t, 0, 0)}
 		s.served = map[peer.ID]*atomic.Pointer[func(int64) ([]byte, error)]{}
-		s.Keeper = &Keeper{cfg: KeeperConfig{
+		s.VoterTracker = &VoterTracker{cfg: VoterTrackerConfig{
 			Host:     s.hosts.NewHost(t, fsmtest.Key("watcher")),
 			Source:   &Source{Read: func(func(Ledger) error) error { return ErrNoLedger }},
 			Path:     filepath.Join(t.TempDir(), "voters.json"),
-			Votes:    func() bool { return true },
+			IsVoter:  func() bool { return true },
 			OnChange: func() {},
 			Log:      slog.New(slog.DiscardHandler),
 		}}

@@ -1,5 +1,5 @@
 // Package discover locates a region's current voters without reading its ledger. Clients use a [Finder], and nodes use
-// a [Keeper].
+// a [VoterTracker].
 //
 // Both start from a trusted federation document and read the region's history: the operator proofs that changed the
 // voters or the document. A history is accepted only if a voter serves it and the region's log key has signed its head.
@@ -241,7 +241,7 @@ func (h *history) applyChange(next change) {
 // have lost.
 func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	next, err := federation.Parse(offered.Document)
-	if err != nil || !next.Is(offered.Document) {
+	if err != nil || !next.HasCanonicalForm(offered.Document) {
 		return false
 	}
 
@@ -350,7 +350,7 @@ func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 		}
 		if r.IsOperator(sender) {
 			cosigners := federation.ReadCosigners(pci.ReadObject(data))
-			for _, k := range append(h.document.Cosigned(h.region, p.Payload.Action, data, cosigners), sender) {
+			for _, k := range append(h.document.ValidCosigners(h.region, p.Payload.Action, data, cosigners), sender) {
 				operators[k] = true
 			}
 		}

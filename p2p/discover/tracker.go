@@ -46,24 +46,24 @@ var (
 	errDiverged = errors.New("the history is from a different recovery of this voter's region")
 )
 
-// KeeperConfig configures a [Keeper]. All fields but Named are required.
-type KeeperConfig struct {
-	Host     host.Host
-	Access   *p2p.Access // receives the results; it must have a document
-	Source   *Source     // this node's own history
-	Path     string      // of the file with the results
-	Votes    func() bool // whether this node runs Raft, so that its ledger is authoritative
-	Named    []peer.ID   // from --join; a read replica accepts a new log key for its region from them
-	OnChange func()      // called after Access has changed; it must not block
-	Log      *slog.Logger
+// VoterTrackerConfig configures a [VoterTracker]. All fields but Named are required.
+type VoterTrackerConfig struct {
+	Host      host.Host
+	Access    *p2p.Access // receives the results; it must have a document
+	Source    *Source     // this node's own history
+	Path      string      // of the file with the results
+	IsVoter   func() bool // whether this node runs Raft, so that its ledger is authoritative
+	JoinPeers []peer.ID   // from --join; a read replica accepts a new log key for its region from them
+	OnChange  func()      // called after Access has changed; it must not block
+	Log       *slog.Logger
 }
 
-// Keeper tracks the current and removed voters of each region for a node's access rules. It downloads a voter history
-// when a peer presents a different one, or when a ledger lists different voters. It stores the results outside the
-// ledgers, because a node needs them to download a ledger again. While no voters change, it sends, stores and starts
-// nothing. It is safe for concurrent use.
-type Keeper struct {
-	cfg     KeeperConfig
+// VoterTracker tracks the current and removed voters of each region for a node's access rules. It downloads a voter
+// history when a peer presents a different one, or when a ledger lists different voters. It stores the results outside
+// the ledgers, because a node needs them to download a ledger again. While no voters change, it sends, stores and
+// starts nothing. It is safe for concurrent use.
+type VoterTracker struct {
+	cfg     VoterTrackerConfig
 	ctx     context.Context
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
@@ -85,7 +85,7 @@ type historyRequest struct {
 	peer   peer.ID
 	region string
 
-	atVotersAddress bool // see [Keeper.Found]
+	atVotersAddress bool // see [VoterTracker.OnNodeFound]
 }
 
 // requestClass limits the history requests that are triggered by one class of peers: unauthorized peers, read replicas
@@ -115,14 +115,14 @@ func (c *requestClass) hasRoom(by peer.ID) bool {
 	return caused < requestsPerVoterMax
 }
 
-// OpenKeeper loads the stored voter sets and passes them to the access rules. It fails if their file is damaged.
-func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
+// OpenVoterTracker loads the stored voter sets and passes them to the access rules. It fails if their file is damaged.
+func OpenVoterTracker(cfg VoterTrackerConfig) (*VoterTracker, error) {
 	voterSets, err := readVoterSets(cfg.Path)
 	if err != nil {
 		return nil, err
 	}
 
-	t := &Keeper{
+	t := &VoterTracker{
 		cfg:               cfg,
 		expected:          map[string][]federation.Voter{},
 		lastMerged:        map[string]string{},
@@ -140,7 +140,7 @@ func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 }
 
 // Close cancels all history requests, and waits for them.
-func (t *Keeper) Close() error {
+func (t *VoterTracker) Close() error {
 	t.mu.Lock()
 	t.cancel() // under mu, so that no worker starts afterward
 	t.mu.Unlock()
@@ -150,19 +150,19 @@ func (t *Keeper) Close() error {
 
 // Summary implements [p2p.Histories]. It returns a digest of this region's voter set, or nil if the voters have never
 // changed or this node is not a voter.
-func (t *Keeper) Summary() []byte {
+func (t *VoterTracker) Summary() []byte {
 	t.mu.Lock()
 	own, hasHistory := t.voterSets[t.cfg.Access.Region()]
 	t.mu.Unlock()
-	if !hasHistory || !t.cfg.Votes() {
+	if !hasHistory || !t.cfg.IsVoter() {
 		return nil
 	}
 	return own.summary()
 }
 
-// Shown implements [p2p.Histories]. If a peer's summary differs from the known voter set of its region, it requests
+// OnSummary implements [p2p.Histories]. If a peer's summary differs from the known voter set of its region, it requests
 // that peer's history in the background.
-func (t *Keeper) Shown(by peer.ID, region string, summary []byte) {
+func (t *VoterTracker) OnSummary(by peer.ID, region string, summary []byte) {
 	r, listed := t.cfg.Access.Document().Region(region)
 	if !listed || bytes.Equal(summary, t.knownVoterSet(r).summary()) {
 		return
@@ -171,21 +171,21 @@ func (t *Keeper) Shown(by peer.ID, region string, summary []byte) {
 	t.startRequest(by, historyRequest{peer: by, region: region}, nil)
 }
 
-// Mentioned implements [p2p.Histories]. It requests the history from the alleged voter in the background, and charges
-// the request to the peer that has mentioned it.
-func (t *Keeper) Mentioned(by, voter peer.ID, region string, addresses []string) {
+// OnUnknownVoter implements [p2p.Histories]. It requests the history from the alleged voter in the background, and
+// charges the request to the peer that has mentioned it.
+func (t *VoterTracker) OnUnknownVoter(by, voter peer.ID, region string, addresses []string) {
 	if _, listed := t.cfg.Access.Document().Region(region); listed {
 		t.startRequest(by, historyRequest{peer: voter, region: region}, addresses)
 	}
 }
 
-// Found implements [p2p.Histories]. On a read replica, it requests the history from a node that was found at a voter's
-// address, in case that node has replaced the voter.
+// OnNodeFound implements [p2p.Histories]. On a read replica, it requests the history from a node that was found at a
+// voter's address, in case that node has replaced the voter.
 //
 // Each address has one request at a time, which never waits for another. So a node that has taken over one address
 // cannot keep this node from the voters at the others.
-func (t *Keeper) Found(id peer.ID, addresses []string) {
-	if t.cfg.Votes() {
+func (t *VoterTracker) OnNodeFound(id peer.ID, addresses []string) {
+	if t.cfg.IsVoter() {
 		return
 	}
 
@@ -219,9 +219,9 @@ func (t *Keeper) Found(id peer.ID, addresses []string) {
 
 // classOf returns the class whose limits apply to the history requests that a peer triggers. The nodes passed to --join
 // count as voters.
-func (t *Keeper) classOf(id peer.ID) *requestClass {
+func (t *VoterTracker) classOf(id peer.ID) *requestClass {
 	switch role := t.cfg.Access.Role(id); {
-	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(t.cfg.Named, id):
+	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(t.cfg.JoinPeers, id):
 		return &t.voterClass
 	case role == p2p.ReadReplica:
 		return &t.replicaClass
@@ -232,7 +232,7 @@ func (t *Keeper) classOf(id peer.ID) *requestClass {
 
 // startRequest runs a history request in the background. It does nothing if by, the peer that has triggered it, is at
 // its limit, or if the same request is already in flight. addresses are hints for dialing request.peer.
-func (t *Keeper) startRequest(by peer.ID, request historyRequest, addresses []string) {
+func (t *VoterTracker) startRequest(by peer.ID, request historyRequest, addresses []string) {
 	class := t.classOf(by)
 
 	t.mu.Lock()
@@ -258,9 +258,9 @@ func (t *Keeper) startRequest(by peer.ID, request historyRequest, addresses []st
 	})
 }
 
-// syncWithRetries calls [Keeper.syncFromPeer] up to triesMax times, because the peer may still be starting. It gives up
-// early if the peer is not connected.
-func (t *Keeper) syncWithRetries(class *requestClass, request historyRequest) {
+// syncWithRetries calls [VoterTracker.syncFromPeer] up to triesMax times, because the peer may still be starting. It
+// gives up early if the peer is not connected.
+func (t *VoterTracker) syncWithRetries(class *requestClass, request historyRequest) {
 	for tries := 1; ; tries++ {
 		err := t.syncFromPeer(class, request)
 		if err == nil {
@@ -276,14 +276,14 @@ func (t *Keeper) syncWithRetries(class *requestClass, request historyRequest) {
 }
 
 // waitBackoff sleeps for the backoff after this many failures. It returns false if the tracker is closed meanwhile.
-func (t *Keeper) waitBackoff(failures int) bool {
+func (t *VoterTracker) waitBackoff(failures int) bool {
 	return periodic.Sleep(t.ctx, periodic.Vary(periodic.Backoff(retryFirst, retryMax, failures))) == nil
 }
 
 // Expect reports which voters this node's copy of a region's ledger lists. If they differ from the verified ones, a
 // background worker requests the history from them until both match. The ledger copy alone retires nobody, because it
 // may be forged.
-func (t *Keeper) Expect(region string, voters []federation.Voter) {
+func (t *VoterTracker) Expect(region string, voters []federation.Voter) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -300,7 +300,7 @@ func (t *Keeper) Expect(region string, voters []federation.Voter) {
 
 // matchesKnownVoters reports whether a ledger lists the voters that this node has already verified for the region,
 // under the region's current keys. It also returns true if there is nothing to compare. The caller must hold mu.
-func (t *Keeper) matchesKnownVoters(region string, voters []federation.Voter) bool {
+func (t *VoterTracker) matchesKnownVoters(region string, voters []federation.Voter) bool {
 	r, listed := t.cfg.Access.Document().Region(region)
 	if !listed || len(voters) == 0 {
 		return true
@@ -319,8 +319,8 @@ func (t *Keeper) matchesKnownVoters(region string, voters []federation.Voter) bo
 
 // pollExpectedVoters returns the voters that a ledger lists for a region, as long as they differ from the verified
 // ones. Once they match, it clears the expectation and returns nil. The region's worker must then exit, because
-// [Keeper.Expect] starts a new one for the next difference.
-func (t *Keeper) pollExpectedVoters(region string) []federation.Voter {
+// [VoterTracker.Expect] starts a new one for the next difference.
+func (t *VoterTracker) pollExpectedVoters(region string) []federation.Voter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.matchesKnownVoters(region, t.expected[region]) {
@@ -329,9 +329,9 @@ func (t *Keeper) pollExpectedVoters(region string) []federation.Voter {
 	return t.expected[region]
 }
 
-// syncUntilMatching is the worker that [Keeper.Expect] starts. It requests a region's history, with backoff, until the
-// verified voters match those in the ledger, or the tracker is closed.
-func (t *Keeper) syncUntilMatching(region string) {
+// syncUntilMatching is the worker that [VoterTracker.Expect] starts. It requests a region's history, with backoff,
+// until the verified voters match those in the ledger, or the tracker is closed.
+func (t *VoterTracker) syncUntilMatching(region string) {
 	for failures := 0; failures == 0 || t.waitBackoff(failures); failures++ {
 		voters := t.pollExpectedVoters(region)
 		if len(voters) == 0 {
@@ -349,8 +349,8 @@ func (t *Keeper) syncUntilMatching(region string) {
 
 // syncFromAnyVoter tries voters in random order, until one serves a valid history. For its own region, a voter reads
 // its own ledger instead.
-func (t *Keeper) syncFromAnyVoter(region string, voters []federation.Voter) (errs error) {
-	if region == t.cfg.Access.Region() && t.cfg.Votes() {
+func (t *VoterTracker) syncFromAnyVoter(region string, voters []federation.Voter) (errs error) {
+	if region == t.cfg.Access.Region() && t.cfg.IsVoter() {
 		return t.mergeOwnHistory()
 	}
 
@@ -360,7 +360,7 @@ func (t *Keeper) syncFromAnyVoter(region string, voters []federation.Voter) (err
 			continue
 		}
 
-		p2p.AddressRecorder(t.cfg.Host)(id, slices.Concat(voters[i].Addresses, t.cfg.Access.Listed(id)))
+		p2p.AddressRecorder(t.cfg.Host)(id, slices.Concat(voters[i].Addresses, t.cfg.Access.ListedAddresses(id)))
 		err := t.syncFromPeer(&t.voterClass, historyRequest{peer: id, region: region})
 		if err == nil {
 			return nil
@@ -372,7 +372,7 @@ func (t *Keeper) syncFromAnyVoter(region string, voters []federation.Voter) (err
 
 // mergeOwnHistory merges the history in this voter's own ledger, which needs no signed head. It does nothing if there
 // is no ledger.
-func (t *Keeper) mergeOwnHistory() error {
+func (t *VoterTracker) mergeOwnHistory() error {
 	own, err := t.cfg.Source.currentHistory()
 	if own == nil {
 		return err
@@ -382,13 +382,13 @@ func (t *Keeper) mergeOwnHistory() error {
 	if !listed {
 		return nil
 	}
-	return t.mergeVoterSet(r, voterSetOf(own.verified(), r, own.addressHints(t.cfg.Access.Listed)), nil)
+	return t.mergeVoterSet(r, voterSetOf(own.verified(), r, own.addressHints(t.cfg.Access.ListedAddresses)), nil)
 }
 
 // syncFromPeer downloads a region's voter history from a peer, verifies it, and merges the result into the known voter
 // set. The head must be signed by the region's log key in this node's document, or by a later key under the conditions
 // below.
-func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error {
+func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest) error {
 	id, region := request.peer, request.region
 	document := t.cfg.Access.Document()
 	trusted, listed := document.Region(region)
@@ -405,7 +405,7 @@ func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error
 	// A read replica accepts a newer log key for its own region from a node passed to --join. It also accepts one from
 	// a node at a voter's address, but only if the light client confirms the key after the download. See "Voter
 	// history" in docs/reference/protocol.md.
-	isVouchedFor := region == t.cfg.Access.Region() && !t.cfg.Votes() && slices.Contains(t.cfg.Named, id)
+	isVouchedFor := region == t.cfg.Access.Region() && !t.cfg.IsVoter() && slices.Contains(t.cfg.JoinPeers, id)
 	isKeyTrusted := isVouchedFor || res.Head.LogKey == trusted.LogKey
 	if mayTrustKey := isKeyTrusted || request.atVotersAddress; !mayTrustKey || !res.Head.isSigned(region) {
 		return errUnsigned
@@ -450,7 +450,7 @@ func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error
 // downloadHistory downloads the changes that peerHead lists, and returns the history that results from applying them to
 // base, which has only this node's document. It fails unless the result reaches a known document, and the head's log
 // key is that of the trusted document or a later one.
-func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*history, error) {
+func (t *VoterTracker) downloadHistory(id peer.ID, base *history, peerHead *head) (*history, error) {
 	own, err := t.cfg.Source.currentHistory()
 	if err != nil {
 		return nil, err
@@ -461,7 +461,7 @@ func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*hi
 
 	// The result decides whose Raft entries a voter accepts. So for its own region, a voter extends the history in its
 	// own ledger, where the signatures of former operators no longer count.
-	continuesOwn := base.region == t.cfg.Access.Region() && t.cfg.Votes()
+	continuesOwn := base.region == t.cfg.Access.Region() && t.cfg.IsVoter()
 	if continuesOwn {
 		if own == nil {
 			return nil, ErrNoLedger
@@ -499,7 +499,7 @@ func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*hi
 }
 
 // knownVoterSet returns the verified voter set of a region, or its bootstrap voters if no change is known.
-func (t *Keeper) knownVoterSet(r *federation.Region) *voterSet {
+func (t *VoterTracker) knownVoterSet(r *federation.Region) *voterSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if known, hasHistory := t.voterSets[r.Name]; hasHistory {
@@ -510,7 +510,7 @@ func (t *Keeper) knownVoterSet(r *federation.Region) *voterSet {
 
 // mergeVoterSet merges the result of a verified history into a region's voter set, saves it, and passes it to the
 // access rules. sender is the node that has served the history, or nil for this node's own ledger.
-func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *federation.Key) error {
+func (t *VoterTracker) mergeVoterSet(r *federation.Region, result *voterSet, sender *federation.Key) error {
 	t.mergeMu.Lock()
 	defer t.mergeMu.Unlock()
 
@@ -546,7 +546,7 @@ func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *f
 
 // publishVoterSets makes voterSets the current ones, and passes them to the access rules. It does nothing if there are
 // none.
-func (t *Keeper) publishVoterSets(voterSets map[string]voterSet) error {
+func (t *VoterTracker) publishVoterSets(voterSets map[string]voterSet) error {
 	changes, err := voterChangesByRegion(voterSets)
 	if err != nil || len(voterSets) == 0 {
 		return err

@@ -88,9 +88,9 @@ func TestVoterTracker_EnforcesLimits(t *testing.T) {
 		}
 
 		for i := range sharedRequestsMax + 1 {
-			s.Shown(peer.ID(fmt.Sprint(i)), "a", []byte("news"))
+			s.OnSummary(peer.ID(fmt.Sprint(i)), "a", []byte("news"))
 		}
-		s.Shown(p2p.PeerID(f.Nodes["a"][0].Public()), "a", []byte("news"))
+		s.OnSummary(p2p.PeerID(f.Nodes["a"][0].Public()), "a", []byte("news"))
 		synctest.Wait()
 		if strangers, known := len(s.unauthorizedClass.inFlight), len(s.voterClass.inFlight); strangers != sharedRequestsMax || known != 1 {
 			t.Errorf("it asks %d strangers and %d voters, want %d and 1", strangers, known, sharedRequestsMax)
@@ -144,7 +144,7 @@ func TestVoterTracker_StallingRegionDoesNotDelayOthers(t *testing.T) {
 
 		liar := p2p.PeerID(f.Nodes["c"][0].Public())
 		for i := range requestsPerVoterMax + 1 {
-			s.Mentioned(liar, s.serveHistory(fsmtest.Key(fmt.Sprint("silent", i)), stall), "a", nil)
+			s.OnUnknownVoter(liar, s.serveHistory(fsmtest.Key(fmt.Sprint("silent", i)), stall), "a", nil)
 		}
 		<-time.After(time.Second)
 		s.mu.Lock()
@@ -155,7 +155,7 @@ func TestVoterTracker_StallingRegionDoesNotDelayOthers(t *testing.T) {
 		}
 
 		id := s.serveHistory(added, func(from int64) ([]byte, error) { return encodeResponse(history, logKey, from) })
-		s.Mentioned(p2p.PeerID(f.Nodes["a"][1].Public()), id, "a", nil)
+		s.OnUnknownVoter(p2p.PeerID(f.Nodes["a"][1].Public()), id, "a", nil)
 		<-time.After(time.Second)
 		s.assertVoters("a second after an honest voter has named the new one", append(f.Nodes["a"][1:], added)...)
 	})

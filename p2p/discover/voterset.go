@@ -148,7 +148,7 @@ func (s *voterSet) toVoterChanges() (p2p.VoterChanges, error) {
 	return changes, nil
 }
 
-// ReadChanges returns the voter changes that a stopped node's [Keeper] has stored in a file, by region.
+// ReadChanges returns the voter changes that a stopped node's [VoterTracker] has stored in a file, by region.
 func ReadChanges(path string) (map[string]p2p.VoterChanges, error) {
 	voterSets, err := readVoterSets(path)
 	if err != nil {

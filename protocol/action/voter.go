@@ -8,9 +8,11 @@ const (
 	VoterTransfer = "transfer" // transfers Raft leadership to the node, and changes no state
 )
 
-// NeedsOperators reports whether an action requires the signatures of the region's operators_needed operators. For
+// NeedsOperatorQuorum reports whether an action requires the signatures of the region's operators_needed operators. For
 // region.voter, op is the value of data.op.
-func NeedsOperators(name, op string) bool { return ChangesRegion(name, op) || name == AttachmentErase }
+func NeedsOperatorQuorum(name, op string) bool {
+	return ChangesRegion(name, op) || name == AttachmentErase
+}
 
 // ChangesRegion reports whether an action changes the federation document, or a region's voters, rules or children.
 // The recovery key can sign such an action. For region.voter, op is the value of data.op.

@@ -12,9 +12,9 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle
+// TestVerifyBundle_FollowsLaterDocuments checks that a verifier with an earlier document can verify a bundle, because the bundle
 // proves how the document changed.
-func TestBundleUnderALaterDocument(t *testing.T) {
+func TestVerifyBundle_FollowsLaterDocuments(t *testing.T) {
 	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	third := second.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] })
@@ -88,7 +88,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 			}
 		}
 
-		signer := one.Operator("a", testregion.Start)
+		signer := one.Operator("a", testregion.GenesisMillis)
 		signer.Key = fsmtest.Key(c.sender)
 		b.Documents = []entry.Adoption{
 			{Version: 1, Document: one.Document.Canonical()},

@@ -186,13 +186,14 @@ func (c *Client) FollowLedger(ledger Ledger) error {
 	return nil
 }
 
-// Restored returns a client for the alternate chain of a single-region federation that was restored from an older
-// backup, or nil. That chain starts at the same initial document, and is fetched from source up to the given version.
+// FollowRestoredChain returns a client for the alternate chain of a single-region federation that was restored from an
+// older backup, or nil. That chain starts at the same initial document, and is fetched from source up to the given
+// version.
 //
 // This is the only way to switch chains. The alternate chain must contain a recovery that the current chain's latest
 // operators signed after every adoption in the current chain. Otherwise, a removed operator could fork the chain, for
 // example by reusing the proof from a restore drill.
-func (c *Client) Restored(ctx context.Context, source Source, version int64) *Client {
+func (c *Client) FollowRestoredChain(ctx context.Context, source Source, version int64) *Client {
 	latest := c.Latest()
 	if len(latest.Regions) > 1 {
 		return nil

@@ -18,7 +18,7 @@ import (
 func FuzzAdopt(f *testing.F) {
 	was := fsmtest.New(1, 1)
 	next := was.Next(fsmtest.Stricter)
-	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
+	proof := was.Operator("a", testregion.GenesisMillis).Sign(action.FederationAdopt, next.Adopts(), "")
 	f.Add((&entry.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil))
 	f.Add(fmt.Appendf(nil, `{"document":%s}`, next.Document.Canonical()))
 	f.Add([]byte(`[]`))
@@ -63,7 +63,7 @@ func (l adoptionList) latestVersion() int64 { return int64(len(l)) + 1 }
 
 // newOperatorAdoption returns the adoption of next by the operator of region a.
 func newOperatorAdoption(was, next *fsmtest.Federation) entry.Adoption {
-	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
+	proof := was.Operator("a", testregion.GenesisMillis).Sign(action.FederationAdopt, next.Adopts(), "")
 	return entry.Adoption{Document: next.Document.Canonical(), Proof: proof}
 }
 
@@ -89,7 +89,7 @@ func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
 
 	amended := adoptionList{newOperatorAdoption(first, first.Next(fsmtest.Stricter))}
 	shrunk := adoptionList{newOperatorAdoption(first, pair), newQuorumAdoption(pair, aloneAgain, "a", "b")}
-	later := newRecoveryHistory(first, testregion.Start+1000)
+	later := newRecoveryHistory(first, testregion.GenesisMillis+1000)
 
 	for name, c := range map[string]struct {
 		trusted, offered adoptionList
@@ -97,7 +97,7 @@ func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
 	}{
 		"a later recovery":                   {amended, later, true},
 		"a recovery after a region has left": {shrunk, later, true},
-		"an earlier recovery":                {amended, newRecoveryHistory(first, testregion.Start-1000), false},
+		"an earlier recovery":                {amended, newRecoveryHistory(first, testregion.GenesisMillis-1000), false},
 		"a recovery by a removed operator":   {adoptionList{newOperatorAdoption(first, replaced)}, later, false},
 		"a recovery of one of two regions":   {shrunk[:1], later, false},
 		"no recovery":                        {nil, shrunk, false},
@@ -106,7 +106,7 @@ func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
 		if err := client.Follow(t.Context(), c.trusted, c.trusted.latestVersion()); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if got := client.Restored(t.Context(), c.offered, c.offered.latestVersion()) != nil; got != c.want {
+		if got := client.FollowRestoredChain(t.Context(), c.offered, c.offered.latestVersion()) != nil; got != c.want {
 			t.Errorf("a chain with %s: accepted is %v, want %v", name, got, c.want)
 		}
 	}
@@ -117,7 +117,7 @@ func TestClient_FollowsRestartOnlyFromLaterPin(t *testing.T) {
 	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = key.Public() })
 	pair := withNewRegion(first)
 	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
-	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Restarts(), "")
+	removal := pair.Keyholder(key, testregion.GenesisMillis).Sign(action.FederationAdopt, aloneAgain.Restarts(), "")
 	history := adoptionList{newOperatorAdoption(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
 
 	for given, want := range map[*fsmtest.Federation]error{first: entry.ErrRestart, pair: entry.ErrRestart, aloneAgain: nil} {

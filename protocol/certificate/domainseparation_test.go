@@ -67,7 +67,7 @@ func TestDomainSeparation_CosignKeyMessages(t *testing.T) {
 	}
 }
 
-func TestVotesAndReportsAreBoundToTheirDocument(t *testing.T) {
+func TestVote_IsBoundToDocumentLikeReports(t *testing.T) {
 	first := fsmtest.New(4, 1)
 	genuine := first.Next(fsmtest.Stricter).Document
 	forged := first.Next(fsmtest.OpenRegistration).Document

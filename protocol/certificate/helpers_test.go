@@ -26,7 +26,7 @@ const nowSeconds = testregion.CosignSeconds
 func newCheckpoint(fed *fsmtest.Federation, region string, size int64) *checkpoint.Checkpoint {
 	return &checkpoint.Checkpoint{
 		Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, Root: [32]byte{1}, State: [32]byte{2},
-		TimeMillis: testregion.Start, Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
+		TimeMillis: testregion.GenesisMillis, Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
 	}
 }
 

@@ -56,7 +56,7 @@ func TestVerifyBundle_AcceptsWhitespaceAndMissingParts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	genesis := must[certificate.Included](t)(fx.View().Include(0, fx.seal.Size))
+	genesis := must[certificate.Included](t)(fx.View().IncludedEntry(0, fx.seal.Size))
 	for name, tt := range map[string]struct {
 		text []byte
 		want string // result of the last step
@@ -181,7 +181,7 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 			b.State = must[*entry.SessionProof](t)(other.Machine.ProveSealed("s1"))
 		}), "state"},
 		"the session's entry before": {fx.marshalWith(t, func(b *certificate.Bundle) {
-			b.Entry = must[certificate.Included](t)(fx.View().Include(fx.index-1, fx.seal.Size))
+			b.Entry = must[certificate.Included](t)(fx.View().IncludedEntry(fx.index-1, fx.seal.Size))
 		}), "state"},
 	} {
 		v := certificate.VerifyBundle(tt.text, fx.Document())

@@ -64,7 +64,7 @@ func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federati
 // [federation.Parse] also accepts other encodings, such as an empty field in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
 	d, err := federation.Parse(a.Document)
-	if err == nil && !d.Is(a.Document) {
+	if err == nil && !d.HasCanonicalForm(a.Document) {
 		return nil, errors.New("not in canonical form")
 	}
 	return d, err

@@ -205,8 +205,8 @@ func (e *Entry) NamedDocument() (digest [32]byte) {
 	return digest
 }
 
-// NeedsDocument returns the digest of the document or lock report required to replay the entry, if any.
-func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
+// RequiredDocument returns the digest of the document or lock report required to replay the entry, if any.
+func (e *Entry) RequiredDocument() (digest [32]byte, ok bool) {
 	if e.Kind == KindDocument && e.Outcome.Step.Step == StepReport {
 		return e.Outcome.Step.Report, true
 	}

@@ -53,8 +53,8 @@ func (d *Document) ReportText(digest [32]byte) []byte {
 	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\ndocument %x\n%x\n", d.Name, d.Digest(), digest)
 }
 
-// SignedReport reports whether list contains exactly one signature: the region's signature over its lock report.
-func (d *Document) SignedReport(region string, digest [32]byte, list []Endorsement) bool {
+// IsReportSigned reports whether list contains exactly one signature: the region's signature over its lock report.
+func (d *Document) IsReportSigned(region string, digest [32]byte, list []Endorsement) bool {
 	r, ok := d.Region(region)
 	if !ok || len(list) != 1 || list[0].Region != region {
 		return false

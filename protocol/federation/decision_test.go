@@ -25,7 +25,7 @@ func TestSignedReport_RequiresOnlyOwnSignature(t *testing.T) {
 		{"another name", []federation.Endorsement{by("b", "a")}, false},
 		{"another key", []federation.Endorsement{by("a", "b")}, false},
 	} {
-		if got := f.Document.SignedReport("a", digest, c.list); got != c.want {
+		if got := f.Document.IsReportSigned("a", digest, c.list); got != c.want {
 			t.Errorf("SignedReport with %s = %t, want %t", c.name, got, c.want)
 		}
 	}

@@ -275,8 +275,8 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	}
 }
 
-// Is reports whether d is the result of calling [Parse] on the given canonical encoding.
-func (d *Document) Is(canonical []byte) bool {
+// HasCanonicalForm reports whether d is the result of calling [Parse] on the given canonical encoding.
+func (d *Document) HasCanonicalForm(canonical []byte) bool {
 	return d.cache != nil && d.cache.owner == d && bytes.Equal(d.cache.canonical, canonical)
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func TestDocumentRoundTrip(t *testing.T) {
+func TestDocument_RoundTrip(t *testing.T) {
 	d := fsmtest.New(4, 3).Document
 	again, err := federation.Parse(d.Canonical())
 	if err != nil || !bytes.Equal(again.Canonical(), d.Canonical()) || again.Digest() != d.Digest() {
@@ -30,8 +30,8 @@ func TestDocumentRoundTrip(t *testing.T) {
 	}
 }
 
-// TestMarketInADocument checks that only documents with a market use format 2.
-func TestMarketInADocument(t *testing.T) {
+// TestParse_ReadsMarket checks that only documents with a market use format 2.
+func TestParse_ReadsMarket(t *testing.T) {
 	for format, d := range map[string]*federation.Document{
 		`"format":1,`: fsmtest.New(2, 1).Document,
 		`"format":2,`: fsmtest.New(2, 1, fsmtest.Market).Document,
@@ -83,7 +83,7 @@ func TestQuorum_IsSafeAndLive(t *testing.T) {
 	}
 }
 
-func TestDocumentsThatAreRefused(t *testing.T) {
+func TestParse_RejectsInvalidDocuments(t *testing.T) {
 	change := func(f func(d *federation.Document)) string {
 		d := fsmtest.New(2, 3).Document
 		f(d)
@@ -207,7 +207,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestDocumentLimits(t *testing.T) {
+func TestDocument_Limits(t *testing.T) {
 	regions := func(n int) error {
 		d := fsmtest.New(1, 1).Document
 		one := d.Regions[0]
@@ -265,13 +265,13 @@ func TestCanonical_CacheIsNotUsedByCopies(t *testing.T) {
 	if !bytes.Equal(d.Canonical(), text) || d.Digest() != made.Digest() || d.Digest() != federation.DigestOf(text) {
 		t.Fatal("a parsed document has another form or digest than the text it was parsed from")
 	}
-	if !d.Is(text) || d.Is(append(bytes.Clone(text), ' ')) || made.Is(text) {
+	if !d.HasCanonicalForm(text) || d.HasCanonicalForm(append(bytes.Clone(text), ' ')) || made.HasCanonicalForm(text) {
 		t.Fatal("Is holds for the canonical form of a parsed document, and for nothing else")
 	}
 
 	changed := *d
 	changed.Version++
-	if changed.Digest() == d.Digest() || bytes.Equal(changed.Canonical(), text) || changed.Is(text) {
+	if changed.Digest() == d.Digest() || bytes.Equal(changed.Canonical(), text) || changed.HasCanonicalForm(text) {
 		t.Fatal("a changed copy of a document goes by the form of the original")
 	}
 }

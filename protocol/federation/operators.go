@@ -104,8 +104,8 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 	return err
 }
 
-// Cosigned returns the distinct operators of a region who have validly signed the action.
-func (d *Document) Cosigned(region, action string, data pci.Value, c *Cosigners) (operators []Key) {
+// ValidCosigners returns the distinct operators of a region who have validly signed the action.
+func (d *Document) ValidCosigners(region, action string, data pci.Value, c *Cosigners) (operators []Key) {
 	r, ok := d.Region(region)
 	if !ok || c == nil {
 		return nil
@@ -154,7 +154,7 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	}
 
 	cosigners := ReadCosigners(pci.ReadObject(proof.Payload.Data))
-	signers := d.Cosigned(region, proof.Payload.Action, proof.Payload.Data, cosigners)
+	signers := d.ValidCosigners(region, proof.Payload.Action, proof.Payload.Data, cosigners)
 
 	// The sender counts once, even if it has also cosigned.
 	others := slices.DeleteFunc(signers, func(k Key) bool { return k == sender })

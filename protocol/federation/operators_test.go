@@ -58,9 +58,9 @@ func TestSignatureChecks_RejectUnknownRegion(t *testing.T) {
 
 	for check, accepts := range map[string]bool{
 		"CheckOperators":   doc.CheckOperators("z", proof, nil) == nil,
-		"Cosigned":         len(doc.Cosigned("z", action.RegionRules, proof.Payload.Data, cosigners)) > 0,
+		"Cosigned":         len(doc.ValidCosigners("z", action.RegionRules, proof.Payload.Data, cosigners)) > 0,
 		"CheckEndorsement": doc.CheckEndorsement(federation.Vote{}, &endorsement) == nil,
-		"SignedReport":     doc.SignedReport("z", [32]byte{}, []federation.Endorsement{endorsement}),
+		"SignedReport":     doc.IsReportSigned("z", [32]byte{}, []federation.Endorsement{endorsement}),
 	} {
 		if accepts {
 			t.Errorf("%s accepts a region that the document lacks, want a refusal", check)

@@ -208,8 +208,8 @@ func (g *Grant) IsLogin() bool {
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && hasSeparateApproverKey)
 }
 
-// Refusal returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].
-func (g *Grant) Refusal(nowMillis int64) string {
+// DenialReason returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].
+func (g *Grant) DenialReason(nowMillis int64) string {
 	state := g.StateAt(nowMillis)
 	switch {
 	case state == Active:

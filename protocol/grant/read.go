@@ -169,9 +169,9 @@ type purposedConsent struct {
 	purpose Purpose
 }
 
-// Consents verifies the consent signature of every key in the request, and reports whether all of them cover this
+// VerifyConsents verifies the consent signature of every key in the request, and reports whether all of them cover this
 // invitation and this holder.
-func (j *Join) Consents(invitation federation.Key) bool {
+func (j *Join) VerifyConsents(invitation federation.Key) bool {
 	return !slices.ContainsFunc(j.consents, func(c purposedConsent) bool {
 		return !c.verify(invitation, j.Key, c.purpose)
 	})
@@ -193,7 +193,7 @@ func (r Role) keyPurposes() (required, optional []Purpose) {
 	}
 }
 
-// readJoin reads the payload of access.join. It does not verify the consents; see [Join.Consents].
+// readJoin reads the payload of access.join. It does not verify the consents; see [Join.VerifyConsents].
 func readJoin(data *pci.Object) Join {
 	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
 	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
@@ -245,9 +245,9 @@ type Registration struct {
 	consent purposedConsent
 }
 
-// Consents verifies the new key's signature, and reports whether the key has consented to being registered by the
+// VerifyConsent verifies the new key's signature, and reports whether the key has consented to being registered by the
 // workstation.
-func (r *Registration) Consents(workstation federation.Key) bool {
+func (r *Registration) VerifyConsent(workstation federation.Key) bool {
 	return r.consent.verify(workstation, workstation, r.consent.purpose)
 }
 

@@ -45,7 +45,7 @@ func FuzzRead(f *testing.F) {
 		if data.Done() != nil || name != action.AccessJoin {
 			return
 		}
-		if request.Join.Consents(invitationKey) && request.Join.Key != holder.Public() {
+		if request.Join.VerifyConsents(invitationKey) && request.Join.Key != holder.Public() {
 			t.Errorf("%s has the consent of %v, which has signed nothing", text, request.Join.Key)
 		}
 	})

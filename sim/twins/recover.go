@@ -93,7 +93,7 @@ func (r *runner) loseRegion(name string) (*lostRegion, error) {
 		}
 
 		firstDocument = doc.Canonical()
-		if firstEntry, err = v.EntryText(0); err != nil {
+		if firstEntry, err = v.EntryBytes(0); err != nil {
 			return err
 		}
 		lost.ledger, err = wholeLedger(v)
@@ -293,15 +293,15 @@ func (r *runner) serveFalseMirrors(origin string, copied *world.Twin) (stop func
 		}
 
 		liar := &mirrorfetch.Server{
-			Region:      voter.Region,
-			Document:    up.Document,
-			Read:        read,
-			Snapshots:   func(string) *snapshot.Dir { return snapshot.NewDir(voter.Dir) },
-			Certificate: func(string) (int64, []byte) { return 0, nil },
-			Vouch:       refuseVoucher,
-			Voters:      func() []string { return nil },
-			OnRequest:   func(string, federation.Key) {},
-			Wall:        time.Now,
+			Region:           voter.Region,
+			Document:         up.Document,
+			Read:             read,
+			Snapshots:        func(string) *snapshot.Dir { return snapshot.NewDir(voter.Dir) },
+			Certificate:      func(string) (int64, []byte) { return 0, nil },
+			Vouch:            refuseVoucher,
+			Voters:           func() []string { return nil },
+			OnApprovalNeeded: func(string, federation.Key) {},
+			Wall:             time.Now,
 		}
 		access := p2p.NewAccess(p2p.AccessConfig{Region: voter.Region, Logger: slog.New(slog.DiscardHandler)})
 		servers = append(servers, liar.Serve(voter.Host, access))

@@ -31,7 +31,7 @@ const (
 	comparedBytesMax   = 8 << 20
 )
 
-// AttachmentReader reads a voter's attachments, as [attachmentstore.Store.From] does.
+// AttachmentReader reads a voter's attachments, as [attachmentstore.Store.ReadRange] does.
 type AttachmentReader func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 
 // Covers returns how far a node may prune, because the backup has all that it takes to prove the entries from an index
@@ -163,7 +163,7 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 	}
 	digest, named := entry.Activates()
 	if !named {
-		digest, named = entry.NeedsDocument()
+		digest, named = entry.RequiredDocument()
 	}
 	if !named {
 		return nil
@@ -184,13 +184,13 @@ func (d Dir) coversAttachments(ctx context.Context, attachments AttachmentReader
 	}
 
 	for from < to && ctx.Err() == nil {
-		copies, end, err := files.From(from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
+		copies, end, err := files.ReadRange(from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
 		if err != nil {
 			return ledger.TileStart(from), err
 		}
 		archived := map[attachmentKey]bool{}
 		for i := range copies {
-			archived[attachmentKey{copies[i].Entry, copies[i].Text.Sum()}] = true
+			archived[attachmentKey{copies[i].Entry, copies[i].Attachment.Sum()}] = true
 		}
 
 		own, next, err := attachments(from, end-1, comparedBytesMax)
@@ -198,7 +198,7 @@ func (d Dir) coversAttachments(ctx context.Context, attachments AttachmentReader
 			return ledger.TileStart(from), err
 		}
 		for i := range own {
-			if entry := own[i].Entry; !archived[attachmentKey{entry, own[i].Text.Sum()}] {
+			if entry := own[i].Entry; !archived[attachmentKey{entry, own[i].Attachment.Sum()}] {
 				return ledger.TileStart(entry), fmt.Errorf("an attachment of entry %d is damaged or missing", entry)
 			}
 		}
@@ -219,9 +219,9 @@ type archive struct{ dir Dir }
 
 func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 
-// PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.From] does,
-// but at most those of one tile. It leaves out erased attachments, and those that their entry has not signed. If the
-// node has no archive or cannot read it, the error is a [*ledger.PrunedError].
+// PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.ReadRange]
+// does, but at most those of one tile. It leaves out erased attachments, and those that their entry has not signed. If
+// the node has no archive or cannot read it, the error is a [*ledger.PrunedError].
 func (d Dir) PrunedAttachments(
 	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {
@@ -236,7 +236,7 @@ func (d Dir) PrunedAttachments(
 	if err != nil {
 		return nil, 0, err
 	}
-	records, next, err := files.From(first, first+int64(len(entries))-1, bytesMax)
+	records, next, err := files.ReadRange(first, first+int64(len(entries))-1, bytesMax)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -246,7 +246,7 @@ func (d Dir) PrunedAttachments(
 		if err != nil {
 			return nil, 0, err
 		}
-		if signs(entry, &record.Text) {
+		if signs(entry, &record.Attachment) {
 			signed = append(signed, record)
 		}
 	}

@@ -48,7 +48,7 @@ func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.En
 func AttachmentPage(reader *attachmentstore.Reader, from int64) (*wire.EntryAttachments, error) {
 	const pageBytes = 16 << 20
 
-	records, next, err := reader.From(from, math.MaxInt64-1, pageBytes)
+	records, next, err := reader.ReadRange(from, math.MaxInt64-1, pageBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +58,11 @@ func AttachmentPage(reader *attachmentstore.Reader, from int64) (*wire.EntryAtta
 		page.Next = &next
 	}
 	for _, record := range records {
-		salt := hex.EncodeToString(record.Text.Salt[:])
+		salt := hex.EncodeToString(record.Attachment.Salt[:])
 		page.Attachments = append(page.Attachments, wire.EntryAttachment{
 			Index: record.Entry,
 			Salt:  salt,
-			Text:  record.Text.Text,
+			Text:  record.Attachment.Text,
 		})
 	}
 	return page, nil
@@ -297,9 +297,9 @@ func appendRecord(block []byte, e *entry.Entry, attached *attachment.Attachment)
 	}
 
 	return attachmentstore.AppendRecord(block, &attachmentstore.Record{
-		Entry:   e.Index,
-		Session: e.Outcome.Session,
-		Agent:   e.Envelope.Sender.AgentID,
-		Text:    *attached,
+		Entry:      e.Index,
+		Session:    e.Outcome.Session,
+		Agent:      e.Envelope.Sender.AgentID,
+		Attachment: *attached,
 	}), nil
 }

@@ -84,14 +84,14 @@ func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the attachments in %s: %w", d, err)
 	}
-	records, _, err := reader.From(index, index, math.MaxInt32)
+	records, _, err := reader.ReadRange(index, index, math.MaxInt32)
 	if err != nil {
 		return nil, fmt.Errorf("read the attachments of entry %d in %s: %w", index, d, err)
 	}
 
 	var attachments []attachment.Attachment
 	for i := range records {
-		attachments = append(attachments, records[i].Text)
+		attachments = append(attachments, records[i].Attachment)
 	}
 	return attachments, nil
 }

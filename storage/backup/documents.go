@@ -99,7 +99,7 @@ func (d *documents) take(index int64, data []byte) error {
 	if err != nil {
 		return invalidf("entry %d: %w", index, err)
 	}
-	digest, names := e.NeedsDocument()
+	digest, names := e.RequiredDocument()
 	if !names {
 		return nil
 	}

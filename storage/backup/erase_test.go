@@ -15,7 +15,7 @@ import (
 func TestErase_RequiresSameLedger(t *testing.T) {
 	backUp := func(region *testregion.Region, sessions int) backup.Dir {
 		dir := t.TempDir()
-		note := region.Certify(region.CertifiedDay(sessions))
+		note := region.Certify(region.CertifyNextDay(sessions))
 		check.NoError(t, os.WriteFile(filepath.Join(dir, "checkpoint"), note, 0o600))
 		return backup.Dir(dir)
 	}
@@ -28,7 +28,7 @@ func TestErase_RequiresSameLedger(t *testing.T) {
 	erase := func() {
 		data := map[string]any{"region": "a", "agent_id": "daily"}
 		region.Accept(region.Fed.Operator("a", region.Now).Sign(action.AttachmentErase, data, ""))
-		region.CertifiedDay(1)
+		region.CertifyNextDay(1)
 	}
 	erase()
 	if later, err := own.ErasuresAfter(t.Context(), region.Machine); err != nil || len(later) != 1 {
@@ -38,7 +38,7 @@ func TestErase_RequiresSameLedger(t *testing.T) {
 		t.Error("a backup of another ledger was erased")
 	}
 
-	region.OutliveHashes()
+	region.PruneAllHashes()
 	_, err := forked.Erase(t.Context(), region.Machine)
 	check.ErrorIs(t, err, backup.ErrUnproven)
 	if files := check.Must(os.ReadDir(string(forked))); len(files) != 1 {

@@ -120,7 +120,7 @@ func (l *variedLedger) appendRandomCall(session string) {
 
 func (l *variedLedger) appendApprovedCall() {
 	edits := []any{object{"does": "delete", "what": "edits", "where": "project"}}
-	call, _ := l.region.Ask(l.other, "discard", fmt.Sprint("git reset ", l.Size()), "effects", edits)
+	call, _ := l.region.CallWithApprovalRequest(l.other, "discard", fmt.Sprint("git reset ", l.Size()), "effects", edits)
 	l.advanceClock(1)
 
 	l.region.Accept(l.approver.Sign(action.ApprovalGrant, object{
@@ -181,7 +181,7 @@ func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines
 		add(q, check.Must(x.Agents(ctx, q)))
 	}
 
-	start, end := time.UnixMilli(testregion.Start), time.UnixMilli(l.region.Now)
+	start, end := time.UnixMilli(testregion.GenesisMillis), time.UnixMilli(l.region.Now)
 	add("counts", check.Must(x.Counts(ctx, start, end, StepMin)))
 	add("gates", check.Must(x.GateCounts(ctx, start, end, StepMin)))
 	add("models", check.Must(x.Models(ctx)))

@@ -27,7 +27,7 @@ func expectWarning(t *testing.T, p *testregion.Pods, when string, instance *fsmt
 }
 
 func TestUncompared_WarnsAboutCallsAcrossKeyChange(t *testing.T) {
-	p := testregion.NewPods(t, testregion.Start)
+	p := testregion.NewPods(t, testregion.GenesisMillis)
 	old := p.Join("old")
 	before := p.RunApproved(old, "refund")
 	expectWarning(t, p, "without a change", old, "refund", 0)

@@ -129,7 +129,7 @@ func TestKeepDays_CountsOnlyDaysWithCalls(t *testing.T) {
 	x := newActiveIndex(t)
 	check.NoError(t, x.KeepDays(t.Context(), 2))
 	for _, day := range []int64{0, 1, 9, 400} {
-		addLocalCall(t, x, fmt.Sprint(day), testregion.Start+day*fsmtest.DayMillis, nil)
+		addLocalCall(t, x, fmt.Sprint(day), testregion.GenesisMillis+day*fsmtest.DayMillis, nil)
 		check.NoError(t, x.KeepDays(t.Context(), 2))
 	}
 
@@ -143,7 +143,7 @@ func addDay(w *Writer, day, calls int64) error {
 	var entries []wire.Entry
 	for i := range calls {
 		index := 2 * (day*calls + i)
-		at := time.UnixMilli(testregion.Start + day*fsmtest.DayMillis + i*1234)
+		at := time.UnixMilli(testregion.GenesisMillis + day*fsmtest.DayMillis + i*1234)
 		sum := sha256.Sum256(fmt.Append(nil, index))
 		runs := effect.Effect{Does: "run", What: "code", Where: "project"}
 		call := wire.Call{

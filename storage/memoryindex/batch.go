@@ -46,7 +46,7 @@ func (b *batch) apply(from, to int64) error {
 
 	// The state keeps every entry that concerns memories, so pruning changes nothing here.
 	var kept []*entry.Entry
-	err = b.view.KeptBetween(from, to, func(e *entry.Entry) error {
+	err = b.view.PermanentEntriesBetween(from, to, func(e *entry.Entry) error {
 		kept = append(kept, e)
 		return nil
 	})
@@ -108,7 +108,7 @@ func (b *batch) record(id string, index, count int64) (*memories.Memory, string,
 			return nil, "", err
 		}
 		for _, r := range records {
-			b.texts[attachmentKey{r.Entry, r.Text.Sum()}] = r.Text.Text
+			b.texts[attachmentKey{r.Entry, r.Attachment.Sum()}] = r.Attachment.Text
 		}
 	}
 

@@ -188,7 +188,7 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 // not count through all the years of a ledger.
 func skipExpired(view *fsm.View, from int64) (int64, error) {
 	next := max(from, view.Horizon())
-	err := view.KeptBetween(from, next, func(e *entry.Entry) error {
+	err := view.PermanentEntriesBetween(from, next, func(e *entry.Entry) error {
 		next = e.Index
 		return store.ErrStopScan
 	})

@@ -117,7 +117,9 @@ func (r *region) startVoter(ctx context.Context, o options, dir string, join []s
 	}
 
 	dataDir := filepath.Join(dir, fmt.Sprintf("%s-%d", r.name, number))
-	voter, err := proc.Start(proc.Config{Binary: o.bizra, DataDir: dataDir, Log: dataDir + ".log", Flags: flags, Join: join})
+	voter, err := proc.Start(proc.Config{
+		Binary: o.bizra, DataDir: dataDir, Log: dataDir + ".log", Flags: flags, Join: join,
+	})
 	if err != nil {
 		return err
 	}

@@ -189,7 +189,7 @@ var faultDrills = []faultDrill{
 	},
 	{
 		name:     "workstation moves behind NAT",
-		inject:   func(l *lab) { l.Host("workstation").BehindNAT() },
+		inject:   func(l *lab) { l.Host("workstation").MoveBehindNAT() },
 		verdicts: []verdict{{"workstation a-1", healthy}},
 		serving:  "workstation",
 	},

@@ -97,7 +97,7 @@ type lab struct {
 }
 
 func newLab(t *testing.T, parts []string) *lab {
-	l := &lab{Network: netlab.Inside(t), t: t, nodes: map[string]*Node{}, users: map[string]*user{}}
+	l := &lab{Network: netlab.NewInCurrentNamespace(t), t: t, nodes: map[string]*Node{}, users: map[string]*user{}}
 	names := []string{"a"}
 	options := Options{Name: "lab", Flags: []string{"--request-rate", "100000"}} // the test checks every proof
 	if slices.Contains(parts, "b-1") {
@@ -170,7 +170,7 @@ func (l *lab) dropInbound(name string, from ...string) {
 // restartBehindNAT restarts a node behind NAT.
 func (l *lab) restartBehindNAT(name string) {
 	l.nodes[name].Stop()
-	l.Host(name).BehindNAT()
+	l.Host(name).MoveBehindNAT()
 	l.place(l.nodes[name])
 	l.start(name)
 }

@@ -18,17 +18,17 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// The drills run regions on machines with separate networks; see [netlab.Inside]. `make check-drills` runs them.
+// The drills run regions on machines with separate networks; see [netlab.NewInCurrentNamespace]. `make check-drills` runs them.
 
 const dockerNetworks = 6 // more than the addresses that a node sends to others
 
 // placeOnHosts puts each voter of a new region on its own host, and returns the hosts. Each host has Docker networks.
 func placeOnHosts(t *testing.T, r *Region) (hosts []*netlab.Host) {
 	t.Helper()
-	lab := netlab.Inside(t)
+	lab := netlab.NewInCurrentNamespace(t)
 	lab.Bridge("office", lan(1)+"/24")
 	for i, v := range r.Voters {
-		h := lab.Unplugged(v.Name)
+		h := lab.NewUnpluggedHost(v.Name)
 		h.Connect("office", "eth0", lan(11+i)+"/24")
 		addDocker(h)
 		v.On(h)
@@ -123,11 +123,11 @@ func TestDrill_DockerHosts(t *testing.T) {
 // TestDrill_IPv6Only bootstraps a region on machines without IPv4.
 func TestDrill_IPv6Only(t *testing.T) {
 	r := newRegion(t)
-	lab := netlab.Inside(t)
+	lab := netlab.NewInCurrentNamespace(t)
 	lab.Bridge("six", "fd00:77::1/64")
 	for i, v := range r.Voters {
 		ip := fmt.Sprintf("fd00:77::%d", 11+i)
-		h := lab.Unplugged(v.Name)
+		h := lab.NewUnpluggedHost(v.Name)
 		h.Connect("six", "eth0", ip+"/64")
 		v.On(h)
 	}
@@ -143,11 +143,11 @@ func TestDrill_IPv6Only(t *testing.T) {
 // The second voter finds the first on one LAN, and must learn the third one's address on the other.
 func TestDrill_TwoLANs(t *testing.T) {
 	r := newRegion(t)
-	lab := netlab.Inside(t)
+	lab := netlab.NewInCurrentNamespace(t)
 	lab.Bridge("front", "10.1.0.1/24")
 	lab.Bridge("back", "192.168.77.1/24")
 	for i, v := range r.Voters {
-		h := lab.Unplugged(v.Name)
+		h := lab.NewUnpluggedHost(v.Name)
 		if i < 2 {
 			h.Connect("front", "eth0", fmt.Sprintf("10.1.0.%d/24", 11+i))
 			h.Route("10.1.0.1")

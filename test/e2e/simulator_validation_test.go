@@ -135,7 +135,7 @@ func startValidation(t testing.TB, simulated *simulation) *validation {
 	}
 	regions := newFederation(t, Options{Name: "validation"}, names...)
 
-	lab := netlab.Inside(t)
+	lab := netlab.NewInCurrentNamespace(t)
 	var hosts []*netlab.Host
 	var places []string // of each host
 	for i, r := range regions {

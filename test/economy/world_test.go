@@ -260,7 +260,7 @@ func (w *world) playHour() error {
 
 	before := w.market.Inequality(resource).Gate
 	w.now = int64(w.hour+1) * hourMillis
-	settled, err := w.market.Epoch(w.now)
+	settled, err := w.market.SettleEpoch(w.now)
 	if err != nil {
 		return fmt.Errorf("economy: hour %d: %w", w.hour, err)
 	}

@@ -261,11 +261,11 @@ func checkAttachments(dataDir string, acked []Acked) error {
 			continue
 		}
 
-		found, _, err := stored.From(a.Index, a.Index, 1)
+		found, _, err := stored.ReadRange(a.Index, a.Index, 1)
 		if err != nil {
 			return err
 		}
-		if len(found) != 1 || found[0].Text.Text != a.Attachment {
+		if len(found) != 1 || found[0].Attachment.Text != a.Attachment {
 			return fmt.Errorf("entry %d has the attachments %v, want only %s", a.Index, found, a.Attachment)
 		}
 	}

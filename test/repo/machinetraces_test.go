@@ -28,7 +28,7 @@ func findMachineTraces(t *testing.T, root string) (findings []string) {
 			continue
 		}
 
-		// TestGitleaksRulesEqualUpstream shows that nothing in this file comes from us.
+		// TestGitleaks_RulesEqualUpstream shows that nothing in this file comes from us.
 		if path == "guard/secret/gitleaks/gitleaks.toml" {
 			continue
 		}

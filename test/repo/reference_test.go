@@ -62,7 +62,7 @@ func ruleRow(t *testing.T, node *yaml.Node) string {
 }
 
 // TestMetricsDocument compares docs/reference/metrics.md with the code. It reads the source, because no single process
-// has all metrics. TestMetricsAreExported in package node checks the page against running nodes.
+// has all metrics. TestMetrics_MatchAlertsAndReference in package node checks the page against running nodes.
 func TestMetricsDocument(t *testing.T) {
 	metrics := map[string]metric{}
 	for _, path := range files(t, repository, `^(agent|cmd/bizra/internal/service|consensus|gossip|node|p2p|sdk/go/connect|storage)/.*\.go$`) {

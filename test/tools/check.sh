@@ -81,7 +81,7 @@ race) ## Test the concurrent packages with the race detector (requires a C compi
 		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
 	# With the detector, analyzing the first test's 20 MiB result takes about as long as record.Timeout allows.
 	# The detector also causes allocations, because sync.Pool then drops items at random.
-	race -skip '^(TestLargeMessagesPassAndAreRecorded|TestTransitionAllocations)$' "$@"
+	race -skip '^(TestProxy_PassesAndRecordsLargeMessages|TestTransitionAllocations)$' "$@"
 	;;
 fuzz) ## Run each fuzz target for 20s; FUZZTIME=2m runs longer, FLAGS=guard selects a directory
 	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
@@ -195,7 +195,7 @@ hsm) ## Sign checkpoints, a federation document and voter changes with keys in a
 	;;
 browser) ## Test the web UI in a browser: filter, step through a session, approve a call, find a denial, join a node, kill a leader (requires chromium and npm)
 	test/tools/browser.sh
-	"$GO" test -count=1 -tags browser -timeout "$timeout" -run '^TestPages' ./test/e2e
+	"$GO" test -count=1 -tags browser -timeout "$timeout" -run '^TestSessions_Pagination' ./test/e2e
 	;;
 screenshots) ## Regenerate the web UI screenshots in docs/images (requires chromium and npm)
 	test/tools/browser.sh

@@ -118,7 +118,7 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 
 	now := s.nowMillis()
 	if held.RoleAt(now) == "" {
-		return until, because(held.Refusal(now))
+		return until, because(held.DenialReason(now))
 	}
 
 	// A read replica gets every entry, and the recovery may have lost its revocation.
@@ -286,7 +286,7 @@ func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.AccessS
 		Name:          held.Name,
 		Role:          held.Role,
 		State:         held.StateAt(now),
-		Reason:        held.Refusal(now),
+		Reason:        held.DenialReason(now),
 		Owner:         held.Owner,
 		ExpiresMillis: held.ExpiresMillis,
 		Leased:        held.Leased,

@@ -107,7 +107,7 @@ func (p *PendingRequests) hasRoom(request PendingRequest) bool {
 		}
 
 		ofRole++
-		if p2p.Site(place.Address) == p2p.Site(request.Address) {
+		if p2p.Subnet(place.Address) == p2p.Subnet(request.Address) {
 			ofSite++
 		}
 	}

@@ -132,7 +132,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	slices.SortFunc(status.Regions, func(x, y wire.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
 	st := rp.Attest()
 	attestation := &status.Attestation
-	attestation.Needed = st.NeededEach
+	attestation.Needed = st.CosignaturesNeeded
 
 	// Read replicas never sign, so only a voter can lack its keys.
 	isVoter := rp.Roster.Raft() != nil
@@ -234,7 +234,7 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 		}
 	}
 
-	next, err := v.Attestation().Certified()
+	next, err := v.Attestation().CertifiedSealCount()
 	attestation.Waiting = v.Seals() - next
 	if err != nil || next == 0 {
 		return err

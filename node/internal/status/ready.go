@@ -106,7 +106,7 @@ func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 	case !rp.CaughtUp():
 		return codeCatchingUp, fmt.Sprintf("this voter is still catching up: it has applied %d entries",
 			rp.ledgerSize())
-	case errors.Is(unsigned, attester.ErrNotAsked):
+	case errors.Is(unsigned, attester.ErrQueryingPeers):
 		return codeCatchingUp, unsigned.Error()
 	}
 	return "", ""

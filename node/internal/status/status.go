@@ -56,7 +56,7 @@ type Reporter struct {
 	ReadReplica  *readreplica.Replica
 	PeerManager  *p2p.PeerManager
 	StatusClient *voters.StatusClient
-	Twins        *voters.Twins
+	Twins        *voters.DuplicateDetector
 	Versions     *voters.Versions
 	Chooser      *amend.Driver
 	Router       *gossip.Router
@@ -127,7 +127,7 @@ func (rp *Reporter) openBreakers() (names []string, err error) {
 
 func (rp *Reporter) listOftenDenied() (names []string, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
-		names, err = v.Accounting().OftenDenied(rp.Wall().UnixMilli())
+		names, err = v.Accounting().FrequentlyDenied(rp.Wall().UnixMilli())
 		return err
 	})
 	return names[:min(len(names), listedBreakersMax)], err

@@ -41,7 +41,7 @@ type notifierRig struct {
 
 func withNotifier(t *testing.T, test func(c *notifierRig)) {
 	synctest.Test(t, func(t *testing.T) {
-		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
+		<-time.After(time.Until(time.UnixMilli(testregion.GenesisMillis)))
 		fed := fsmtest.New(1, 1, func(d *federation.Document) {
 			d.Constitution = fsmtest.Constitution("version: 4\nrules:\n" +
 				`- {name: refunds, ask: {tool: "refund*"}, by: "team:finance", within: 1h}`)
@@ -119,8 +119,8 @@ func (c *notifierRig) waitAndExpect(wait time.Duration, want int) []message {
 func TestNotifier_LeaderPostsEachRequestOnce(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
 		c.isFollower.Store(true)
-		call, _ := c.Ask(c.bot, "refund", "900")
-		c.Ask(c.bot, "mail", "for no team")
+		call, _ := c.CallWithApprovalRequest(c.bot, "refund", "900")
+		c.CallWithApprovalRequest(c.bot, "mail", "for no team")
 		c.waitAndExpect(5*time.Second, 0)
 
 		c.isFollower.Store(false)
@@ -133,9 +133,9 @@ func TestNotifier_LeaderPostsEachRequestOnce(t *testing.T) {
 		// A restart and a repeated request post nothing again, and a new request is posted at once.
 		c.stop()
 		c.start()
-		c.Ask(c.bot, "refund", "900")
+		c.CallWithApprovalRequest(c.bot, "refund", "900")
 		c.waitAndExpect(90*time.Second, 0)
-		c.Ask(c.bot, "refund", "901")
+		c.CallWithApprovalRequest(c.bot, "refund", "901")
 		c.waitAndExpect(pollInterval, 1)
 
 		c.stop()
@@ -148,9 +148,9 @@ func TestNotifier_LeaderPostsEachRequestOnce(t *testing.T) {
 func TestNotifier_PostsEachOutcomeOnce(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
 		fay := c.Enroll("fay", "fay", "finance")
-		approved, asked := c.Ask(c.bot, "refund", "900")
-		rejected, _ := c.Ask(c.bot, "refund", "901")
-		expired, _ := c.Ask(c.bot, "refund", "902")
+		approved, asked := c.CallWithApprovalRequest(c.bot, "refund", "900")
+		rejected, _ := c.CallWithApprovalRequest(c.bot, "refund", "901")
+		expired, _ := c.CallWithApprovalRequest(c.bot, "refund", "902")
 		c.waitAndExpect(pollInterval, 3)
 
 		want := func(wait time.Duration, call string, state outcome.RequestState) {
@@ -190,11 +190,11 @@ func TestNotifier_PostsEachOutcomeOnce(t *testing.T) {
 func TestNotifier_FloodDelaysOnlyItsOwnAgent(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
 		for i := range PostsPerMinute + 3 {
-			c.Ask(c.bot, "refund", fmt.Sprint(i))
+			c.CallWithApprovalRequest(c.bot, "refund", fmt.Sprint(i))
 		}
 		c.waitAndExpect(30*time.Second, PostsPerMinute)
 
-		c.Ask(c.Enroll("quiet", "shop"), "refund", "1")
+		c.CallWithApprovalRequest(c.Enroll("quiet", "shop"), "refund", "1")
 		c.waitAndExpect(30*time.Second, 1)
 		c.waitAndExpect(pollInterval, 3)
 	})
@@ -203,11 +203,11 @@ func TestNotifier_FloodDelaysOnlyItsOwnAgent(t *testing.T) {
 func TestNotifier_FloodDelaysOnlyItsOwnConversation(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
 		for i := range PostsPerMinute {
-			c.Ask(c.bot, "refund", fmt.Sprint(i), "conversation", strings.Repeat("a", 32))
+			c.CallWithApprovalRequest(c.bot, "refund", fmt.Sprint(i), "conversation", strings.Repeat("a", 32))
 		}
 		c.waitAndExpect(30*time.Second, ConversationPostsPerMinute)
 
-		c.Ask(c.bot, "refund", "another user's", "conversation", strings.Repeat("b", 32))
+		c.CallWithApprovalRequest(c.bot, "refund", "another user's", "conversation", strings.Repeat("b", 32))
 		c.waitAndExpect(30*time.Second, 1)
 		c.waitAndExpect(pollInterval, ConversationPostsPerMinute)
 	})
@@ -217,7 +217,7 @@ func TestNotifier_RetriesUntilDelivered(t *testing.T) {
 	for _, status := range []int{0, http.StatusTemporaryRedirect, http.StatusNotFound, http.StatusBadGateway} {
 		withNotifier(t, func(c *notifierRig) {
 			c.setResponseStatus(map[string]int{"refund": status})
-			c.Ask(c.bot, "refund", "900")
+			c.CallWithApprovalRequest(c.bot, "refund", "900")
 			c.waitAndExpect(10*time.Minute, 0)
 			c.setResponseStatus(nil)
 			c.waitAndExpect(2*time.Minute, 1)
@@ -234,8 +234,8 @@ func TestNotifier_RetriesUntilDelivered(t *testing.T) {
 func TestNotifier_RejectedMessageBlocksNoOtherAndExpires(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
 		c.setResponseStatus(map[string]int{"refund_x": http.StatusBadRequest})
-		c.Ask(c.bot, "refund_x", "1")
-		c.Ask(c.bot, "refund", "2")
+		c.CallWithApprovalRequest(c.bot, "refund_x", "1")
+		c.CallWithApprovalRequest(c.bot, "refund", "2")
 		c.waitAndExpect(pollInterval, 1)
 
 		early := c.waitAndExpect(time.Hour+2*time.Minute, 1)
@@ -250,7 +250,7 @@ func TestNotifier_RejectedMessageBlocksNoOtherAndExpires(t *testing.T) {
 
 func TestNotifier_StripsMarkupFromNames(t *testing.T) {
 	withNotifier(t, func(c *notifierRig) {
-		c.Ask(c.Enroll("@all", "shop"), "refund`\n<!channel> [go](https://x.example)"+strings.Repeat("a", 900), "1")
+		c.CallWithApprovalRequest(c.Enroll("@all", "shop"), "refund`\n<!channel> [go](https://x.example)"+strings.Repeat("a", 900), "1")
 		got := c.waitAndExpect(pollInterval, 1)[0]
 		if strings.ContainsAny(got.Text, "@<[\n") || strings.Count(got.Text, "`") != 6 || len(got.Text) > 300 {
 			c.t.Errorf("the text is %q, want a short one without the agent's markup", got.Text)

@@ -380,7 +380,7 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 		}, "entry 400: recorded"},
 		"a time, attested": {func(t *testing.T, s *fakeNode) {
 			s.forgeEntry(t, 400, func(e string) string {
-				return strings.Replace(e, fmt.Sprint(testregion.Start), fmt.Sprint(testregion.Start-1), 1)
+				return strings.Replace(e, fmt.Sprint(testregion.GenesisMillis), fmt.Sprint(testregion.GenesisMillis-1), 1)
 			})
 		}, "entry 400"},
 		"a payload, attested": {func(t *testing.T, s *fakeNode) {

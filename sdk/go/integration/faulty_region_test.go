@@ -46,7 +46,7 @@ type faultyRegion struct {
 func withFaultyRegion(t *testing.T, run func(*faultyRegion), change ...func(*federation.Document)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
+		<-time.After(time.Until(time.UnixMilli(testregion.GenesisMillis)))
 		w := &faultyRegion{
 			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.OpenRegistration, fsmtest.Rules)...), "a"),
 			t:       t,

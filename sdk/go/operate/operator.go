@@ -96,7 +96,7 @@ func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Sig
 
 // cosign adds the signatures of further operators to an action's data.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
-	if op, _ := act.Data["op"].(string); !act.cosigned && !action.NeedsOperators(act.Name, op) {
+	if op, _ := act.Data["op"].(string); !act.cosigned && !action.NeedsOperatorQuorum(act.Name, op) {
 		return nil
 	}
 
@@ -133,7 +133,7 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 		return err
 	}
 
-	operators := doc.Cosigned(region, act.Name, plain, signed)
+	operators := doc.ValidCosigners(region, act.Name, plain, signed)
 	if len(operators) < len(signed.Signatures) {
 		return ErrCosignature
 	}

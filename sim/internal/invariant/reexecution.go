@@ -195,7 +195,7 @@ type bundles struct{ Tally }
 
 // check verifies a bundle of the last entry that a certificate covers.
 func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) error {
-	in, err := v.Include(c.Size-1, c.Size)
+	in, err := v.IncludedEntry(c.Size-1, c.Size)
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// LimitFiles lets no write of this process go beyond an offset, as on a disk that fills up. It returns the repair.
-func LimitFiles(t *testing.T, size int64) (makeRoom func()) {
+// LimitFileSize lets no write of this process go beyond an offset, as on a disk that fills up. It returns the repair.
+func LimitFileSize(t *testing.T, size int64) (makeRoom func()) {
 	t.Helper()
 	var usual syscall.Rlimit
 

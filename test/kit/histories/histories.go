@@ -147,7 +147,7 @@ func decided(was, next *fsmtest.Federation, regions ...string) entry.Adoption {
 
 // signed returns an adoption with the proof of one key.
 func signed(was, next *fsmtest.Federation, key string) entry.Adoption {
-	sender := was.Operator("a", testregion.Start)
+	sender := was.Operator("a", testregion.GenesisMillis)
 	sender.Key = fsmtest.Key(key)
 
 	data := next.Adopts()

@@ -112,7 +112,7 @@ func (n *Node) must(err error) {
 
 // Bundle returns the bundle of the last entry.
 func (n *Node) Bundle() []byte {
-	entry, err := n.View.Include(n.seal.Size-1, n.seal.Size)
+	entry, err := n.View.IncludedEntry(n.seal.Size-1, n.seal.Size)
 	n.must(err)
 
 	text, err := (&certificate.Bundle{Certificate: n.note, Entry: entry, Documents: n.documents}).Marshal()

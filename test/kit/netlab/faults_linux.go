@@ -42,8 +42,8 @@ func (h *Host) Drop(from ...*Host) (undo func()) {
 	return func() { h.Run("iptables -F INPUT") }
 }
 
-// BehindNAT moves the host behind a masquerading router. A network has room for one such host.
-func (h *Host) BehindNAT() {
+// MoveBehindNAT moves the host behind a masquerading router. A network has room for one such host.
+func (h *Host) MoveBehindNAT() {
 	h.t.Helper()
 	h.network.Bridge("home", "192.168.1.254/24")
 	router := h.network.Host("router")
@@ -56,7 +56,7 @@ func (h *Host) BehindNAT() {
 }
 
 // Delay holds each frame back, in both directions, until the test ends. Many kernels for virtual machines lack netem,
-// so the test's process carries the frames. The network must come from [Inside].
+// so the test's process carries the frames. The network must come from [NewInCurrentNamespace].
 func (h *Host) Delay(each time.Duration) {
 	h.t.Helper()
 	hub := h.network.Switch

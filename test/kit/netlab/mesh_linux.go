@@ -27,7 +27,7 @@ type Mesh struct {
 
 // Mesh gives each host a card eth1 with the address [MeshAddress] of its position. delay returns the one-way delay
 // between two positions. Many goroutines call observe, each time with one IP packet. The network must come from
-// [Inside].
+// [NewInCurrentNamespace].
 func (n *Network) Mesh(hosts []*Host, delay func(from, to int) time.Duration, observe func(packet []byte)) *Mesh {
 	n.t.Helper()
 	mesh := &Mesh{}

@@ -55,9 +55,9 @@ func New(t testing.TB) *Network {
 	return n
 }
 
-// Inside returns a network whose switch is the test's own namespace, so that the test reaches the hosts from 10.0.0.1.
-// A process cannot enter a user namespace once it has threads, so `make check-drills` starts it in one.
-func Inside(t testing.TB) *Network {
+// NewInCurrentNamespace returns a network whose switch is the test's own namespace, so that the test reaches the hosts
+// from 10.0.0.1. A process cannot enter a user namespace once it has threads, so `make check-drills` starts it in one.
+func NewInCurrentNamespace(t testing.TB) *Network {
 	t.Helper()
 	if os.Getenv("BIZRA_LAB") == "" {
 		t.Fatal("this test changes network interfaces; `make check-drills` runs it in namespaces of its own")
@@ -95,14 +95,14 @@ func (n *Network) Host(name string) *Host {
 	}
 
 	address := fmt.Sprintf("10.0.0.%d/24", firstAddress+len(n.hosts))
-	host := n.Unplugged(name)
+	host := n.NewUnpluggedHost(name)
 	host.Connect("lan", "eth0", address)
 	host.Route("10.0.0.1")
 	return host
 }
 
-// Unplugged creates a host that has only its loopback interface.
-func (n *Network) Unplugged(name string) *Host {
+// NewUnpluggedHost creates a host that has only its loopback interface.
+func (n *Network) NewUnpluggedHost(name string) *Host {
 	n.t.Helper()
 	host := &Host{Name: name, t: n.t, network: n}
 	host.hold(n.Switch.Command("unshare", "--net", "--uts"))

@@ -14,15 +14,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Private converts the key to the type of package crypto/ed25519.
-func Private(key *pci.PrivateKey) ed25519.PrivateKey {
+// Ed25519Key converts the key to the type of package crypto/ed25519.
+func Ed25519Key(key *pci.PrivateKey) ed25519.PrivateKey {
 	seed := key.Seed()
 	return ed25519.NewKeyFromSeed(seed[:])
 }
 
 // PublicLine returns the content of an OpenSSH public key file.
 func PublicLine(key *pci.PrivateKey) string {
-	public, err := ssh.NewPublicKey(Private(key).Public())
+	public, err := ssh.NewPublicKey(Ed25519Key(key).Public())
 	if err != nil {
 		panic(err) // cannot fail for an Ed25519 key
 	}
@@ -39,7 +39,7 @@ type Agent struct {
 func Start(socket string, keys ...*pci.PrivateKey) (*Agent, error) {
 	ring := agent.NewKeyring()
 	for _, key := range keys {
-		if err := ring.Add(agent.AddedKey{PrivateKey: Private(key)}); err != nil {
+		if err := ring.Add(agent.AddedKey{PrivateKey: Ed25519Key(key)}); err != nil {
 			return nil, fmt.Errorf("add a key to the agent: %w", err)
 		}
 	}

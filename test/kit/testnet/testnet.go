@@ -121,7 +121,7 @@ func (n *Net) SetRaft(region string, raft func() p2p.RaftPeers) {
 	for _, x := range n.Nodes[region] {
 		access := p2p.NewAccess(p2p.AccessConfig{
 			Region: region,
-			Logger: Quiet(),
+			Logger: DiscardLogger(),
 			Raft:   func() (p2p.RaftPeers, bool) { return raft(), true },
 		})
 		must(access.SetDocument(n.Fed.Document))
@@ -186,9 +186,9 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 	}
 }
 
-// CutOff cuts all links between a region and the others, or restores all links. With hangUp, it also closes the
+// SetPartitioned cuts all links between a region and the others, or restores all links. With hangUp, it also closes the
 // connections.
-func (n *Net) CutOff(region string, cut, hangUp bool) {
+func (n *Net) SetPartitioned(region string, cut, hangUp bool) {
 	if !cut {
 		n.Net.Partition(nil)
 		return
@@ -213,8 +213,8 @@ func (n *Net) Close() {
 	}
 }
 
-// Quiet returns a logger that discards everything.
-func Quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
+// DiscardLogger returns a logger that discards everything.
+func DiscardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 // Advance advances virtual time, and waits until everything that is due has happened.
 func Advance(d time.Duration) {

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Imported returns an unverified mirror that starts from a snapshot at the latest certificate of a region's ledger. It
-// has none of the later entries.
-func Imported(t testing.TB, region string, origin *fsm.Machine) *fsm.Machine {
+// NewImportedMirror returns an unverified mirror that starts from a snapshot at the latest certificate of a region's
+// ledger. It has none of the later entries.
+func NewImportedMirror(t testing.TB, region string, origin *fsm.Machine) *fsm.Machine {
 	t.Helper()
 	cfg := fsm.Config{Region: region, Own: origin.ActiveDocument()}
 	st := store.NewMemory(fsm.Series()...)

@@ -60,7 +60,7 @@ func (p *Pods) RunApproved(instance *fsmtest.Sender, tool string) int64 {
 	instance.Follow(p.Document())
 	pays := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
 
-	id, asked := p.Ask(instance, tool, fmt.Sprint("call ", p.calls), "effects", pays)
+	id, asked := p.CallWithApprovalRequest(instance, tool, fmt.Sprint("call ", p.calls), "effects", pays)
 	p.Accept(p.operator.Sign(action.ApprovalGrant, map[string]any{
 		"region": "a", "agent_id": instance.AgentID, "call": id, "request": asked.Index, "binding": p.Binding(tool),
 		"effects": pays, "until": p.Now + 1000, "once": true,

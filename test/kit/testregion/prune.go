@@ -20,8 +20,8 @@ func NewShortHistory(t testing.TB, name string) *Region {
 	return New(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), name)
 }
 
-// CertifiedDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewShortHistory].
-func (r *Region) CertifiedDay(sessions int) *entry.Seal {
+// CertifyNextDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewShortHistory].
+func (r *Region) CertifyNextDay(sessions int) *entry.Seal {
 	r.t.Helper()
 	r.Now += fsmtest.DayMillis
 	agent := r.Fed.Agent("daily", r.Now)
@@ -35,13 +35,13 @@ func (r *Region) CertifiedDay(sessions int) *entry.Seal {
 	return seal
 }
 
-// OutliveHashes lets days pass, and prunes even the hashes of all present entries. It returns the latest seal.
-func (r *Region) OutliveHashes() (newest *entry.Seal) {
+// PruneAllHashes lets days pass, and prunes even the hashes of all present entries. It returns the latest seal.
+func (r *Region) PruneAllHashes() (newest *entry.Seal) {
 	r.t.Helper()
 	size := r.Machine.Size()
-	r.CertifiedDay(ledger.TileWidth)
+	r.CertifyNextDay(ledger.TileWidth)
 	for range HashDays {
-		newest = r.CertifiedDay(1)
+		newest = r.CertifyNextDay(1)
 	}
 
 	must(r.t, r.Machine.Prune(r.t.Context(), newest.Size))

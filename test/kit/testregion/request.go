@@ -30,8 +30,11 @@ func (r *Region) Call(agent *fsmtest.Sender, tool string, more ...any) fsm.Recei
 	return r.Submit(agent.Sign(action.SessionTransition, data, opened.Head))[0]
 }
 
-// Ask is [Region.Call] with a request for approval, whose text has the zero salt. It also returns the call's id.
-func (r *Region) Ask(agent *fsmtest.Sender, tool, text string, more ...any) (call string, _ fsm.Receipt) {
+// CallWithApprovalRequest is [Region.Call] with a request for approval, whose text has the zero salt. It also returns
+// the call's id.
+func (r *Region) CallWithApprovalRequest(
+	agent *fsmtest.Sender, tool, text string, more ...any,
+) (call string, _ fsm.Receipt) {
 	r.t.Helper()
 	digest, err := (&attachment.Attachment{Text: text}).Digest()
 	must(r.t, err)

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Start is the log time of the genesis entry: 2026-03-02T12:00:00Z.
-const Start = 1_772_452_800_000
+// GenesisMillis is the log time of the genesis entry: 2026-03-02T12:00:00Z.
+const GenesisMillis = 1_772_452_800_000
 
 // CosignSeconds is the time of the other regions' cosignatures, in Unix seconds.
 const CosignSeconds = 1_772_452_801
@@ -41,7 +41,7 @@ type Region struct {
 // New creates a region of a federation.
 func New(t testing.TB, fed *fsmtest.Federation, name string) *Region {
 	t.Helper()
-	return NewAt(t, fed, name, Start)
+	return NewAt(t, fed, name, GenesisMillis)
 }
 
 // NewAt is [New] with another time of the genesis entry.
@@ -167,7 +167,7 @@ func (r *Region) Bundle(seal *entry.Seal, index int64, session string) *certific
 		index = b.State.Index
 	}
 
-	b.Entry, err = r.View().Include(index, seal.Size)
+	b.Entry, err = r.View().IncludedEntry(index, seal.Size)
 	must(r.t, err)
 	return b
 }

@@ -151,7 +151,7 @@ func (c *Context) follow(ctx context.Context, region certificate.Source) error {
 
 	// A region that does not continue the pinned chain may have been restored from an older backup.
 	if light.Latest().Version == was {
-		if restored := light.Restored(ctx, region, math.MaxInt64); restored != nil {
+		if restored := light.FollowRestoredChain(ctx, region, math.MaxInt64); restored != nil {
 			light = restored
 			followErr = nil
 		}

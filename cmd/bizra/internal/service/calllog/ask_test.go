@@ -73,7 +73,7 @@ func TestLog_IsReadableOnFullDisk(t *testing.T) {
 	log.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Decision: "deny"})
 	log.Home.Store.Close()
 
-	makeRoom := check.LimitFiles(t, 0)
+	makeRoom := check.LimitFileSize(t, 0)
 	defer makeRoom()
 
 	answer, err := Search(t.Context(), index, log.Home, &Query{Kind: kindList})
