@@ -73,7 +73,7 @@ linters:
             - "${config-path}/pci/**"
             - "!$test"
             - "!${config-path}/protocol/certificate/**" # a format that the state machine does not use
-            - "!${config-path}/governance/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
+            - "!${config-path}/governance/constitution/yaml.go" # only people write YAML; the state machine reads canonical JSON
             - "!${config-path}/protocol/pattern/fingerprint.go" # clients split texts into words; the state machine never does
             - "!${config-path}/fsm/fsmtest/**"
             - "!${config-path}/fsm/internal/fsmrig/**"

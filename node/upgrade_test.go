@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-var keepDataDir = flag.Bool("keep-home", false, "recreate the archive of the current state version in testdata/datadirs")
+var keepDataDir = flag.Bool("keep-data-dir", false, "recreate the archive of the current state version in testdata/datadirs")
 
 const (
 	keptArchivesDir = "testdata/datadirs"
@@ -53,7 +53,7 @@ const (
 // TestUpgrade_OpensKeptDataDirs opens data directories that earlier versions have left, checks them, and submits more
 // proofs. There must be one for the current state version. After a change of the version, create it with:
 //
-//	BIZRA_E2E=1 go test ./node -run TestUpgrade_OpensKeptDataDirs -keep-home
+//	BIZRA_E2E=1 go test ./node -run TestUpgrade_OpensKeptDataDirs -keep-data-dir
 func TestUpgrade_OpensKeptDataDirs(t *testing.T) {
 	check.E2E(t)
 
@@ -74,7 +74,7 @@ func TestUpgrade_OpensKeptDataDirs(t *testing.T) {
 	}
 
 	if !found {
-		t.Errorf("there is no %s: make it with `BIZRA_E2E=1 go test ./node -run %s -keep-home`", current, t.Name())
+		t.Errorf("there is no %s: make it with `BIZRA_E2E=1 go test ./node -run %s -keep-data-dir`", current, t.Name())
 	}
 }
 

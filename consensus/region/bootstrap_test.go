@@ -115,8 +115,8 @@ func (c *cluster) wipe(n *node, withBootstrapFile bool) {
 
 func TestStart_RejectsWipedVoter(t *testing.T) {
 	for name, c := range map[string]struct {
-		founding bool
-		want     error
+		bootstraps bool
+		want       error
 	}{"nothing left": {false, errNoStore}, "made anew": {true, errAlreadyBootstrapped}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestStart_RejectsWipedVoter(t *testing.T) {
 				l := cl.awaitLeader(10 * time.Second)
 				wiped := cl.others(l)[0]
 				cl.crash(wiped)
-				cl.wipe(wiped, c.founding)
+				cl.wipe(wiped, c.bootstraps)
 				cl.net.heal()
 				err := cl.newRegion(wiped).Start(context.Background())
 

@@ -26,7 +26,7 @@ const (
 	attachmentsName = "attachments"
 	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger cannot show
 	// that an attachment is missing, because an agent may sign a digest without sending its attachment.
-	countsName = "text-counts.json"
+	countsName = "attachment-counts.json"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
 	rereadPeriod = 5 * time.Minute

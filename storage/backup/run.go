@@ -101,13 +101,13 @@ type Config struct {
 type Report struct {
 	Federation    string `json:"federation"`
 	Region        string `json:"region"`
-	Entries       int64  `json:"entries"`     // of the ledger, up to the end of the backup
-	First         int64  `json:"first_entry"` // the backup lacks the entries before it
-	New           int64  `json:"new"`         // entries that this run added
-	Missing       int64  `json:"missing"`     // entries of the node without a certificate
-	LogTime       int64  `json:"log_time_ms"` // of the last entry in the backup
-	NoAttachments bool   `json:"textless"`    // the node is not a voter, so it has no attachments
-	Leaderless    bool   `json:"leaderless"`  // no leader confirmed that the node has the latest entries
+	Entries       int64  `json:"entries"`        // of the ledger, up to the end of the backup
+	First         int64  `json:"first_entry"`    // the backup lacks the entries before it
+	New           int64  `json:"new"`            // entries that this run added
+	Missing       int64  `json:"missing"`        // entries of the node without a certificate
+	LogTime       int64  `json:"log_time_ms"`    // of the last entry in the backup
+	NoAttachments bool   `json:"no_attachments"` // the node is not a voter, so it has no attachments
+	Leaderless    bool   `json:"leaderless"`     // no leader confirmed that the node has the latest entries
 
 	BeganAtSnapshot bool `json:"began_at_snapshot,omitempty"` // this run has begun the backup, and First is not 0
 }

@@ -98,7 +98,7 @@ func ruleMutants() []mutant {
 		},
 		{
 			name:  "clients: a history of voters counts whoever sends it",
-			edits: []edit{{"p2p/discover/verdict.go", "if !was.isVoter(key) && !v.next.isVoter(key) {", "if false {"}},
+			edits: []edit{{"p2p/discover/evaluate.go", "if !was.isVoter(key) && !v.next.isVoter(key) {", "if false {"}},
 			tests: []string{"./p2p/discover"},
 		},
 		{
@@ -140,7 +140,7 @@ func ruleMutants() []mutant {
 				"return min(before, store.size)",
 				"return store.size",
 			}},
-			tests: []string{"./node/retention"},
+			tests: []string{"./node/retention", "./node/integration"},
 		},
 		{
 			name: "joining: a pending request counts as accepted",
@@ -149,7 +149,7 @@ func ruleMutants() []mutant {
 				"State: grant.Pending, Reason: grant.ReasonPending}",
 				"Accepted: true}",
 			}},
-			tests: []string{"./node/internal/auth", "-run", "Uninvited"},
+			tests: []string{"./node/internal/auth", "-run", "TestAdmission_"},
 		},
 		{
 			name:  "access: grants outlive the operator who issued them",

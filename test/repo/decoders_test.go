@@ -34,7 +34,9 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			for _, m := range declaration.FindAllStringSubmatch(text, -1) {
 				targets[path.Dir(p)+"."+m[1]] = true
 			}
-		case strings.Contains(p, "/fakemodel/") || matches("node/ui/... node/dev/...", p):
+		case matches("agent/hook/fakemodel/... agent/internal/governtest/... fsm/internal/fsmrig/...", p):
+			// test kits
+		case matches("node/ui/... node/dev/...", p):
 			// they read only what this program wrote or checked
 		case !strings.Contains(p, "/testdata/") && decodes(text):
 			decoders[p] = true

@@ -42,7 +42,7 @@ var deletions = map[string]map[string]int{
 	"it deletes a recovery's import; a working copy is set aside": {
 		"node/recovery/mirrors.go": 3, "node/recovery/env.go": 1,
 	},
-	"it deletes a voter's old state, which Region.setAside has copied if the new one lacks entries": {
+	"it deletes a voter's old state, which Region.setAsideOldState has copied if the new one lacks entries": {
 		"consensus/region/durable.go": 1,
 	},
 	"it deletes no ledger that was in use": {
@@ -79,7 +79,7 @@ func unexplainedDeletions(t *testing.T, root string, reasons map[string]map[stri
 
 	for _, file := range slices.Sorted(maps.Keys(surplus)) {
 		if surplus[file] != 0 {
-			findings = append(findings, fmt.Sprintf("%s has %+d deletions: hand certified data to Node.setAside, "+
+			findings = append(findings, fmt.Sprintf("%s has %+d deletions: hand certified data to stores.setAside, "+
 				"or give the reason in test/repo/deletions_test.go", file, surplus[file]))
 		}
 	}

@@ -58,7 +58,7 @@ func messageReaders(t *testing.T, root string, allowed map[string]string) (findi
 	unused := maps.Clone(allowed)
 
 	// These packages check the messages of our programs.
-	isTest := regexp.MustCompile(`_test\.go$|^test/|test/[^/]+$`)
+	isTest := regexp.MustCompile(`_test\.go$|^test/|test/[^/]+$|^fsm/internal/fsmrig/`)
 	for _, file := range slices.DeleteFunc(files(t, root, `\.go$`), isTest.MatchString) {
 		positions := token.NewFileSet()
 		parsed, err := parser.ParseFile(positions, file, read(t, root, file), parser.SkipObjectResolution)

@@ -104,7 +104,7 @@ func findWrongTiers(t *testing.T, root string) (findings []string) {
 	tier := regexp.MustCompile(`^check\.(E2E|E2EEnabled|Nightly)\(`)
 	// What starts a process, a host, a node or Raft. The folder stands first, for the calls within a package.
 	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|program\.(Build|Command)|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
-		`nodetest\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
+		`nodetest\.Start\w*|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
 	harmless := regexp.MustCompile(`^(exec|program)\.Command\w*\((t, |t\.Context\(\), )?("git"|"sh"|"bash"|"go", "list")`)
 	polls := regexp.MustCompile(`^check\.(Eventually|Within)\(`)
 	patient := regexp.MustCompile(`^[^(]*\(([\w.]+, )?(check\.)?[pP]atience,`)

@@ -57,7 +57,8 @@ main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, p
 	;;
 race-core) ## Run the quick Raft, attachment store and shared outcome tests with the race detector (requires a C compiler)
 	# These tests mostly work through files or long stretches of virtual time, which is slow here. check-race runs them.
-	slow='CrashWhile|Recovery|RaftLog|TornTail|StreamCarries|Outrun|FillsNoLog|ComesSoon|DoesNotUndo'
+	slow='SurvivesCrash|Recovery|RaftLog|OpenLog|TornTail|DoesNotUndo|Stream_RoundTrip|WithOneSnapshot'
+	slow+='|NeededDuringSnapshot|FailsOverQuickly|LogsOutageRarely'
 	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,attachmentstore} ./protocol/outcome
 	;;
 timed) ## Run all test tiers one package at a time, enforcing wall-clock limits (requires an idle machine)
@@ -76,9 +77,9 @@ old-python) ## Test the Python SDK on Python 3.10, the oldest supported version,
 	;;
 race) ## Test the concurrent packages with the race detector (requires a C compiler); FLAGS=./p2p selects packages
 	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,readreplica,readindex,attester} ./gossip/... \
-		./node ./node/{anchor,api} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
-		./agent/{govern,outbox,store,hook/relay,sidecar,mcp,gateway,pool} ./storage/memoryindex \
-		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
+		./node ./node/{anchor,api,integration} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
+		./agent/{govern,approval,record,outbox,store,hook/relay,sidecar,mcp,gateway,pool,integration} ./storage/memoryindex \
+		./fsm/... ./protocol/outcome ./consensus/attachmentstore ./node/retention ./test/faults
 	# With the detector, analyzing the first test's 20 MiB result takes about as long as record.Timeout allows.
 	# The detector also causes allocations, because sync.Pool then drops items at random.
 	race -skip '^(TestProxy_PassesAndRecordsLargeMessages|TestTransitionAllocations)$' "$@"
@@ -132,7 +133,7 @@ lake) ## Run the lake guide with DuckDB and Spark, on S3 and with a REST catalog
 	BIZRA_S3_TESTS=$go_tests PYTHONDONTWRITEBYTECODE=1 pytest -q -p no:cacheprovider test/lake "$@"
 	;;
 archive) ## Prune a node whose archive is on S3, and verify its bundles in Go, Python and TypeScript (requires FUSE, Node, Python and micromamba)
-	test/tools/archive.sh "$GO" test -tags s3 -vet off -count=1 -run '^TestArchiveOnS3$' ./storage/backup "$@"
+	test/tools/archive.sh "$GO" test -tags s3 -vet off -count=1 -run '^TestArchiveOnS3$' ./storage/integration "$@"
 	;;
 processors) ## Check that amd64 v1, amd64 v3 and arm64 produce identical results from a log (requires qemu-user)
 	test/tools/processors.sh

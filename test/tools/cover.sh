@@ -10,7 +10,7 @@ minimum=${1:?usage: test/tools/cover.sh PERCENT_MIN TIMEOUT}
 timeout=${2:?usage: test/tools/cover.sh PERCENT_MIN TIMEOUT}
 
 # These packages only serve tests and linters, so they do not count.
-not_product='node/nodetest|fsm/store/storetest|fsm/internal/fsmrig|agent/hook/fakemodel|test/(e2e|clilab|detlint|faults|kit/[a-z]+)'
+not_product='node/nodetest|fsm/store/storetest|fsm/internal/fsmrig|agent/internal/governtest|agent/hook/fakemodel|test/(e2e|clilab|detlint|faults|kit/[a-z]+)'
 
 counters=$PWD/bin/cover
 rm -rf "$counters"

@@ -114,7 +114,7 @@ func TestAdmission_OpenRegistrationAdmitsNoReadReplica(t *testing.T) {
 	})
 }
 
-func TestAdmission_OpenMembershipIsLocalAndBounded(t *testing.T) {
+func TestAdmission_OpenAdmissionIsLocalAndBounded(t *testing.T) {
 	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
 		open := p2p.AccessRequest{Uninvited: true}

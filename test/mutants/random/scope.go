@@ -43,7 +43,7 @@ const laterPackages = `fsm fsm/registry fsm/approvals fsm/documents fsm/attestat
 	fsm/toolcall fsm/memories fsm/computemarket fsm/patterns
 	protocol/certificate fsm/snapshot protocol/federation consensus/amend
 	consensus/attest consensus/mirrorquery consensus/follow node/api node/retention
-	storage/backup agent/settings sdk/go/audit node`
+	storage/backup agent/settings sdk/go/audit node node/integration storage/integration`
 
 //go:embed equivalent.txt
 var equivalentText string

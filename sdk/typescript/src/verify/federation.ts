@@ -97,7 +97,7 @@ const adopts = { region: text(63), version: int(), digest: key, removes: optiona
 const restarts = object({ ...adopts, restart: where((v: unknown) => v, "true", (v) => v === true) });
 const recovers = where(object({ ...adopts, survivor: key, root: key, entries: int(), kept: optional(int(1n)) }), "with kept at most entries", (d) => !d.kept || d.kept <= d.entries);
 
-/** checkProof checks that operators, or the recovery key, have put the next document in force. */
+/** checkProof checks that operators, or the recovery key, have adopted the next document. */
 function checkProof(was: Document, next: Document, proof: Envelope) {
   const { action, data, state_hash } = proof.payload, sender = proof.sender.public_key, recovery = action === "region.recover";
   need((recovery || action === "federation.adopt") && !state_hash, `the proof of version ${next.version} is not an adoption`);
