@@ -130,34 +130,34 @@ func (m *Machine) replayEpoch(e *entry.Entry) error {
 
 // checkMarket is the stage of [Check] that audits the market's records, and compares the epoch index with the ledger.
 // It passes if the region has no market.
-func (m *Machine) checkMarket(ctx context.Context, v *View) error {
-	rules, err := v.marketRules()
+func (m *Machine) checkMarket(ctx context.Context, view *View) error {
+	rules, err := view.marketRules()
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if err := v.Trading().Audit(*rules); err != nil {
+	if err := view.Trading().Audit(*rules); err != nil {
 		return err
 	}
 
-	lastSettled, err := v.Trading().LastEpoch()
+	lastSettled, err := view.Trading().LastEpoch()
 	if err != nil {
 		return err
 	}
 
 	lastRecorded := int64(0)
-	err = kv.ScanTable(ctx, v.snap, keyEpoch, func(key, value []byte) error {
-		if index, err := kv.ParseIndex(value); err != nil || index < v.Horizon() {
+	err = kv.ScanTable(ctx, view.snap, keyEpoch, func(key, value []byte) error {
+		if index, err := kv.ParseIndex(value); err != nil || index < view.Horizon() {
 			return err
 		}
-		lastRecorded, err = v.checkEpoch(key, value)
+		lastRecorded, err = view.checkEpoch(key, value)
 		return err
 	})
 
 	// The scan skips entries before the horizon. If it found none, the last settlement may be among those.
-	allExpired := lastRecorded == 0 && v.Horizon() > 0
+	allExpired := lastRecorded == 0 && view.Horizon() > 0
 	if err == nil && !allExpired && lastRecorded != lastSettled {
 		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",
 			ErrDiverged, lastRecorded, lastSettled)

@@ -56,14 +56,14 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 // replayAndCompare implements [Rederive]. m and v are the machine and view of the stored state. It replays their
 // entries into replayer, and then compares the two states.
 func (m *Machine) replayAndCompare(
-	ctx context.Context, v *View, replayer *Machine, progress Progress,
+	ctx context.Context, view *View, replayer *Machine, progress Progress,
 ) (Rederived, error) {
 	// The transaction with the updated commitment is never committed, so the disk does not change.
 	state, err1 := m.updateCommitment()
 	root, err2 := m.log.Root()
-	first, err3 := v.Ledger().First()
+	first, err3 := view.Ledger().First()
 	result := Rederived{From: replayer.Size(), Entries: m.Size(), Root: root, State: state}
-	if err := errors.Join(err1, err2, err3, result.countSessionsAndAgents(ctx, v)); err != nil {
+	if err := errors.Join(err1, err2, err3, result.countSessionsAndAgents(ctx, view)); err != nil {
 		return result, err
 	}
 
@@ -73,7 +73,7 @@ func (m *Machine) replayAndCompare(
 		return result, nil
 	}
 
-	if err := result.replayWithSeals(ctx, v, replayer, progress); err != nil {
+	if err := result.replayWithSeals(ctx, view, replayer, progress); err != nil {
 		return result, err
 	}
 	want, err := replayer.StateRoot()
@@ -83,7 +83,7 @@ func (m *Machine) replayAndCompare(
 
 	progress("compare", 0, 1)
 	defer progress("compare", 1, 1)
-	if err := m.compareWithReplayed(ctx, v, replayer.st, result.From > 0); err != nil {
+	if err := m.compareWithReplayed(ctx, view, replayer.st, result.From > 0); err != nil {
 		return result, err
 	}
 	if state != want {

@@ -139,7 +139,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 // newNode returns a node with the parts that need neither the disk nor the network. It starts nothing.
 func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
-	n := &Node{
+	node := &Node{
 		cfg:       cfg,
 		dataDir:   dataDir,
 		log:       cfg.Log.With("node", dataDir.Identity.Name),
@@ -147,52 +147,53 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 		registry:  cfg.Env.Registry(),
 		feed:      follow.NewFeed(0),
 	}
-	n.ctx, n.cancel = context.WithCancel(context.Background())
+	node.ctx, node.cancel = context.WithCancel(context.Background())
 	if err := datadir.CheckAgent(dataDir.Keys); err != nil {
-		n.log.Error("this node cannot sign for its region yet; proofs are committed, but certificates are delayed",
+		node.log.Error("this node cannot sign for its region yet; proofs are committed, but certificates are delayed",
 			"error", err)
 	}
 
-	n.metrics = status.NewMetrics(n.registry)
+	node.metrics = status.NewMetrics(node.registry)
 	if cfg.Traces.URL != "" {
-		n.traces = trace.NewRecorder()
+		node.traces = trace.NewRecorder()
 	}
 
 	own := dataDir.Identity.Region
-	n.state = &state{node: n}
-	n.roster = &voters.Roster{
+	node.state = &state{node: node}
+	node.roster = &voters.Roster{
 		Self:     p2p.PeerID(dataDir.NodeKey.Public()),
 		Region:   own,
-		State:    n.state,
-		Document: n.Document,
-		Raft:     n.voter.raft.Load,
-		Changes:  func() p2p.VoterChanges { return n.access.OwnVoterChanges() },
+		State:    node.state,
+		Document: node.Document,
+		Raft:     node.voter.raft.Load,
+		Changes:  func() p2p.VoterChanges { return node.access.OwnVoterChanges() },
 	}
 
-	n.failures = failureHandler{
-		ctx: n.ctx, dataDir: dataDir, alone: cfg.Alone, log: n.log, voter: &n.voter, roster: n.roster,
+	node.failures = failureHandler{
+		ctx: node.ctx, dataDir: dataDir, alone: cfg.Alone, log: node.log, voter: &node.voter, roster: node.roster,
 		failed: make(chan struct{}),
 	}
-	n.keys = keyring{dataDir: dataDir, document: n.Document, voter: &n.voter}
-	n.certificates = certificateTracker{
-		cfg: &n.cfg, dataDir: dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
-		readReplica: &n.readReplica, feed: n.feed, failures: &n.failures,
+	node.keys = keyring{dataDir: dataDir, document: node.Document, voter: &node.voter}
+	node.certificates = certificateTracker{
+		cfg: &node.cfg, dataDir: dataDir, log: node.log, document: node.Document, state: node.state, voter: &node.voter,
+		readReplica: &node.readReplica, feed: node.feed, failures: &node.failures,
 		cache: attester.NewCertificateCache(),
 	}
-	n.ledgers = ledgers{
-		ctx: n.ctx, ownRegion: own, log: n.log, state: n.state, voter: &n.voter, certificates: n.certificates.cache,
+	node.ledgers = ledgers{
+		ctx: node.ctx, ownRegion: own, log: node.log, state: node.state, voter: &node.voter,
+		certificates: node.certificates.cache,
 	}
-	n.amendments = amendments{
-		ctx: n.ctx, cfg: &n.cfg, dataDir: dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
-		keys: &n.keys,
+	node.amendments = amendments{
+		ctx: node.ctx, cfg: &node.cfg, dataDir: dataDir, log: node.log, document: node.Document, state: node.state,
+		voter: &node.voter, keys: &node.keys,
 		chooser: &amend.Driver{
-			Ledgers:    amend.Ledgers{Region: own, Document: n.Document, Read: n.ledgers.readLedger},
-			FetchProof: n.fetchConsistencyProof,
-			CosignKey:  n.keys.cosignKey,
-			Log:        n.log,
+			Ledgers:    amend.Ledgers{Region: own, Document: node.Document, Read: node.ledgers.readLedger},
+			FetchProof: node.fetchConsistencyProof,
+			CosignKey:  node.keys.cosignKey,
+			Log:        node.log,
 		},
 	}
-	return n
+	return node
 }
 
 // startHost creates the access rules and the libp2p host, and limits the connections of unauthorized peers and of

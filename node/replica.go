@@ -189,20 +189,20 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 
 // activateDocument saves a federation document that has become active in the ledger, and switches the access rules and
 // the mirrors to it.
-func (n *Node) activateDocument(d *federation.Document) {
+func (n *Node) activateDocument(doc *federation.Document) {
 	previous := n.Document()
 
 	// Older versions appear again when the log is replayed.
-	if d.Version <= previous.Version {
+	if doc.Version <= previous.Version {
 		return
 	}
 
-	err := n.dataDir.SaveDocument(d)
+	err := n.dataDir.SaveDocument(doc)
 	if err == nil {
-		err = n.access.SetDocument(d)
+		err = n.access.SetDocument(doc)
 	}
 	if err != nil {
-		n.failures.fail(fmt.Errorf("apply version %d of the federation document: %w", d.Version, err))
+		n.failures.fail(fmt.Errorf("apply version %d of the federation document: %w", doc.Version, err))
 		return
 	}
 
@@ -210,13 +210,13 @@ func (n *Node) activateDocument(d *federation.Document) {
 	if detector := n.voter.lossDetector.Load(); detector != nil {
 		detector.DocumentChanged()
 	}
-	if !previous.SameLedgers(d) {
+	if !previous.SameLedgers(doc) {
 		n.workers.Go(func() { n.restartMirrors(previous) })
 	}
 	n.log.Info("activated a new version of the federation document",
-		"version", d.Version,
-		"digest", fmt.Sprintf("%x", d.Digest()),
-		"policy_hash", d.Constitution.PolicyHash())
+		"version", doc.Version,
+		"digest", fmt.Sprintf("%x", doc.Digest()),
+		"policy_hash", doc.Constitution.PolicyHash())
 }
 
 // onLedgerAdvanced wakes the readers of the ledger after its size has changed. sealed is true if there may be a new

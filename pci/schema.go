@@ -172,35 +172,35 @@ func (r *envelopeReader) readScore(name string) float64 {
 // parseEnvelope checks canonical JSON against the envelope schema and returns the envelope, which retains canonical. It
 // computes the digest unless the caller passes it. A missing signature is not an error.
 func parseEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
-	r := envelopeReader{canonical: string(canonical)}
-	if kind := r.peekKind(); kind != ObjectKind {
+	reader := envelopeReader{canonical: string(canonical)}
+	if kind := reader.peekKind(); kind != ObjectKind {
 		return nil, Rejectf(RejectSchema, "an envelope must be an object, not %v", kind)
 	}
-	r.enterObject("")
+	reader.enterObject("")
 
 	// The fields must be read in sorted order.
 	envelope := &Envelope{canonical: canonical}
-	envelope.EnvelopeID = r.readString("envelope_id")
+	envelope.EnvelopeID = reader.readString("envelope_id")
 
 	// uuid.Validate alone would also accept braces, a URN prefix, or no hyphens.
-	if r.err == nil && (len(envelope.EnvelopeID) != 36 || uuid.Validate(envelope.EnvelopeID) != nil) {
-		r.failf("envelope_id must be a 36-character UUID, not %s", quoteTruncated(envelope.EnvelopeID))
+	if reader.err == nil && (len(envelope.EnvelopeID) != 36 || uuid.Validate(envelope.EnvelopeID) != nil) {
+		reader.failf("envelope_id must be a 36-character UUID, not %s", quoteTruncated(envelope.EnvelopeID))
 	}
-	envelope.readMetadata(&r)
-	envelope.Nonce = r.readHex32("nonce")
-	envelope.readPayload(&r)
-	envelope.readSender(&r)
+	envelope.readMetadata(&reader)
+	envelope.Nonce = reader.readHex32("nonce")
+	envelope.readPayload(&reader)
+	envelope.readSender(&reader)
 
 	// The digest covers everything before and after the signature.
-	signatureStart := r.pos
-	if r.seekField("signature") {
-		envelope.readSignature(&r)
+	signatureStart := reader.pos
+	if reader.seekField("signature") {
+		envelope.readSignature(&reader)
 	}
-	signatureEnd := r.pos
+	signatureEnd := reader.pos
 
-	envelope.Timestamp = r.readString("timestamp")
-	envelope.Version = r.readOneOf("version", Version, Version)
-	if err := r.finishObject(); err != nil {
+	envelope.Timestamp = reader.readString("timestamp")
+	envelope.Version = reader.readOneOf("version", Version, Version)
+	if err := reader.finishObject(); err != nil {
 		return nil, err
 	}
 

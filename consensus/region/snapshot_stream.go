@@ -146,8 +146,8 @@ type unpacker struct {
 // The files may have bytesMax bytes in total. The snapshot is complete and durable only if there is no error.
 func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied uint64, err error) {
 	hash := sha256.New()
-	u := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: target, bytesLeft: bytesMax}
-	header, err := u.readFull(streamHeaderBytes)
+	unpacking := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: target, bytesLeft: bytesMax}
+	header, err := unpacking.readFull(streamHeaderBytes)
 	if err != nil {
 		return 0, err
 	}
@@ -156,7 +156,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	}
 
 	for {
-		more, err := u.unpackFile()
+		more, err := unpacking.unpackFile()
 		if err != nil {
 			return 0, err
 		}
@@ -167,12 +167,12 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 
 	// Take the sum first, because reading the trailer adds it to the hash.
 	want := hash.Sum(nil)
-	switch sum, err := u.readFull(sha256.Size); {
+	switch sum, err := unpacking.readFull(sha256.Size); {
 	case err != nil:
 		return 0, err
 	case !bytes.Equal(sum, want):
 		return 0, fmt.Errorf("%w: checksum mismatch", errSnapshotStream)
-	case u.files == 0:
+	case unpacking.files == 0:
 		return 0, fmt.Errorf("%w: no files", errSnapshotStream)
 	}
 

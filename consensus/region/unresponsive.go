@@ -43,9 +43,9 @@ func observeHeartbeats(r *raft.Raft) (events <-chan raft.Observation, stop func(
 // again every unresponsiveLogInterval, and at its end. Shorter outages are not logged.
 func (u *unresponsiveVoters) handleEvent(event any) {
 	now := time.Now()
-	switch e := event.(type) {
+	switch change := event.(type) {
 	case raft.FailedHeartbeatObservation:
-		current, known := u.outages[e.PeerID]
+		current, known := u.outages[change.PeerID]
 		if !known {
 			current.since = now
 		}
@@ -56,19 +56,19 @@ func (u *unresponsiveVoters) handleEvent(event any) {
 			current.loggedAt = now
 			u.logger.Warn("voter is not responding. The region stays available while a majority of voters "+
 				"respond; restart this voter, or replace it if its disk is lost",
-				"voter", u.describe(e.PeerID))
+				"voter", u.describe(change.PeerID))
 		case !current.loggedAt.IsZero() && now.Sub(current.loggedAt) >= unresponsiveLogInterval:
 			current.loggedAt = now
 			u.logger.Warn("voter is still not responding",
-				"voter", u.describe(e.PeerID), "for", downtime.Round(time.Second))
+				"voter", u.describe(change.PeerID), "for", downtime.Round(time.Second))
 		}
 
-		u.outages[e.PeerID] = current
+		u.outages[change.PeerID] = current
 	case raft.ResumedHeartbeatObservation:
-		if current := u.outages[e.PeerID]; !current.loggedAt.IsZero() {
+		if current := u.outages[change.PeerID]; !current.loggedAt.IsZero() {
 			u.logger.Info("voter is responding again",
-				"voter", u.describe(e.PeerID), "after", now.Sub(current.since).Round(time.Second))
+				"voter", u.describe(change.PeerID), "after", now.Sub(current.since).Round(time.Second))
 		}
-		delete(u.outages, e.PeerID)
+		delete(u.outages, change.PeerID)
 	}
 }

@@ -315,7 +315,6 @@ func (v *Voters) stepDown(ctx context.Context, candidates []raft.ServerID) error
 
 // transferLeadership transfers leadership to a voter, after checking that its Raft is running.
 func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error {
-
 	// During a transfer to a stopped voter, Raft rejects writes and other transfers. A repeated attempt can even block
 	// until Raft's backoff for that voter ends.
 	probeCtx, cancel := context.WithTimeout(ctx, statusCallTimeout)

@@ -132,33 +132,33 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		known = append(known, "extends")
 	}
 
-	m := parser.asMapping(root, "", known...)
-	if m == nil {
+	fields := parser.asMapping(root, "", known...)
+	if fields == nil {
 		return nil, parser.problems
 	}
 
-	parser.readThresholds(m.get("thresholds"), &doc.Thresholds)
-	parser.readLimits(m.get("limits"), &doc.Limits)
-	parser.readBudget(m.get("budget"), &doc.Budget)
-	parser.readBreaker(m.get("breaker"), &doc.Breaker)
-	doc.Labels = parser.readLabels(m.get("labels"))
+	parser.readThresholds(fields.get("thresholds"), &doc.Thresholds)
+	parser.readLimits(fields.get("limits"), &doc.Limits)
+	parser.readBudget(fields.get("budget"), &doc.Budget)
+	parser.readBreaker(fields.get("breaker"), &doc.Breaker)
+	doc.Labels = parser.readLabels(fields.get("labels"))
 	if base != nil {
 		doc.Labels = mergeLabels(doc.Labels, base.Labels)
 	}
 
-	doc.Rules = parser.readRules(m.get("rules"), effect.FederationLayer, doc.Labels)
+	doc.Rules = parser.readRules(fields.get("rules"), effect.FederationLayer, doc.Labels)
 	if base != nil {
-		parser.checkAuditModeOverrides(m.get("rules"), doc.Rules, base.Rules)
+		parser.checkAuditModeOverrides(fields.get("rules"), doc.Rules, base.Rules)
 		doc.Rules = appendInheritedRules(doc.Rules, base.Rules)
 	}
 
 	// A list, even an empty one, replaces the default.
-	if list := m.get("disclose"); list != nil {
+	if list := fields.get("disclose"); list != nil {
 		doc.Disclose = parser.readDisclose(list, doc.Labels)
 	}
 
-	doc.Tools = parser.readTools(m.get("tools"))
-	doc.Finders = m.readFinders()
+	doc.Tools = parser.readTools(fields.get("tools"))
+	doc.Finders = fields.readFinders()
 	return &doc, parser.problems
 }
 

@@ -21,7 +21,7 @@ type draftBundle struct {
 // addApprovalAndResult adds to a bundle the entry that approved its tool call, and the one that reports the result. It
 // omits what this node has pruned, which a verifier reports as not included. complete is false if the ledger has a
 // result that the bundle's certificate does not cover yet.
-func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundle) (complete bool, _ error) {
+func (s *Server) addApprovalAndResult(r *http.Request, state view, bundle draftBundle) (complete bool, _ error) {
 	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
 		return false, err
@@ -29,7 +29,7 @@ func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundl
 
 	// The agent that used an approval may see it, although another key has signed it.
 	if grant := recorded.Grant(); grant != 0 {
-		if bundle.Approval, err = v.includeUnlessPruned(grant, bundle.size); err != nil {
+		if bundle.Approval, err = state.includeUnlessPruned(grant, bundle.size); err != nil {
 			return false, err
 		}
 	}
@@ -37,7 +37,7 @@ func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundl
 		return true, nil
 	}
 
-	end, err := v.EndOf(recorded)
+	end, err := state.EndOf(recorded)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		s.addStateIfLast(bundle, recorded.Outcome.Session) // the state proves that no result was reported
@@ -51,8 +51,8 @@ func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundl
 	}
 
 	// Another agent of the session may have signed the result, so the sender's access must be checked again.
-	if v.checkMayView(principalOf(r), end.Index) == nil {
-		bundle.Result, err = v.includeUnlessPruned(end.Index, bundle.size)
+	if state.checkMayView(principalOf(r), end.Index) == nil {
+		bundle.Result, err = state.includeUnlessPruned(end.Index, bundle.size)
 	}
 	return true, err
 }
@@ -164,10 +164,10 @@ func (s *Server) finishBundle(
 func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) {
 	targetSize := int64(-1)
 	lastIndex := int64(-1)
-	return s.longPoll(r, params, func(v view, wait *waitSpec) (_ any, _ bool, err error) {
-		session, err := v.Session(params[idParam])
+	return s.longPoll(r, params, func(state view, wait *waitSpec) (_ any, _ bool, err error) {
+		session, err := state.Session(params[idParam])
 		if errors.Is(err, fsm.ErrNotFound) {
-			bundleJSON, err := s.expiredSessionBundle(r, v, wait, params[idParam])
+			bundleJSON, err := s.expiredSessionBundle(r, state, wait, params[idParam])
 			return bundleJSON, true, err
 		}
 		if err != nil {
@@ -176,22 +176,22 @@ func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) 
 
 		// Only the first poll sets the target. Otherwise a growing ledger would keep it ahead of the certificates.
 		if targetSize < 0 {
-			targetSize = v.size
+			targetSize = state.size
 			wait.size = targetSize
 			lastIndex = session.Last.Index
 		}
 		if wait.anchorStatus != nil {
-			bundle, err := v.rootBundle(r, wait.anchorStatus, lastIndex)
+			bundle, err := state.rootBundle(r, wait.anchorStatus, lastIndex)
 			if err != nil {
 				return nil, false, err
 			}
 
 			s.addStateIfLast(bundle, params[idParam])
-			bundleJSON, _, err := s.finishBundle(r, v, bundle)
+			bundleJSON, _, err := s.finishBundle(r, state, bundle)
 			return bundleJSON, true, err
 		}
 
-		certified, err := v.CertifiedSize()
+		certified, err := state.CertifiedSize()
 		tooFew := wait.needsCertificate() && certified < targetSize
 		if err != nil || certified == 0 || tooFew {
 			return nil, false, cmp.Or(err, errNotAttested)

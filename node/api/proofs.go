@@ -55,14 +55,14 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 	who := principalOf(r)
 	_ = identifyViewer(r.Context(), who) // a sender that is not a reader gets a redacted receipt
 
-	return s.longPoll(r, a, func(v view, w *waitSpec) (any, bool, error) {
-		e, err := v.proofEntry(a)
+	return s.longPoll(r, a, func(state view, w *waitSpec) (any, bool, error) {
+		e, err := state.proofEntry(a)
 		if err != nil {
 			return nil, false, err
 		}
 
 		w.size = e.Index + 1
-		receipt, err := v.currentReceipt(e, who)
+		receipt, err := state.currentReceipt(e, who)
 		if err != nil || !w.needsCertificate() {
 			return receipt, true, err
 		}
@@ -70,7 +70,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 		// With wait=root in a child federation, the entry must have reached the root. Otherwise, attestation is enough.
 		reached := receipt.Finality == outcome.FinalityAttested
 		if w.anchorStatus != nil {
-			covered, err := w.anchorStatus.Size(v.View)
+			covered, err := w.anchorStatus.Size(state.View)
 			reached = err == nil && e.Index < covered
 		}
 		if reached {
@@ -81,7 +81,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 		}
 
 		// In a federation of one region, the entry cannot become attested, so fail instead of waiting.
-		doc, err := v.Document()
+		doc, err := state.Document()
 		if err == nil && len(doc.Regions) == 1 {
 			return nil, false, failf(http.StatusConflict,
 				"The proof is committed but cannot be attested "+

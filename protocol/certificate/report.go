@@ -96,70 +96,71 @@ func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
 // If the bundle has anchors, doc may belong to the root or to any federation on the path. Each parent's quorum has
 // verified its child's certificate and checked that it extends the previous one.
 func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
-	v := &bundleVerifier{doc: doc, expectedLedger: expected, report: &BundleReport{}}
-	v.runStep("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
+	verifier := &bundleVerifier{doc: doc, expectedLedger: expected, report: &BundleReport{}}
+	format := fmt.Sprintf("bundle format %d", bundleFormat)
+	verifier.runStep("form", "the bundle's text", format, func() (string, error) {
 		b, err := ParseBundle(data)
 		if err != nil {
 			return "", err
 		}
-		v.bundle = b
+		verifier.bundle = b
 		return fmt.Sprintf("%d bytes, strictly parsed", len(data)), nil
 	})
 
-	if v.bundle == nil {
-		return v.report
+	if verifier.bundle == nil {
+		return verifier.report
 	}
 
-	v.trustedCertificate = v.bundle.Certificate
-	v.documents = v.bundle.Documents
-	if len(v.bundle.Anchors) > 0 {
-		v.runStep("anchors", "that each anchor was accepted, and its path in the parent's ledger",
-			"the root in the certificate above it", v.checkAnchors)
+	verifier.trustedCertificate = verifier.bundle.Certificate
+	verifier.documents = verifier.bundle.Documents
+	if len(verifier.bundle.Anchors) > 0 {
+		verifier.runStep("anchors", "that each anchor was accepted, and its path in the parent's ledger",
+			"the root in the certificate above it", verifier.checkAnchors)
 	}
 
 	givenDocument := fmt.Sprintf("the provided federation document, version %d of %q", doc.Version, doc.Name)
-	v.runStep("document", "the federation document that the certificate references", givenDocument,
-		v.checkDocument)
+	verifier.runStep("document", "the federation document that the certificate references", givenDocument,
+		verifier.checkDocument)
 
 	regions := len(doc.Regions)
 	keys := fmt.Sprintf("the federation document's keys, %d of %d regions required",
 		federation.Quorum(regions), regions)
-	v.runStep("certificate", "the signatures of the origin and the regions that replayed its ledger", keys,
-		v.checkCertificate)
+	verifier.runStep("certificate", "the signatures of the origin and the regions that replayed its ledger", keys,
+		verifier.checkCertificate)
 
-	v.runStep("inclusion", "the entry's leaf hash and inclusion proof", "the certificate's ledger root",
-		v.checkInclusion)
-	v.runStep("entry", "the region, index and time in the entry",
-		"the certificate's origin line and time, and the position in the tree", v.checkEntry)
-	v.runStep("signature", "the proof's signature over its digest", "the public key in the proof",
-		v.checkSignature)
-	if v.bundle.Approval != nil {
-		v.runStep("approval", "the approver's signature and its inclusion proof",
-			"the call ID and the digest of its input", v.checkApproval)
+	verifier.runStep("inclusion", "the entry's leaf hash and inclusion proof", "the certificate's ledger root",
+		verifier.checkInclusion)
+	verifier.runStep("entry", "the region, index and time in the entry",
+		"the certificate's origin line and time, and the position in the tree", verifier.checkEntry)
+	verifier.runStep("signature", "the proof's signature over its digest", "the public key in the proof",
+		verifier.checkSignature)
+	if verifier.bundle.Approval != nil {
+		verifier.runStep("approval", "the approver's signature and its inclusion proof",
+			"the call ID and the digest of its input", verifier.checkApproval)
 	}
-	if len(v.bundle.Attachments) > 0 {
-		v.runStep("attachments", "the proof's attachments and their salts", "the digests in the proof",
-			v.checkAttachments)
+	if len(verifier.bundle.Attachments) > 0 {
+		verifier.runStep("attachments", "the proof's attachments and their salts", "the digests in the proof",
+			verifier.checkAttachments)
 	}
-	if v.bundle.Result != nil {
-		v.runStep("result", "the step that ended the call, and its inclusion proof", "the digest of the call",
-			v.checkResult)
+	if verifier.bundle.Result != nil {
+		verifier.runStep("result", "the step that ended the call, and its inclusion proof", "the digest of the call",
+			verifier.checkResult)
 	}
-	if v.bundle.State != nil {
-		v.runStep("state", "the session's state after the entry, and that no later entry changed it",
-			"the certificate's state commitment", v.checkSessionState)
+	if verifier.bundle.State != nil {
+		verifier.runStep("state", "the session's state after the entry, and that no later entry changed it",
+			"the certificate's state commitment", verifier.checkSessionState)
 	}
-	if len(v.bundle.Anchors) > 0 || expected != "" {
-		v.runStep("path", "the ledger that contains the entry",
+	if len(verifier.bundle.Anchors) > 0 || expected != "" {
+		verifier.runStep("path", "the ledger that contains the entry",
 			cmp.Or(expected, "the ledgers of the document's regions"),
-			v.checkLedgerPath)
+			verifier.checkLedgerPath)
 	}
 
-	if !v.failed {
-		v.report.Call = v.provenCall()
-		v.report.Approval = v.provenApproval()
+	if !verifier.failed {
+		verifier.report.Call = verifier.provenCall()
+		verifier.report.Approval = verifier.provenApproval()
 	}
-	return v.report
+	return verifier.report
 }
 
 // bundleVerifier holds the state of one [VerifyBundleOf] call. Each of its check methods is one step of the report: it

@@ -40,33 +40,33 @@ type RecoverAction struct {
 
 // ReadDocumentAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
 func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
-	var a DocumentAction
+	var parsed DocumentAction
 	isRecovery := name == action.RegionRecover
 
 	// A recovery references a document only if its region is the federation's only one.
 	if !isRecovery || o.Has("digest") {
-		a.Version = o.Int("version")
-		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
+		parsed.Version = o.Int("version")
+		if !pci.DecodeHex(parsed.Digest[:], o.Text("digest", 64)) {
 			o.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
 		}
-		a.Removals = readRemovals(o)
+		parsed.Removals = readRemovals(o)
 	}
 
 	if name == action.FederationAdopt && o.Has(FieldRestart) {
-		if a.Restart = o.Bool(FieldRestart); !a.Restart {
+		if parsed.Restart = o.Bool(FieldRestart); !parsed.Restart {
 			o.Failf("data.restart must be true or omitted")
 		}
 	}
 	if name == action.FederationApprove && o.Has(FieldDropsUpTo) {
-		if a.DropsUpTo = o.Int(FieldDropsUpTo); a.DropsUpTo < 1 {
+		if parsed.DropsUpTo = o.Int(FieldDropsUpTo); parsed.DropsUpTo < 1 {
 			o.Failf("data.drops_up_to must be positive or omitted")
 		}
 	}
 
 	if isRecovery {
-		a.Recovery = readRecoverAction(o)
+		parsed.Recovery = readRecoverAction(o)
 	}
-	return a
+	return parsed
 }
 
 // readRecoverAction reads the payload.data fields that are specific to region.recover, and records errors in o.

@@ -244,33 +244,33 @@ func (d *Document) Canonical() []byte {
 
 // fields reads or writes the document's JSON fields in canonical order. The constitution passes through as raw
 // canonical JSON, which the caller encodes or decodes.
-func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
-	m.Raw("constitution", constitutionJSON)
+func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
+	fields.Raw("constitution", constitutionJSON)
 	format := d.requiredFormat()
-	m.Int("format", &format)
+	fields.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
-		m.Failf("unsupported federation document format %d (this binary supports formats %d and %d); "+
+		fields.Failf("unsupported federation document format %d (this binary supports formats %d and %d); "+
 			"a newer version of bizra may be able to read it", format, documentFormat, marketFormat)
 	}
 
-	if d.LastRemoval != 0 || m.Has("last_removal") {
-		m.Int("last_removal", &d.LastRemoval)
+	if d.LastRemoval != 0 || fields.Has("last_removal") {
+		fields.Int("last_removal", &d.LastRemoval)
 		if d.LastRemoval < 2 {
-			m.Failf("last_removal must be at least 2, or omitted if no region has ever been removed")
+			fields.Failf("last_removal must be at least 2, or omitted if no region has ever been removed")
 		}
 	}
 
-	m.Text("name", &d.Name, nameBytesMax)
-	if d.Previous != ([32]byte{}) || m.Has("previous") {
-		m.Hex("previous", d.Previous[:])
+	fields.Text("name", &d.Name, nameBytesMax)
+	if d.Previous != ([32]byte{}) || fields.Has("previous") {
+		fields.Hex("previous", d.Previous[:])
 	}
 
-	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
-	m.Int("version", &d.Version)
+	pci.List(fields, "regions", &d.Regions, RegionsMax, (*Region).fields)
+	fields.Int("version", &d.Version)
 
 	// A document has only one canonical form, which uses the lowest format that supports its content.
 	if d.requiredFormat() != format {
-		m.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
+		fields.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
 			d.requiredFormat(), format, marketFormat)
 	}
 }

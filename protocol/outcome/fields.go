@@ -123,40 +123,40 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 
 // fields reads or writes the "ruling" of a ledger entry. The fields approval, approver, decision and rule are always
 // present, and the others only if set.
-func (r *RuleDecision) fields(m *pci.Fields) {
-	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
-		m.NullableInt("asked", &e.Asked)
-		m.Int("limit", &e.Limit)
-		m.Int("resets", (*int64)(&e.Resets))
-		m.Text("sum", &e.Sum, effect.ArgumentBytesMax)
-		m.Int("used", &e.Used)
+func (r *RuleDecision) fields(fields *pci.Fields) {
+	pci.Optional(fields, "above", &r.Above, func(e *Excess, fields *pci.Fields) {
+		fields.NullableInt("asked", &e.Asked)
+		fields.Int("limit", &e.Limit)
+		fields.Int("resets", (*int64)(&e.Resets))
+		fields.Text("sum", &e.Sum, effect.ArgumentBytesMax)
+		fields.Int("used", &e.Used)
 	})
 
-	m.Text("approval", &r.Approval, tokenBytesMax)
-	if r.ApprovedBy != "" || m.Has("approved_by") {
-		m.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
+	fields.Text("approval", &r.Approval, tokenBytesMax)
+	if r.ApprovedBy != "" || fields.Has("approved_by") {
+		fields.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
 	}
-	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
-	if r.Conflict != "" || m.Has("conflict") {
-		m.Text("conflict", &r.Conflict, ruleBytesMax)
+	fields.Text("approver", &r.Approver, pci.AgentIDBytesMax)
+	if r.Conflict != "" || fields.Has("conflict") {
+		fields.Text("conflict", &r.Conflict, ruleBytesMax)
 	}
-	m.Text("decision", (*string)(&r.Verdict), tokenBytesMax)
-	if r.Effect != (effect.Effect{}) || m.Has("effect") {
-		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
+	fields.Text("decision", (*string)(&r.Verdict), tokenBytesMax)
+	if r.Effect != (effect.Effect{}) || fields.Has("effect") {
+		fields.Object("effect", func(fields *pci.Fields) { EffectFields(&r.Effect, fields) })
 		if err := r.Effect.Validate(); err != nil {
-			m.Failf("outcome.ruling.effect: %v", err)
+			fields.Failf("outcome.ruling.effect: %v", err)
 		}
 	}
-	if r.Expires != 0 || m.Has("expires") {
-		m.Int("expires", (*int64)(&r.Expires))
+	if r.Expires != 0 || fields.Has("expires") {
+		fields.Int("expires", (*int64)(&r.Expires))
 	}
-	if r.Grant != 0 || m.Has("grant") {
-		m.Int("grant", &r.Grant)
+	if r.Grant != 0 || fields.Has("grant") {
+		fields.Int("grant", &r.Grant)
 	}
-	if r.Request != 0 || m.Has("request") {
-		m.Int("request", &r.Request)
+	if r.Request != 0 || fields.Has("request") {
+		fields.Int("request", &r.Request)
 	}
-	m.Text("rule", &r.Rule, ruleBytesMax)
+	fields.Text("rule", &r.Rule, ruleBytesMax)
 }
 
 // EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it includes every field except an

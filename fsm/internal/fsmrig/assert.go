@@ -30,8 +30,11 @@ func (r *Rig) MustDeny(env *pci.Envelope, reason string) fsm.Receipt {
 	return rec
 }
 
-// WithEntry and WithoutEntry are the values of hasEntry in [Rig.MustDenyAs].
-const WithEntry, WithoutEntry = true, false
+// Values of hasEntry in [Rig.MustDenyAs].
+const (
+	WithEntry    = true
+	WithoutEntry = false
+)
 
 // MustDenyAs submits a proof. It must be denied for this reason, and get an entry exactly if hasEntry is set. The
 // message must explain the reason instead of repeating it.

@@ -24,7 +24,8 @@ type mutant struct {
 
 var (
 	errorTest = regexp.MustCompile(`^\w*[eE]rr\d? [!=]= nil$`)
-	checkCall = regexp.MustCompile(`\b([vV]erif\w*|[cC]heck\w*|admit\w*|validate\w*|refuse\w*|may\w*|Open\w*|Contains|Adopt)\(`)
+	checkCall = regexp.MustCompile(
+		`\b([vV]erif\w*|[cC]heck\w*|admit\w*|validate\w*|refuse\w*|may\w*|Open\w*|Contains|Adopt)\(`)
 )
 
 // generator finds the mutants of one file.
