@@ -135,15 +135,15 @@ func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 // fetchTile returns an unverified tile from the archive. Any error is a [*PrunedError].
 func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	if r.view.Archive == nil {
-		return nil, &PrunedError{First: r.first}
+		return nil, &PrunedError{First: r.firstEntry}
 	}
 
 	data, err := r.view.Archive.Tile(tile)
 	if errors.Is(err, merkle.ErrPruned) {
-		return nil, &PrunedError{First: r.first}
+		return nil, &PrunedError{First: r.firstEntry}
 	}
 	if err != nil {
-		return nil, &PrunedError{First: r.first, Archive: err}
+		return nil, &PrunedError{First: r.firstEntry, Archive: err}
 	}
 	return data, nil
 }
@@ -151,7 +151,7 @@ func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 // mismatchError returns the error for a tile from the archive that fails verification. It is not a [*Corruption],
 // because the store is not at fault.
 func (r *prunedReader) mismatchError(tile tlog.Tile) error {
-	return &PrunedError{First: r.first, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
+	return &PrunedError{First: r.firstEntry, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
 }
 
 // subtreeHash returns the Merkle root over hashes, whose number must be a power of two.

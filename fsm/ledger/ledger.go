@@ -35,10 +35,10 @@ type KV interface {
 // Log appends to the ledger. It holds the size and the right edge of the tree in memory, so Append reads no hashes. It
 // is not safe for concurrent use.
 type Log struct {
-	edge   rightEdge
-	first  int64         // entries before it are appended as leaf hashes; see [Begin]
-	key    []byte        // scratch
-	hashes []merkle.Hash // scratch
+	edge       rightEdge
+	firstEntry int64         // entries before it are appended as leaf hashes; see [Begin]
+	key        []byte        // scratch
+	hashes     []merkle.Hash // scratch
 }
 
 // rightEdge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set,
@@ -88,7 +88,7 @@ func Open(r store.Reader) (*Log, error) {
 		part Part
 		key  []byte
 	}{
-		{PartEntry, appendNumberKey(nil, prefixEntry, max(size, l.first))},
+		{PartEntry, appendNumberKey(nil, prefixEntry, max(size, l.firstEntry))},
 		{PartHash, appendNumberKey(nil, prefixHash, tlog.StoredHashCount(size))},
 	} {
 		switch _, err := r.Get(surplus.key); {
@@ -106,13 +106,13 @@ func Open(r store.Reader) (*Log, error) {
 // loadEdge initializes l from a stored ledger of the given size. It loads the right edge without the last entry, and
 // then adds that entry, which verifies the stored hashes that the entry completes.
 func (l *Log) loadEdge(view View, size int64) (err error) {
-	if l.first, err = view.First(); err != nil {
+	if l.firstEntry, err = view.First(); err != nil {
 		return err
 	}
 
 	// The ledger has no entry yet if it is empty, or if it is still receiving the leaf hashes that precede its first
 	// entry.
-	hasEntry := size > l.first
+	hasEntry := size > l.firstEntry
 	if hasEntry {
 		size--
 	}
@@ -154,8 +154,9 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 		return 0, fmt.Errorf("appending %d bytes: %w", len(entry), ErrEntryTooLarge)
 	case index >= merkle.SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
-	case index < l.first:
-		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w", index, l.first, merkle.ErrOutOfRange)
+	case index < l.firstEntry:
+		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w",
+			index, l.firstEntry, merkle.ErrOutOfRange)
 	}
 
 	l.key = appendNumberKey(l.key[:0], prefixEntry, index)
@@ -167,7 +168,7 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 // AppendLeaf is like [Log.Append] but stores only the leaf hash of a pruned entry; see [Begin]. Once the ledger has
 // reached its first unpruned entry, it returns ErrOutOfRange.
 func (l *Log) AppendLeaf(kv KV, leaf merkle.Hash) error {
-	if l.edge.size >= l.first {
+	if l.edge.size >= l.firstEntry {
 		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, merkle.ErrOutOfRange)
 	}
 	l.appendHashes(kv, leaf)

@@ -39,19 +39,19 @@ func (*PrunedError) Unwrap() error { return merkle.ErrPruned }
 
 // pruneBoundary records where the entries and the hashes of a stored ledger start. It is zero if nothing was pruned.
 type pruneBoundary struct {
-	first     int64         // index of the first stored entry
-	firstHash int64         // index of the first entry whose hashes are stored
-	edge      []merkle.Hash // [View.Edge] of the first firstHash entries
+	firstEntry int64         // index of the first stored entry
+	firstHash  int64         // index of the first entry whose hashes are stored
+	edge       []merkle.Hash // [View.Edge] of the first firstHash entries
 }
 
 // validate returns ErrOutOfRange unless both indexes are in order and multiples of [TileWidth], and the edge has the
 // length that firstHash implies.
 func (b *pruneBoundary) validate() error {
-	isOrdered := 0 <= b.firstHash && b.firstHash <= b.first && b.first <= merkle.SizeMax
-	isTileAligned := b.first%TileWidth == 0 && b.firstHash%TileWidth == 0
+	isOrdered := 0 <= b.firstHash && b.firstHash <= b.firstEntry && b.firstEntry <= merkle.SizeMax
+	isTileAligned := b.firstEntry%TileWidth == 0 && b.firstHash%TileWidth == 0
 	if !isOrdered || !isTileAligned || len(b.edge) != edgeLength(b.firstHash) {
 		return fmt.Errorf("entries from %d and hashes from %d on, after an edge of %d hashes: %w",
-			b.first, b.firstHash, len(b.edge), merkle.ErrOutOfRange)
+			b.firstEntry, b.firstHash, len(b.edge), merkle.ErrOutOfRange)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 
 	first, err1 := readNumber(record[:numberBytes])
 	firstHash, err2 := readNumber(record[numberBytes:numbersBytes])
-	b = pruneBoundary{first: first, firstHash: firstHash, edge: splitHashes(record[numbersBytes:])}
+	b = pruneBoundary{firstEntry: first, firstHash: firstHash, edge: splitHashes(record[numbersBytes:])}
 	if err := errors.Join(err1, err2, b.validate()); err != nil {
 		return pruneBoundary{}, &Corruption{PartStart, 0, err.Error()}
 	}
@@ -85,17 +85,17 @@ func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 // write validates the boundary, stores it in txn, and truncates the entries and hashes before it. It writes nothing if
 // no entry is pruned.
 func (b *pruneBoundary) write(txn *store.Txn) error {
-	if err := b.validate(); err != nil || b.first == 0 {
+	if err := b.validate(); err != nil || b.firstEntry == 0 {
 		return err
 	}
 
-	record := appendNumber(appendNumber(nil, b.first), b.firstHash)
+	record := appendNumber(appendNumber(nil, b.firstEntry), b.firstHash)
 	for _, hash := range b.edge {
 		record = append(record, hash[:]...)
 	}
 
 	txn.Set([]byte{prefixStart}, record)
-	txn.Cut(appendNumberKey(nil, prefixEntry, b.first))
+	txn.Cut(appendNumberKey(nil, prefixEntry, b.firstEntry))
 	txn.Cut(appendNumberKey(nil, prefixHash, tlog.StoredHashCount(b.firstHash)))
 	return nil
 }
@@ -114,13 +114,13 @@ func NewPrunedError(g store.Getter) error {
 	if err != nil {
 		return err
 	}
-	return &PrunedError{First: boundary.first}
+	return &PrunedError{First: boundary.firstEntry}
 }
 
 // First returns the index of the first entry that the store has. The archive does not count.
 func (v View) First() (int64, error) {
 	boundary, err := readPruneBoundary(v.Reader)
-	return boundary.first, err
+	return boundary.firstEntry, err
 }
 
 // FirstHash returns the index of the first entry whose hashes the store has. Roots and consistency proofs at this size
@@ -204,13 +204,13 @@ func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
 // [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted, because a later
 // root covers the edge and all leaves. If they are inconsistent, the error is ErrOutOfRange.
 func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
-	boundary := pruneBoundary{first: first, firstHash: firstHash, edge: edge}
+	boundary := pruneBoundary{firstEntry: first, firstHash: firstHash, edge: edge}
 	if err := boundary.write(txn); err != nil {
 		return nil, fmt.Errorf("initializing the ledger: %w", err)
 	}
 
 	txn.Set([]byte{prefixSize}, appendNumber(nil, firstHash))
-	return &Log{edge: boundary.prunedTreeEdge(), first: first}, nil
+	return &Log{edge: boundary.prunedTreeEdge(), firstEntry: first}, nil
 }
 
 // Prune deletes, in txn, the entries before first and the hashes of the entries before firstHash. Neither boundary ever
@@ -222,9 +222,9 @@ func (v View) Prune(txn *store.Txn, firstHash, first int64) error {
 		return err
 	}
 
-	boundary.first = max(boundary.first, first)
+	boundary.firstEntry = max(boundary.firstEntry, first)
 	boundary.firstHash = max(boundary.firstHash, firstHash)
-	if err := v.checkHasSize(boundary.first + 1); err != nil {
+	if err := v.checkHasSize(boundary.firstEntry + 1); err != nil {
 		return fmt.Errorf("pruning: %w", err)
 	}
 	if boundary.edge, err = v.Edge(boundary.firstHash); err != nil {

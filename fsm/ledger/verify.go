@@ -68,16 +68,18 @@ func (v View) Verify(
 	}
 
 	// Pruning always leaves at least one entry.
-	if boundary.first > 0 && boundary.first >= size {
-		return missingEntryError(boundary.first)
+	if boundary.firstEntry > 0 && boundary.firstEntry >= size {
+		return missingEntryError(boundary.firstEntry)
 	}
 
 	verified := boundary.prunedTreeEdge()
-	if err := v.verifyLeavesUpTo(ctx, &verified, boundary.first); err != nil {
+	if err := v.verifyLeavesUpTo(ctx, &verified, boundary.firstEntry); err != nil {
 		return err
 	}
 
-	if err := v.scanConsecutive(prefixEntry, PartEntry, boundary.first, size, func(index int64, entry []byte) error {
+	if err := v.scanConsecutive(prefixEntry, PartEntry, boundary.firstEntry, size, func(
+		index int64, entry []byte,
+	) error {
 		if index%verifyProgressInterval == 0 {
 			if err := ctx.Err(); err != nil {
 				return err

@@ -141,7 +141,7 @@ func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error 
 		return err
 	}
 
-	for from < pruned.first {
+	for from < pruned.firstEntry {
 		tile, err := pruned.readEntryTile(from / TileWidth)
 		if err != nil {
 			return err
