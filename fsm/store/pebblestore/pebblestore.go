@@ -194,8 +194,8 @@ type Store struct {
 	readOnly          bool
 	unflushedBytesMax int64
 
-	writeBehind bool
-	pending     *pendingCommit
+	writeBehind   bool
+	pendingCommit *pendingCommit
 
 	extents        atomic.Pointer[extents] // after the last commit
 	commitMu       sync.Mutex              // serializes commits; held until a commit is written, even in the background
@@ -243,8 +243,8 @@ func Open(dir string, opts Options) (*Store, error) {
 		readOnly:          opts.ReadOnly,
 		unflushedBytesMax: cmp.Or(opts.test.segmentBytes, unflushedBytesMax),
 
-		writeBehind: opts.WriteBehind,
-		pending:     newPendingCommit(),
+		writeBehind:   opts.WriteBehind,
+		pendingCommit: newPendingCommit(),
 	}
 	s.tidier = newTidier(s.series, &opts, &s.extents)
 
@@ -359,12 +359,12 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	defer s.endCall()
 
 	// A write-behind commit has already returned, so reads must see it before it is written.
-	if value, err := s.pending.get(key); !errors.Is(err, errNotPending) {
+	if value, err := s.pendingCommit.get(key); !errors.Is(err, errNotPending) {
 		return value, err
 	}
 
-	at := store.FindSeries(s.series.specs, key)
-	if at < 0 {
+	seriesIndex := store.FindSeries(s.series.specs, key)
+	if seriesIndex < 0 {
 		return s.pointReader.get(s.db, key)
 	}
 
@@ -372,7 +372,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	pinned := s.tidier.pin(nil)
 	defer s.tidier.unpin(pinned)
 
-	value, err := s.series.get(at, key, (*pinned)[at])
+	value, err := s.series.get(seriesIndex, key, (*pinned)[seriesIndex])
 	if !errors.Is(err, store.ErrNotFound) {
 		return value, err
 	}
@@ -383,7 +383,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.series.get(at, key, list[at])
+	return s.series.get(seriesIndex, key, list[seriesIndex])
 }
 
 // Commit implements store.Store.
@@ -418,10 +418,10 @@ func (s *Store) Commit(writes []store.Write) error {
 	}
 
 	// The goroutine takes over the lock, so the next commit, sync or checkpoint waits for it.
-	copied := s.pending.begin(writes)
+	copied := s.pendingCommit.begin(writes)
 	go func() {
 		defer s.commitMu.Unlock()
-		s.pending.finish(s.writeCommit(spans, copied))
+		s.pendingCommit.finish(s.writeCommit(spans, copied))
 	}()
 	return nil
 }
@@ -584,7 +584,7 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 // Snapshot implements store.Store.
 func (s *Store) Snapshot() (store.Snapshot, error) {
 	// A Pebble snapshot would not include a write-behind commit that has returned but is not yet written.
-	s.pending.wait()
+	s.pendingCommit.wait()
 	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
@@ -653,7 +653,7 @@ func (s *Store) Close() error {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
 
-	s.pending.wait()
+	s.pendingCommit.wait()
 	s.closed = true
 	if s.flushTimer != nil {
 		s.flushTimer.Stop()

@@ -130,15 +130,15 @@ func (s *series) readValue(readers seriesReaders, b []byte, n int64) ([]byte, er
 
 // get returns the value of key, which belongs to the series at position at in specs. e is that series' extent. The
 // error is [merkle.ErrPruned] for a record before the extent, and [store.ErrNotFound] for any other missing key.
-func (set *seriesSet) get(at int, key []byte, e extent) ([]byte, error) {
-	n, ok := set.specs[at].Number(key)
+func (set *seriesSet) get(seriesIndex int, key []byte, e extent) ([]byte, error) {
+	n, ok := set.specs[seriesIndex].Number(key)
 	if !ok || n >= e.End {
 		return nil, store.ErrNotFound
 	}
 	if n < e.First {
 		return nil, merkle.ErrPruned
 	}
-	return set.series[at].readValue(set.series[at].directReaders(), nil, e.position(n))
+	return set.series[seriesIndex].readValue(set.series[seriesIndex].directReaders(), nil, e.position(n))
 }
 
 // bufferRecord adds the next record, and its index entry if there is an index, to the buffers that writeBuffered

@@ -43,8 +43,8 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 	}
 	defer s.mu.RUnlock()
 
-	at := store.FindSeries(s.store.series.specs, key)
-	if at < 0 {
+	seriesIndex := store.FindSeries(s.store.series.specs, key)
+	if seriesIndex < 0 {
 		return getFromPebble(s.snap, key)
 	}
 
@@ -57,7 +57,7 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 	// be gone, so they read as pruned.
 	pinned := s.store.tidier.pin(s.pinned)
 	defer s.store.tidier.unpin(pinned)
-	return s.store.series.get(at, key, list[at].cutAt((*pinned)[at].First))
+	return s.store.series.get(seriesIndex, key, list[seriesIndex].cutAt((*pinned)[seriesIndex].First))
 }
 
 // Scan implements store.Snapshot.

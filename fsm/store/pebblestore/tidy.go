@@ -18,12 +18,12 @@ type tidier struct {
 	series *seriesSet
 	// fs does not freeze on errors. If a packed file cannot be written, the plain one still exists, so the store keeps
 	// running.
-	fs          vfs.FS
-	current     *atomic.Pointer[extents]   // the store's extents after the last commit
-	latestFlush atomic.Pointer[flushState] // the flush that started last
-	noPacking   bool
-	wakeup      chan struct{}
-	stop        func() // ends the goroutine and waits for it
+	fs             vfs.FS
+	currentExtents *atomic.Pointer[extents]   // the store's extents after the last commit
+	latestFlush    atomic.Pointer[flushState] // the flush that started last
+	noPacking      bool
+	wakeup         chan struct{}
+	stop           func() // ends the goroutine and waits for it
 
 	// workMu is held by tidyOnce, and by Checkpoint, whose files must not be renamed or deleted.
 	workMu sync.Mutex
@@ -42,13 +42,13 @@ type flushState struct {
 // newTidier returns a tidier that has not been started. current points to the store's extents.
 func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents]) *tidier {
 	return &tidier{
-		series:    series,
-		fs:        opts.FS,
-		noPacking: opts.NoPacking,
-		current:   current,
-		wakeup:    make(chan struct{}, 1),
-		stop:      func() {},
-		pins:      map[*extents]int{},
+		series:         series,
+		fs:             opts.FS,
+		noPacking:      opts.NoPacking,
+		currentExtents: current,
+		wakeup:         make(chan struct{}, 1),
+		stop:           func() {},
+		pins:           map[*extents]int{},
 	}
 }
 
@@ -71,7 +71,7 @@ func (t *tidier) start() {
 // recordFlush records that a flush of the current extents has started, and wakes the goroutine. No commit may run
 // between the start of the flush and this call.
 func (t *tidier) recordFlush(done <-chan struct{}) {
-	t.latestFlush.Store(&flushState{*t.current.Load(), done})
+	t.latestFlush.Store(&flushState{*t.currentExtents.Load(), done})
 	t.wake()
 }
 
@@ -213,7 +213,7 @@ func removeIfExists(fs vfs.FS, path string) error {
 func (t *tidier) pin(held *extents) *extents {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	pinned := cmp.Or(held, t.current.Load())
+	pinned := cmp.Or(held, t.currentExtents.Load())
 	t.pins[pinned]++
 	return pinned
 }
@@ -231,7 +231,7 @@ func (t *tidier) unpin(pinned *extents) {
 	delete(t.pins, pinned)
 
 	// This may have been the reader that kept cut records from being deleted.
-	if t.isBlockedByReader && pinned != t.current.Load() {
+	if t.isBlockedByReader && pinned != t.currentExtents.Load() {
 		t.wake()
 	}
 }
