@@ -25,25 +25,25 @@ const enumBytesMax = 1024
 type parsedAction struct {
 	reader pci.ObjectReader // reused for each proof, to save allocations
 
-	name         string
-	senders      action.Senders
-	step         session.Step
-	call         toolcall.Call // of session.transition; memory.store has only effects and an approval
-	registry     registry.Action
-	tier         *budget.Tier // nil if the step specifies none
-	hasRegion    bool         // the transition includes data.region
-	resetAgentID string       // of agent.reset
-	rules        *entry.RegionRules
-	confirmation attestation.Confirmation
-	approval     approvals.Action
-	document     entry.DocumentAction
-	cosigners    *federation.Cosigners // signatures of additional operators; may be nil
-	erasure      entry.Erasure
-	memory       memory.Store
-	forgetID     string // the memory ID of memory.forget
-	child        entry.ChildAction
-	elevated     pattern.Pattern
-	trade        market.Action // nil for other actions
+	name           string
+	allowedSenders action.Senders
+	step           session.Step
+	call           toolcall.Call // of session.transition; memory.store has only effects and an approval
+	registry       registry.Action
+	tier           *budget.Tier // nil if the step specifies none
+	hasRegion      bool         // the transition includes data.region
+	resetAgentID   string       // of agent.reset
+	rules          *entry.RegionRules
+	confirmation   attestation.Confirmation
+	approval       approvals.Action
+	document       entry.DocumentAction
+	cosigners      *federation.Cosigners // signatures of additional operators; may be nil
+	erasure        entry.Erasure
+	memory         memory.Store
+	forgetID       string // the memory ID of memory.forget
+	child          entry.ChildAction
+	elevated       pattern.Pattern
+	trade          market.Action // nil for other actions
 
 	generation string // of region.reopen
 }
@@ -53,8 +53,8 @@ func (a *parsedAction) changesRegion() bool {
 	return action.ChangesRegion(a.name, a.registry.VoterOp())
 }
 
-// needsOperators reports whether the action requires the signatures of operators_needed operators.
-func (a *parsedAction) needsOperators() bool {
+// needsOperatorQuorum reports whether the action requires the signatures of operators_needed operators.
+func (a *parsedAction) needsOperatorQuorum() bool {
 	return action.NeedsOperatorQuorum(a.name, a.registry.VoterOp())
 }
 
@@ -126,7 +126,7 @@ func handlerOf(name string) handler {
 // gate, whose first half checked the envelope itself.
 func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) error {
 	info := action.Of(env.Payload.Action)
-	*a = parsedAction{reader: a.reader, name: env.Payload.Action, senders: info.Senders}
+	*a = parsedAction{reader: a.reader, name: env.Payload.Action, allowedSenders: info.Senders}
 
 	// An action that package action does not list counts as unknown even if it has a handler, because nothing defines
 	// who may send it.
@@ -141,7 +141,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 
 	data := a.reader.Read(env.Payload.Data)
 	readData(a, data)
-	if a.needsOperators() {
+	if a.needsOperatorQuorum() {
 		a.cosigners = federation.ReadCosigners(data)
 	}
 	a.step.Agent = env.Sender.AgentID

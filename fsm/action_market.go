@@ -77,7 +77,7 @@ func (m *Machine) activateMarketRules() error {
 		return fmt.Errorf("activate market rules: %w", err)
 	}
 
-	m.scratch.Merge()
+	m.actionTxn.Merge()
 	return nil
 }
 
@@ -102,7 +102,7 @@ func (m *Machine) settleMarket() error {
 		return fmt.Errorf("settle the market: %w", err)
 	}
 
-	m.scratch.Merge()
+	m.actionTxn.Merge()
 	index := uint64(ex.Index) //nolint:gosec // an index is never negative
 	m.txn.Set(epochKey(settled.Number), binary.BigEndian.AppendUint64(nil, index))
 	return m.appendSystemEntry(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})

@@ -37,7 +37,7 @@ func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 
 	// A recovery closes all invitations with a use count, so an open one was issued afterward. Accept it, so that an
 	// operator who has lost a login can get another. A reusable invitation may have been revoked in a lost entry.
-	if eval.act.senders == action.Invitations {
+	if eval.act.allowedSenders == action.Invitations {
 		invitation, err := registry.FindGrant(m.exec(), eval.env, action.Invitations)
 		if err != nil || !invitation.Grant.Reusable {
 			return err

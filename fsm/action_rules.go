@@ -29,7 +29,7 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesOlder)
 	}
 
-	if err := kv.Save(m.scratch, stateRegionRules.Key(""), eval.env.Canonical()); err != nil {
+	if err := kv.Save(m.actionTxn, stateRegionRules.Key(""), eval.env.Canonical()); err != nil {
 		return err
 	}
 	return m.loadPolicy() // this cannot be rolled back, but no later gate can deny the proof
@@ -46,7 +46,7 @@ func (m *Machine) loadPolicy() error {
 
 	var layer *constitution.Layer
 	var proof []byte
-	found, err := kv.Load(m.scratch, stateRegionRules.Key(""), &proof)
+	found, err := kv.Load(m.actionTxn, stateRegionRules.Key(""), &proof)
 	if err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func (m *Machine) activateDocument(logTime int64) error {
 
 	// The new constitution may have a longer nonce window, and it has its own timestamp floor.
 	previous := m.doc
-	if err := errors.Join(m.useDocument(next), m.loadNonces(), m.loadFloor()); err != nil {
+	if err := errors.Join(m.useDocument(next), m.loadNonces(), m.loadTimestampFloor()); err != nil {
 		return err
 	}
 
@@ -132,7 +132,7 @@ func (m *Machine) activateDocument(logTime int64) error {
 		return err
 	}
 
-	m.scratch.Merge()
+	m.actionTxn.Merge()
 	return m.activateMarketRules()
 }
 

@@ -56,9 +56,9 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 		return err
 	}
 
-	if er.first > view.Horizon() {
+	if er.firstReadable > view.Horizon() {
 		return fmt.Errorf("%w: the ledger starts at entry %d, but replay requires entries from %d onward",
-			ErrDiverged, er.first, view.Horizon())
+			ErrDiverged, er.firstReadable, view.Horizon())
 	}
 
 	visit := func(index int64, data []byte) error { return m.checkEntry(er, index, data) }
@@ -103,14 +103,14 @@ func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 
 	// These three depend on earlier entries, so they cannot be computed here. [Machine.checkLinks] verifies them.
 	want.previous = got.previous
-	want.number = got.number
+	want.stepNumber = got.stepNumber
 	want.parent = got.parent
-	linksWithoutSession := !got.isStep && (got.previous != 0 || got.number != 0)
-	firstHasParent := got.number == 0 && got.parent != 0
+	linksWithoutSession := !got.isStep && (got.previous != 0 || got.stepNumber != 0)
+	firstHasParent := got.stepNumber == 0 && got.parent != 0
 	if got != want || linksWithoutSession || firstHasParent {
 		return fmt.Errorf("%w: row %d does not match its entry", ErrDiverged, index)
 	}
-	if got.number == 0 {
+	if got.stepNumber == 0 {
 		return nil
 	}
 
@@ -126,7 +126,7 @@ func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
 
 	if r.previous >= horizon {
 		previous, err := readRow(er, r.previous)
-		if err != nil || r.previous >= entry.Index || !previous.isStep || previous.number != r.number-1 {
+		if err != nil || r.previous >= entry.Index || !previous.isStep || previous.stepNumber != r.stepNumber-1 {
 			return errors.Join(
 				fmt.Errorf("%w: row %d does not point to the session's previous entry", ErrDiverged, entry.Index),
 				err,
@@ -201,7 +201,7 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 
 	indexedSteps := int64(0)
 	if err := scanRows(view.snap, view.Horizon(), er.size, func(_ int64, r *row) {
-		if r.number > 0 && r.number%stepIndexInterval == 0 {
+		if r.stepNumber > 0 && r.stepNumber%stepIndexInterval == 0 {
 			indexedSteps++
 		}
 	}); err != nil {
@@ -231,7 +231,7 @@ func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int6
 
 		r, err := readRow(er, index)
 		nodeNumber := stepIndexInterval * binary.BigEndian.Uint64(number)
-		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != nodeNumber) {
+		if err == nil && (e.Outcome.Session != string(id) || uint64(r.stepNumber) != nodeNumber) {
 			err = fmt.Errorf("%w: step %q references the wrong entry", ErrDiverged, key)
 		}
 		return err

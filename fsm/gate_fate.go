@@ -125,7 +125,7 @@ func (m *Machine) recordRequest(eval *evaluation) error {
 		return nil
 	}
 
-	defer m.scratch.Merge()
+	defer m.actionTxn.Merge()
 	return approvals.SaveRequest(m.exec(), &eval.sender.Agent, eval.newRequest)
 }
 

@@ -40,7 +40,7 @@ func (m *Machine) loadNonces() error {
 
 	// Find the first entry within the window. Log time never decreases, so binary search works.
 	var readErr error
-	first := max(er.first, er.size-noncesMax)
+	first := max(er.firstReadable, er.size-noncesMax)
 	first += int64(sort.Search(int(er.size-first), func(i int) bool {
 		r, err := readRow(er, first+int64(i))
 		if err != nil {
@@ -51,7 +51,7 @@ func (m *Machine) loadNonces() error {
 
 	// If the window reaches back to the horizon, memory holds every nonce that execution may consider.
 	startMillis := int64(math.MinInt64)
-	if first > er.first {
+	if first > er.firstReadable {
 		previous, err := readRow(er, first-1)
 		if err != nil {
 			return err

@@ -63,7 +63,7 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 	if err := m.registry.Bootstrap(m.exec()); err != nil {
 		return err
 	}
-	m.scratch.Merge()
+	m.actionTxn.Merge()
 
 	if err := m.activateMarketRules(); err != nil {
 		return err

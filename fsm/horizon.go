@@ -64,8 +64,8 @@ type daySpan struct {
 	EndMillis    int64    // its log time
 }
 
-// spansOf returns the key prefix of the [daySpan] records for the day with an ordinal.
-func spansOf(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", day)) }
+// daySpanPrefix returns the key prefix of the [daySpan] records for the day with an ordinal.
+func daySpanPrefix(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", day)) }
 
 func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(index) }
 
@@ -110,7 +110,7 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 func (m *Machine) closeDaySpan(index, logTime int64) error {
 	h := &m.head.History
 	closed := daySpan{Policy: m.thresholds.PolicyHash}
-	key := spansOf(h.Newest).Key(closed.Policy)
+	key := daySpanPrefix(h.Newest).Key(closed.Policy)
 	if _, err := kv.Load(m.txn, key, &closed); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (m *Machine) expireOldDays() error {
 	// would disagree.
 	m.activity.discardBefore(m.txn, h.Horizon)
 	m.sessions.removeIf(func(s cachedSession) bool { return s.index < h.Horizon })
-	return errors.Join(m.loadFloor(), m.advanceHashHorizon())
+	return errors.Join(m.loadTimestampFloor(), m.advanceHashHorizon())
 }
 
 // advanceHashHorizon advances the first entry whose hashes nodes must keep, so that it stays [hashRetentionFactor]
@@ -163,7 +163,7 @@ func (m *Machine) advanceHashHorizon() error {
 func (m *Machine) expireOldestDay() error {
 	history := &m.head.History
 	var spans []daySpan
-	lower, upper := spansOf(history.Oldest).Range()
+	lower, upper := daySpanPrefix(history.Oldest).Range()
 	err := m.txn.Scan(lower, upper, func(_, value []byte) error {
 		spans = append(spans, daySpan{})
 		return kv.Unmarshal(value, &spans[len(spans)-1])
@@ -182,7 +182,7 @@ func (m *Machine) expireOldestDay() error {
 	}
 
 	for _, s := range spans {
-		floor, err := m.floorOf(s.Policy)
+		floor, err := m.timestampFloorOf(s.Policy)
 		if err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func (m *Machine) expireOldestDay() error {
 			return err
 		}
 
-		m.txn.Delete(spansOf(history.Oldest).Key(s.Policy))
+		m.txn.Delete(daySpanPrefix(history.Oldest).Key(s.Policy))
 		history.Horizon = max(history.Horizon, s.End)
 		history.HorizonMillis = max(history.HorizonMillis, s.EndMillis)
 	}
@@ -200,21 +200,21 @@ func (m *Machine) expireOldestDay() error {
 	return kv.Save(m.txn, stateExpired.Indexed(history.Oldest-1), history.Horizon)
 }
 
-// floorOf returns the timestamp floor of a constitution, or 0 if none of its proofs has expired.
-func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
+// timestampFloorOf returns the timestamp floor of a constitution, or 0 if none of its proofs has expired.
+func (m *Machine) timestampFloorOf(policyHash string) (millis int64, err error) {
 	_, err = kv.Load(m.txn, stateFloor.Key(policyHash), &millis)
 	return millis, err
 }
 
-// loadFloor copies the timestamp floor of the active constitution to the head record.
-func (m *Machine) loadFloor() (err error) {
-	m.head.History.FloorMillis, err = m.floorOf(m.thresholds.PolicyHash)
+// loadTimestampFloor copies the timestamp floor of the active constitution to the head record.
+func (m *Machine) loadTimestampFloor() (err error) {
+	m.head.History.FloorMillis, err = m.timestampFloorOf(m.thresholds.PolicyHash)
 	return err
 }
 
-// checkFloor rejects a proof whose timestamp is not above the floor. It could be a replay of a proof before the
-// horizon, which duplicate detection no longer recognizes.
-func (m *Machine) checkFloor(env *pci.Envelope) error {
+// checkTimestampFloor rejects a proof whose timestamp is not above the floor. It could be a replay of a proof before
+// the horizon, which duplicate detection no longer recognizes.
+func (m *Machine) checkTimestampFloor(env *pci.Envelope) error {
 	floor := m.head.History.FloorMillis
 	if floor == 0 || env.TimestampMicros()/1000 > floor {
 		return nil

@@ -62,11 +62,11 @@ func (m *Machine) chargePermanentRecords(eval *evaluation) error {
 
 	var count int64
 	key := statePermanentCount.Key(string(payer))
-	if _, err := kv.Load(m.scratch, key, &count); err != nil {
+	if _, err := kv.Load(m.actionTxn, key, &count); err != nil {
 		return err
 	}
 	if count+added > PermanentRecordsMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonPermanentFull)
 	}
-	return kv.Save(m.scratch, key, count+added)
+	return kv.Save(m.actionTxn, key, count+added)
 }

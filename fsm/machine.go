@@ -65,7 +65,7 @@ type Machine struct {
 	cache        *recordCache
 	proofIndex   *proofIndex
 	txn          *kv.Tx // uncommitted changes of the current command or batch of entries
-	scratch      *kv.Tx // child of txn: changes of the current proof
+	actionTxn    *kv.Tx // child of txn: changes of the current proof
 	sealedStates sealedStates
 	pruning      pruneState
 
@@ -171,7 +171,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	}
 
 	m.txn = kv.NewTx(st, m.cache)
-	m.scratch = m.txn.Child()
+	m.actionTxn = m.txn.Child()
 	if err := m.reload(); err != nil {
 		return nil, fmt.Errorf("open state of region %q: %w", cfg.Region, err)
 	}
@@ -189,7 +189,7 @@ func (m *Machine) reload() (err error) {
 
 	m.lastCommit.Store(nil)
 	m.txn.Reset()
-	m.scratch.Reset()
+	m.actionTxn.Reset()
 	m.cache.clear()
 	m.loadedState = loadedState{sessions: newSessionCache(), dirtyKeys: map[string]bool{}}
 	m.registry = registry.New(&m.head.Access, approvals.ForgetAccount)
@@ -315,7 +315,7 @@ func (m *Machine) loadDirtyKeys() error {
 // changes, so call exec again for each use.
 func (m *Machine) exec() *module.Exec {
 	m.execution = module.Exec{
-		Tx:     m.scratch,
+		Tx:     m.actionTxn,
 		Outer:  m.txn,
 		Now:    m.head.nextTime(m.leaderClock),
 		Index:  m.log.Size(),
@@ -474,14 +474,14 @@ func (m *Machine) commitChanges() error {
 		return err
 	}
 
-	marks := m.markDirtyKeys()
+	dirtyMarkers := m.markDirtyKeys()
 	if len(m.dirtyKeys) <= dirtyKeysMax {
-		return m.writeToStore(marks)
+		return m.writeToStore(dirtyMarkers)
 	}
 
 	// So many records and their tree could be too large for one commit.
 	if len(m.dirtyKeys) > splitCommitThreshold {
-		if err := m.writeToStore(marks); err != nil {
+		if err := m.writeToStore(dirtyMarkers); err != nil {
 			return err
 		}
 	}
@@ -503,7 +503,7 @@ func (m *Machine) flushHeadAndAccounts() error {
 
 // writeToStore commits m.txn to the store without a sync, and then updates the caches and what views see. marks are the
 // dirty key markers from [Machine.markDirtyKeys], or nil if the state commitment is up to date.
-func (m *Machine) writeToStore(marks []store.Write) error {
+func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 	if err := kv.Save(m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
@@ -512,7 +512,7 @@ func (m *Machine) writeToStore(marks []store.Write) error {
 	defer m.pruning.mu.Unlock()
 
 	m.activity.save(m.txn)
-	writes := append(m.txn.Writes(), marks...)
+	writes := append(m.txn.Writes(), dirtyMarkers...)
 
 	// A view that opens during the commit cannot tell which side of it its snapshot is on. nil makes [Machine.View]
 	// read the records from that snapshot.
@@ -523,8 +523,8 @@ func (m *Machine) writeToStore(marks []store.Write) error {
 	m.lastCommit.Store(&committedRecords{meta: m.meta, head: m.savedHead})
 
 	m.indexRecentRows()
-	for i := range marks {
-		m.dirtyKeys[string(marks[i].Key[1:])] = true
+	for i := range dirtyMarkers {
+		m.dirtyKeys[string(dirtyMarkers[i].Key[1:])] = true
 	}
 
 	m.cache.applyWrites(writes)
@@ -535,17 +535,17 @@ func (m *Machine) writeToStore(marks []store.Write) error {
 
 // markDirtyKeys adds the state keys that m.txn changed to m.dirtyKeys. It returns a marker write for each newly dirty
 // key, so that the set survives a restart.
-func (m *Machine) markDirtyKeys() (marks []store.Write) {
+func (m *Machine) markDirtyKeys() (dirtyMarkers []store.Write) {
 	for _, w := range m.txn.Writes() {
 		if w.Key[0] != kv.State {
 			continue
 		}
 		if _, isDirty := m.dirtyKeys[string(w.Key)]; !isDirty {
 			m.dirtyKeys[string(w.Key)] = false
-			marks = append(marks, store.Write{Key: append([]byte{keyDirty}, w.Key...)})
+			dirtyMarkers = append(dirtyMarkers, store.Write{Key: append([]byte{keyDirty}, w.Key...)})
 		}
 	}
-	return marks
+	return dirtyMarkers
 }
 
 // updateCommitment applies all dirty keys to the prefix tree, and returns the new state commitment. The changes stay

@@ -172,18 +172,18 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 
 	switch {
 	case getsNoEntry:
-		m.scratch.Reset()
+		m.actionTxn.Reset()
 		return false, err
 	case denied && child != nil && child.Unlisted:
 		// Anyone can send a proof with an unlisted key. An entry would let them use up the child's share.
-		m.scratch.Reset()
+		m.actionTxn.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied && eval.sender.Grant != nil:
 		// Invitations and their holders have no quota, so recorded denials would let them fill the ledger.
-		m.scratch.Reset()
+		m.actionTxn.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied:
-		m.scratch.Reset()
+		m.actionTxn.Reset()
 		setDenial(&eval.out, rej)
 		eval.change = nil
 
@@ -203,7 +203,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 		return false, err
 	default:
 		// The proof is accepted, so keep its changes.
-		m.scratch.Merge()
+		m.actionTxn.Merge()
 		if err := m.activateDocument(eval.now.Log); err != nil {
 			return false, err
 		}
@@ -292,7 +292,7 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 				"the recovery key of region %q can only change its federation document and voters, "+
 					"and add or remove child federations", m.cfg.Region)
 		}
-		if _, denied := errors.AsType[*pci.Reject](err); denied && eval.act.senders == action.Operators {
+		if _, denied := errors.AsType[*pci.Reject](err); denied && eval.act.allowedSenders == action.Operators {
 			return pci.Rejectf(pci.RejectRoleViolation,
 				"this key does not belong to an operator of region %s: use a key listed by `bizra federation show`",
 				m.cfg.Region)
@@ -320,7 +320,7 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	if err := env.CheckTime(eval.now.Clock, m.thresholds); err != nil {
 		return err
 	}
-	if err := m.checkFloor(env); err != nil {
+	if err := m.checkTimestampFloor(env); err != nil {
 		return err
 	}
 	if err := m.checkReplay(eval); err != nil {
@@ -340,13 +340,13 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	env := eval.env
 	act := eval.act
 	key := eval.env.Sender.PublicKey
-	if act.senders == action.Invitations || act.senders == action.Holders {
-		holder, err := registry.FindGrant(m.exec(), env, act.senders)
+	if act.allowedSenders == action.Invitations || act.allowedSenders == action.Holders {
+		holder, err := registry.FindGrant(m.exec(), env, act.allowedSenders)
 		return sender{Sender: holder}, err
 	}
 
 	// A child's agent ID takes this path for any action, so that it cannot act as an ordinary agent.
-	if act.senders == action.Children || entry.IsChildAgent(env.Sender.AgentID) {
+	if act.allowedSenders == action.Children || entry.IsChildAgent(env.Sender.AgentID) {
 		child, err := children.FindSender(m.exec(), m.registry, env, &act.child)
 		if err != nil {
 			return sender{}, err
@@ -376,9 +376,9 @@ func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 	env := eval.env
 	act := eval.act
 	from := &eval.sender
-	operatorsMaySend := act.senders == action.Operators || act.senders == action.AgentsAndOperators
+	operatorsMaySend := act.allowedSenders == action.Operators || act.allowedSenders == action.AgentsAndOperators
 	switch {
-	case act.senders == action.Operators && !from.Operator:
+	case act.allowedSenders == action.Operators && !from.Operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
 	case from.Operator && !operatorsMaySend:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentsOnly}
@@ -386,7 +386,7 @@ func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
 
-	if act.needsOperators() {
+	if act.needsOperatorQuorum() {
 		if err := registry.CheckOperators(m.exec(), env, act.cosigners); err != nil {
 			return err
 		}
@@ -416,7 +416,7 @@ func (m *Machine) selfRegister(eval *evaluation) error {
 
 	// A tool call registers its agent even if it is denied, as session.open would have. Otherwise the agent could not
 	// request approval, and its violations would cost no reputation.
-	m.scratch.Merge()
+	m.actionTxn.Merge()
 	eval.sender.SelfRegistering = false
 	eval.justRegistered = true
 	return nil

@@ -41,7 +41,7 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 	// batches.
 	alreadyPruned := false
 	err := m.runInBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
-		first, err = v.cutSeries(txn, first)
+		first, err = v.truncateSeries(txn, first)
 		alreadyPruned = first <= m.pruning.prunedBefore
 		return false, err
 	})
@@ -99,9 +99,9 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 	return more, m.st.Commit(txn.Writes())
 }
 
-// cutSeries truncates the append-only series (entries, hashes, rows and session records) as close to the entry wanted
-// as is safe. It returns the index of the new first entry.
-func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
+// truncateSeries truncates the append-only series (entries, hashes, rows and session records) as close to the entry
+// wanted as is safe. It returns the index of the new first entry.
+func (v *View) truncateSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 	oldFirst, err1 := v.Ledger().First()
 	oldFirstHash, err2 := v.Ledger().FirstHash()
 	certified, err3 := v.CertifiedSize()
@@ -116,12 +116,12 @@ func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 		return first, nil
 	}
 
-	cutRows(txn, first)
+	truncateRows(txn, first)
 	return first, v.Ledger().Prune(txn.Txn, firstHash, first)
 }
 
-// cutRows deletes the rows and session records before the entry first.
-func cutRows(txn *kv.Tx, first int64) {
+// truncateRows deletes the rows and session records before the entry first.
+func truncateRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRow, first))
 	txn.Cut(kv.Numbered(keyRecord, first))
 }

@@ -66,11 +66,11 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 
 // CertifiedSize returns the number of entries that the latest certificate covers.
 func (v *View) CertifiedSize() (int64, error) {
-	next, err := v.Attestation().CertifiedSealCount()
-	if err != nil || next == 0 {
+	certifiedCount, err := v.Attestation().CertifiedSealCount()
+	if err != nil || certifiedCount == 0 {
 		return 0, err
 	}
-	s, err := v.SealAt(next - 1)
+	s, err := v.SealAt(certifiedCount - 1)
 	if err != nil {
 		return 0, err
 	}
@@ -79,12 +79,12 @@ func (v *View) CertifiedSize() (int64, error) {
 
 // LatestCertificate returns the latest certificate of the region's ledger and its seal, or a nil seal if there is none.
 func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
-	next, err := v.Attestation().CertifiedSealCount()
-	if err != nil || next == 0 {
+	certifiedCount, err := v.Attestation().CertifiedSealCount()
+	if err != nil || certifiedCount == 0 {
 		return nil, nil, err
 	}
-	seal, err1 := v.SealAt(next - 1)
-	note, err2 := v.Certificate(next - 1)
+	seal, err1 := v.SealAt(certifiedCount - 1)
+	note, err2 := v.Certificate(certifiedCount - 1)
 	return seal, note, errors.Join(err1, err2)
 }
 

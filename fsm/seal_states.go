@@ -17,10 +17,10 @@ const sealedViewsMax = UncertifiedSealsMax + 1
 // sealedStates keeps views of the state at recent seals, so that a session can be proved at a seal after the state has
 // moved on. Any uncertified seal may be certified next, so all of them are kept.
 type sealedStates struct {
-	mu        sync.Mutex     // protects views and certified
-	views     []*sealedView  // by seal, oldest first; at most sealedViewsMax
-	certified int64          // the seals below this number are certified or covered by a later certificate
-	readers   sync.WaitGroup // close waits for them
+	mu             sync.Mutex     // protects views and certified
+	views          []*sealedView  // by seal, oldest first; at most sealedViewsMax
+	certifiedCount int64          // the seals below this number are certified or covered by a later certificate
+	readers        sync.WaitGroup // close waits for them
 }
 
 // sealedView is a reference-counted view of the state at a seal. It is closed when the last reference is released.
@@ -54,10 +54,10 @@ func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 }
 
 // setCertified sets the number of certified seals and drops views that are no longer needed.
-func (s *sealedStates) setCertified(next int64) error {
+func (s *sealedStates) setCertified(count int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.certified = next
+	s.certifiedCount = count
 	return s.evictObsolete()
 }
 
@@ -65,7 +65,7 @@ func (s *sealedStates) setCertified(next int64) error {
 // oldest uncertified ones. The caller must hold mu.
 func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
-		obsolete := v.seal.Number < s.certified-1
+		obsolete := v.seal.Number < s.certifiedCount-1
 		if obsolete {
 			err = errors.Join(err, s.release(v))
 		}
@@ -74,7 +74,7 @@ func (s *sealedStates) evictObsolete() (err error) {
 
 	for len(s.views) > sealedViewsMax {
 		oldest := 0
-		if s.views[0].seal.Number < s.certified {
+		if s.views[0].seal.Number < s.certifiedCount {
 			oldest = 1
 		}
 		err = errors.Join(err, s.release(s.views[oldest]))
@@ -148,9 +148,9 @@ func (m *Machine) publishCertified() error {
 	if m.newlyCertified == 0 {
 		return nil
 	}
-	next := m.newlyCertified
+	count := m.newlyCertified
 	m.newlyCertified = 0
-	return m.sealedStates.setCertified(next)
+	return m.sealedStates.setCertified(count)
 }
 
 // restoreSealedState initializes m.sealedStates at startup. Views do not survive a restart, so it can retain the state
@@ -161,7 +161,7 @@ func (m *Machine) restoreSealedState() error {
 		return err
 	}
 
-	m.sealedStates.certified = certified
+	m.sealedStates.certifiedCount = certified
 	last, err := loadSeal(m.st, m.meta.Seals-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
@@ -189,7 +189,7 @@ func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
 // ProveCertified is [Machine.ProveSealed] at the latest certified seal, whose certificate [View.Certificate] returns.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
-	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certified-1 })
+	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certifiedCount-1 })
 }
 
 // proveSession proves the state of a session at the latest seal that matches: it returns the session's record, and the

@@ -424,6 +424,6 @@ func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
 	}
-	cutRows(imp.txn, imp.position.First)
+	truncateRows(imp.txn, imp.position.First)
 	return log, nil
 }

@@ -177,13 +177,13 @@ func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err erro
 	}
 
 	if payload := &entry.Envelope.Payload; !entry.OpensSession() {
-		step.number = uint32(max(progress.Number, 1)) //nolint:gosec // a ledger has fewer entries
+		step.stepNumber = uint32(max(progress.Number, 1)) //nolint:gosec // a ledger has fewer entries
 		step.previous = progress.Previous
 		if step.parent, err = imp.findParent(payload.StateHash, progress.Previous); err != nil {
 			return err
 		}
-		if step.number%stepIndexInterval == 0 {
-			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(step.number)), encodeIndex(index))
+		if step.stepNumber%stepIndexInterval == 0 {
+			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(step.stepNumber)), encodeIndex(index))
 		}
 	}
 
@@ -196,7 +196,7 @@ func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err erro
 		imp.txn.Set(parentKey, encodeIndex(index))
 	}
 
-	progress.Number = uint64(step.number) + 1
+	progress.Number = uint64(step.stepNumber) + 1
 	progress.Previous = index
 	return kv.Save(imp.txn, key, &progress)
 }

@@ -85,11 +85,11 @@ func (m *Machine) lookupSession(id string) (rec *sessionRecord, index int64, err
 
 // sessionChange is a staged update of a session, which [Machine.writeSessionChange] writes along with the entry.
 type sessionChange struct {
-	decoded  *sessionRecord
-	record   []byte // of the session after the entry; valid until the next proof
-	previous int64  // the session's previous entry; 0 if this one opens the session
-	parent   int64  // the entry that created the tip that this one extends; 0 likewise
-	number   uint64 // of the new node, from 0
+	decoded    *sessionRecord
+	record     []byte // of the session after the entry; valid until the next proof
+	previous   int64  // the session's previous entry; 0 if this one opens the session
+	parent     int64  // the entry that created the tip that this one extends; 0 likewise
+	stepNumber uint64 // of the new node, from 0
 }
 
 // stageSessionChange encodes the session's new record into eval.change, and adds the new head, state and record hash to
@@ -103,7 +103,7 @@ func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
 	eval.out.Record = hexOf(hash[:])
 	eval.change = &sessionChange{
 		decoded: rec, record: m.recordBuf,
-		previous: eval.latestIndex, parent: eval.parentIndex, number: rec.Session.Nodes - 1,
+		previous: eval.latestIndex, parent: eval.parentIndex, stepNumber: rec.Session.Nodes - 1,
 	}
 }
 
@@ -119,16 +119,16 @@ func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row)
 
 	r.previous = change.previous
 	r.parent = change.parent
-	r.number = uint32(change.number)                                                 //nolint:gosec // a ledger has fewer entries
+	r.stepNumber = uint32(change.stepNumber)                                         //nolint:gosec // a ledger has fewer entries
 	encodedIndex := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index)) //nolint:gosec // never negative
 	cached := cachedSession{record: change.decoded, index: index, bytes: 2 * len(change.record)}
 	m.sessions.put([]byte(change.decoded.Session.ID), cached)
 	m.txn.Set(kv.Numbered(keyRecord, index), change.record)
 	m.txn.Set(sessionKey(change.decoded.Session.ID), encodedIndex)
-	if change.number > 0 {
+	if change.stepNumber > 0 {
 		m.activity.set(change.previous, false)
-		if change.number%stepIndexInterval == 0 {
-			m.txn.Set(stepKey(change.decoded.Session.ID, change.number), encodedIndex)
+		if change.stepNumber%stepIndexInterval == 0 {
+			m.txn.Set(stepKey(change.decoded.Session.ID, change.stepNumber), encodedIndex)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	mergeParents := map[shortHead]bool{}
 	er := m.entryReader()
 	index := eval.latestIndex
-	for searched := 0; searched < rollbackStepsMax && index >= er.first; searched++ {
+	for searched := 0; searched < rollbackStepsMax && index >= er.firstReadable; searched++ {
 		r, err := readRow(er, index)
 		if err != nil {
 			return 0, err
@@ -224,7 +224,7 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 			}
 		}
 
-		if r.number == 0 {
+		if r.stepNumber == 0 {
 			return 0, noAncestor
 		}
 		index = r.previous
@@ -393,7 +393,7 @@ func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, e
 	// session's length, because later keys are left over from an expired session with the same ID.
 	err := er.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepIndexInterval), func(_, value []byte) error {
 		indexed, err := kv.ParseIndex(value)
-		if err != nil || indexed < er.first {
+		if err != nil || indexed < er.firstReadable {
 			return err
 		}
 		index = indexed
@@ -406,8 +406,8 @@ func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, e
 	// State sync sets a link before the horizon to 0, as in a session's first row.
 	for {
 		r, err := readRow(er, index)
-		if err != nil || r.previous < max(er.first, 1) {
-			return int64(r.number), err
+		if err != nil || r.previous < max(er.firstReadable, 1) {
+			return int64(r.stepNumber), err
 		}
 		if r.previous >= index {
 			return 0, fmt.Errorf("%w: row %d does not reference an earlier entry", ErrDiverged, index)
@@ -426,7 +426,7 @@ func (er entryReader) walkBack(id string, index, from, last int64) ([]Step, erro
 			return nil, err
 		}
 
-		number := int64(r.number)
+		number := int64(r.stepNumber)
 		if number <= last && number >= from {
 			if steps[number-from], err = er.readStep(number, index); err != nil {
 				return nil, fmt.Errorf("history of session %q: %w", id, err)

@@ -276,7 +276,7 @@ func (er entryReader) unindexedRows() (tailRows, error) {
 func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for i := range slices.Backward(tail.rows) {
 		index := tail.first + int64(i)
-		if !key.matches(&tail.rows[i]) || index < er.first {
+		if !key.matches(&tail.rows[i]) || index < er.firstReadable {
 			continue
 		}
 		if e, err := er.readEntry(index); err != nil || confirm(e) {
@@ -291,7 +291,7 @@ func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*en
 // Bloom filter, then by row, and only then reads an entry.
 func (er entryReader) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for index := range er.proofIndex.candidates(key, size) {
-		if index < er.first {
+		if index < er.firstReadable {
 			break
 		}
 

@@ -23,7 +23,7 @@ type row struct {
 	envelopeID   uint64
 	isStep       bool   // the entry changed a session; only then the following are set:
 	previous     int64  // entry that changed the session before; 0 if this one opened it
-	number       uint32 // of the node that the entry created, in its session, from 0
+	stepNumber   uint32 // of the node that the entry created, in its session, from 0
 	digestSuffix uint64 // the next 8 bytes of the proof's digest, see [row.head]
 	parent       int64  // entry that created the node in payload.state_hash; 0 if this one opened the session
 	isMerge      bool   // the node has more than one parent
@@ -98,7 +98,7 @@ func (r *row) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.previous)) //nolint:gosec // never negative
 	b = binary.BigEndian.AppendUint64(b, r.digestSuffix)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.parent)) //nolint:gosec // never negative
-	b = binary.BigEndian.AppendUint32(b, r.number)
+	b = binary.BigEndian.AppendUint32(b, r.stepNumber)
 	return binary.BigEndian.AppendUint32(b, flags)
 }
 
@@ -118,7 +118,7 @@ func parseRow(b []byte) (r row, err error) {
 		previous:     int64(word(4)), //nolint:gosec // written from an int64
 		digestSuffix: word(5),
 		parent:       int64(word(6)), //nolint:gosec // written from an int64
-		number:       binary.BigEndian.Uint32(b[56:]),
+		stepNumber:   binary.BigEndian.Uint32(b[56:]),
 		isProof:      flags&rowFlagProof != 0,
 		isStep:       flags&rowFlagStep != 0,
 		isMerge:      flags&rowFlagMerge != 0,
@@ -136,10 +136,10 @@ func readRow(g store.Getter, index int64) (row, error) {
 // entryReader reads rows and entries, either for a view, or for the machine, including its uncommitted ones.
 type entryReader struct {
 	store.Getter
-	size       int64
-	committed  store.Reader // without the current transaction
-	proofIndex *proofIndex
-	first      int64 // for the machine, the horizon; for a view, the first entry that is not pruned
+	size          int64
+	committed     store.Reader // without the current transaction
+	proofIndex    *proofIndex
+	firstReadable int64 // for the machine, the horizon; for a view, the first entry that is not pruned
 }
 
 func (m *Machine) entryReader() entryReader {

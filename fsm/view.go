@@ -43,7 +43,7 @@ type View struct {
 
 // View opens a view of the current state. Any goroutine may call it.
 func (m *Machine) View() (*View, error) {
-	stored := m.lastCommit.Load()
+	cached := m.lastCommit.Load()
 	v, err := m.newView().Reopen(m.st)
 	if err != nil {
 		return nil, err
@@ -51,12 +51,12 @@ func (m *Machine) View() (*View, error) {
 
 	// If a commit overlapped the opening of the snapshot, the cached records may not match it, so read them from the
 	// snapshot.
-	if stored == nil || m.lastCommit.Load() != stored {
+	if cached == nil || m.lastCommit.Load() != cached {
 		return v.loadRecords()
 	}
 
-	v.meta = stored.meta
-	v.head = stored.head
+	v.meta = cached.meta
+	v.head = cached.head
 	return v, nil
 }
 
@@ -70,9 +70,9 @@ type committedRecords struct {
 // Viewer returns a function that opens a view of a store that holds the machine's current state. The function still
 // works after the machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
-	unopened := m.newView()
+	template := m.newView()
 	return func(st store.Store) (*View, error) {
-		v, err := unopened.Reopen(st)
+		v, err := template.Reopen(st)
 		if err != nil {
 			return nil, err
 		}

@@ -77,8 +77,8 @@ func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 		return 0, err
 	}
 
-	number := (step.number/stepIndexInterval + 1) * stepIndexInterval
-	if number > last.number {
+	number := (step.stepNumber/stepIndexInterval + 1) * stepIndexInterval
+	if number > last.stepNumber {
 		return latest, nil
 	}
 
