@@ -29,13 +29,13 @@ func (e extent) position(n uint64) int64 {
 	return int64(n - e.base) // #nosec G115 -- at most recordsMax
 }
 
-// cutAt returns e without the records before first.
+// cutAt returns e, the range of records in an append-only series, without the records before first.
 func (e extent) cutAt(first uint64) extent {
 	e.First = min(max(e.First, first), e.End)
 	return e
 }
 
-// spans returns a new slice with the range of records of each series.
+// spans returns a new slice with the range of record numbers in each append-only series.
 func (list extents) spans() []store.Span {
 	spans := make([]store.Span, len(list))
 	for i, e := range list {
@@ -48,7 +48,8 @@ func (list extents) spans() []store.Span {
 // with a user's key: the store never looks up keys of a series in Pebble.
 func (set *seriesSet) extentsKey() []byte { return []byte{set.specs[0].Prefix} }
 
-// encode returns the value for extentsKey: four big-endian numbers for each series.
+// encode encodes what the files of each append-only series hold, as four big-endian numbers: the record at offset 0,
+// the first and the end of the retained records, and the length in bytes. Pebble stores the result under extentsKey.
 func (list extents) encode() []byte {
 	b := make([]byte, 0, extentBytes*len(list))
 	for _, e := range list {
@@ -60,7 +61,8 @@ func (list extents) encode() []byte {
 	return b
 }
 
-// decodeExtents is the inverse of [extents.encode]. If b is malformed or out of range, it fails the store and returns
+// decodeExtents decodes the extent of each append-only series: which records and how many bytes its files hold. It is
+// the inverse of [extents.encode]. If b is malformed or out of range, it marks the store as failed and returns
 // [ErrDamaged].
 func (set *seriesSet) decodeExtents(b []byte) (extents, error) {
 	if len(b) != extentBytes*len(set.specs) {

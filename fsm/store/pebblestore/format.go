@@ -23,7 +23,8 @@ const (
 // ErrFormat is returned by Open if the directory has another format version, or contains something other than a store.
 var ErrFormat = errors.New("this version of bizra cannot open the store")
 
-// formatText returns the content of the format file: the version, and the series that are kept in files.
+// formatText returns the content of the file that identifies a directory as a store: the format version, and the
+// append-only series that are kept in files outside Pebble.
 func formatText(series []store.Series) string {
 	text := "bizra-store 1\n"
 	for _, s := range series {
@@ -61,7 +62,8 @@ func checkOrInitFormat(fs vfs.FS, dir string, series []store.Series) error {
 	return writeFormatFile(fs, dir, series)
 }
 
-// checkFormatFile returns [ErrFormat] unless the file at path has this binary's format version and the given series.
+// checkFormatFile returns [ErrFormat] unless the file at path has this binary's format version and lists the given
+// append-only series.
 func checkFormatFile(fs vfs.FS, path string, series []store.Series) error {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -79,7 +81,8 @@ func checkFormatFile(fs vfs.FS, path string, series []store.Series) error {
 	return nil
 }
 
-// writeFormatFile writes the format file atomically.
+// writeFormatFile atomically writes the file that identifies dir as a store, with its format version and its
+// append-only series.
 func writeFormatFile(fs vfs.FS, dir string, series []store.Series) error {
 	temp := fs.PathJoin(dir, formatTempFileName)
 	f, err := fs.Create(temp, vfs.WriteCategoryUnspecified)
@@ -149,8 +152,8 @@ func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 }
 
 // syncManifests fsyncs Pebble's manifests, which makes the state that Pebble is about to open durable. A killed process
-// may have written a cut without syncing it. The store will delete the files before that cut, so a later power failure
-// must not undo it.
+// may have recorded the truncation of old records without syncing it. The store is about to delete the files of those
+// records, so a later power failure must not undo the truncation.
 func syncManifests(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {

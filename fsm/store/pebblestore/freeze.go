@@ -23,9 +23,10 @@ type freezingFS struct {
 	beforeCreate func() error
 }
 
-// handleWriteError takes the result of a write operation on path, and returns the error that Pebble should see. An
-// error in the store's directory fails the store, which freezes the disk. While the disk is frozen, Pebble sees no
-// errors. Errors elsewhere, such as in a checkpoint's directory, are left to Pebble.
+// handleWriteError takes the result of a write operation on path, and returns the error that Pebble should see. Pebble
+// can panic on a write error. So an error in the store's directory instead fails the store and freezes the disk: from
+// then on, writes do nothing and report success. Errors elsewhere, such as in a checkpoint's directory, are left to
+// Pebble.
 func (f *freezingFS) handleWriteError(operation, path string, err error) error {
 	if err == nil {
 		return nil
@@ -42,8 +43,9 @@ func (f *freezingFS) handleWriteError(operation, path string, err error) error {
 // isFrozen reports whether the store has failed, after which no write may reach the disk.
 func (f *freezingFS) isFrozen() bool { return f.health.err() != nil }
 
-// wrapFile takes the result of opening path for writing, and returns a file that freezes with f. If opening failed and
-// the disk is frozen, it hides the error from Pebble and returns a file that discards its writes.
+// wrapFile takes the result of opening path for writing, and returns a file that stops writing to the disk once the
+// store has failed. If opening itself fails the store, it hides the error from Pebble, which could panic, and returns a
+// file that discards its writes.
 func (f *freezingFS) wrapFile(operation, path string, file vfs.File, err error) (vfs.File, error) {
 	if err := f.handleWriteError(operation, path, err); err != nil {
 		return nil, err
@@ -54,9 +56,11 @@ func (f *freezingFS) wrapFile(operation, path string, file vfs.File, err error) 
 	return &freezingFile{File: file, fs: f, path: path}, nil
 }
 
-// Create implements vfs.FS. Before it creates a file in the store's directory, it calls beforeCreate. While the disk is
-// frozen, it returns a file that discards its writes.
+// Create implements vfs.FS. Once the store has failed, no write may reach the disk, so it returns a file that discards
+// its writes.
 func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	// beforeCreate syncs the append-only files beside Pebble, so that no new table counts records that a crash could
+	// lose.
 	if f.PathDir(name) == f.dir {
 		if err := f.beforeCreate(); err != nil {
 			return nil, err
@@ -77,7 +81,8 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	return f.wrapFile("creating", name, file, err)
 }
 
-// ReuseForWrite implements vfs.FS. While the disk is frozen, it returns a file that discards its writes.
+// ReuseForWrite implements vfs.FS. Once the store has failed, no write may reach the disk, so it returns a file that
+// discards its writes.
 func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.isFrozen() {
 		return newDiscardFile()
@@ -86,7 +91,8 @@ func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWri
 	return f.wrapFile("reusing", newname, file, err)
 }
 
-// OpenReadWrite implements vfs.FS. While the disk is frozen, it returns a file that discards its writes.
+// OpenReadWrite implements vfs.FS. Once the store has failed, no write may reach the disk, so it returns a file that
+// discards its writes.
 func (f *freezingFS) OpenReadWrite(
 	name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption,
 ) (vfs.File, error) {
@@ -106,7 +112,7 @@ func (f *freezingFS) OpenDir(name string) (vfs.File, error) {
 	return &freezingFile{File: file, fs: f, path: name}, nil
 }
 
-// Rename implements vfs.FS. While the disk is frozen, it does nothing.
+// Rename implements vfs.FS. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFS) Rename(oldname, newname string) error {
 	if f.isFrozen() {
 		return nil
@@ -116,7 +122,7 @@ func (f *freezingFS) Rename(oldname, newname string) error {
 
 // Pebble handles the errors of the following methods. For example, it copies a file that it cannot link.
 
-// Link implements vfs.FS. While the disk is frozen, it does nothing.
+// Link implements vfs.FS. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFS) Link(oldname, newname string) error {
 	if f.isFrozen() {
 		return nil
@@ -124,7 +130,7 @@ func (f *freezingFS) Link(oldname, newname string) error {
 	return f.FS.Link(oldname, newname)
 }
 
-// Remove implements vfs.FS. While the disk is frozen, it does nothing.
+// Remove implements vfs.FS. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFS) Remove(name string) error {
 	if f.isFrozen() {
 		return nil
@@ -132,7 +138,7 @@ func (f *freezingFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// RemoveAll implements vfs.FS. While the disk is frozen, it does nothing.
+// RemoveAll implements vfs.FS. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFS) RemoveAll(name string) error {
 	if f.isFrozen() {
 		return nil
@@ -140,7 +146,7 @@ func (f *freezingFS) RemoveAll(name string) error {
 	return f.FS.RemoveAll(name)
 }
 
-// MkdirAll implements vfs.FS. While the disk is frozen, it does nothing.
+// MkdirAll implements vfs.FS. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFS) MkdirAll(dir string, perm os.FileMode) error {
 	if f.isFrozen() {
 		return nil
@@ -157,8 +163,9 @@ type freezingFile struct {
 	path string
 }
 
-// writeUnlessFrozen calls do, which writes n bytes. If the disk is frozen, or this write freezes it, it reports that
-// all n bytes were written, because Pebble can panic on a write error.
+// writeUnlessFrozen calls do, which writes n bytes, unless the disk is frozen because the store has failed. In that
+// case, or if this write fails the store, it reports that all n bytes were written, because Pebble can panic on a write
+// error.
 func (f *freezingFile) writeUnlessFrozen(n int, do func() (int, error)) (int, error) {
 	if f.fs.isFrozen() {
 		return n, nil
@@ -178,7 +185,8 @@ func (f *freezingFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.writeUnlessFrozen(len(p), func() (int, error) { return f.File.WriteAt(p, off) })
 }
 
-// syncUnlessFrozen calls do, which syncs the file. If the disk is frozen, or this sync freezes it, it reports success.
+// syncUnlessFrozen calls do, which syncs the file, unless the disk is frozen because the store has failed. In that
+// case, or if this sync fails the store, it reports success, because Pebble can panic on an error.
 func (f *freezingFile) syncUnlessFrozen(do func() error) error {
 	if f.fs.isFrozen() {
 		return nil
@@ -189,7 +197,7 @@ func (f *freezingFile) syncUnlessFrozen(do func() error) error {
 func (f *freezingFile) Sync() error     { return f.syncUnlessFrozen(f.File.Sync) }
 func (f *freezingFile) SyncData() error { return f.syncUnlessFrozen(f.File.SyncData) }
 
-// SyncTo implements vfs.File. While the disk is frozen, it does nothing.
+// SyncTo implements vfs.File. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
 	err = f.syncUnlessFrozen(func() error {
 		full, err = f.File.SyncTo(length)
@@ -198,7 +206,7 @@ func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
 	return full, err
 }
 
-// Preallocate implements vfs.File. While the disk is frozen, it does nothing.
+// Preallocate implements vfs.File. Once the store has failed, the disk must not change, so it does nothing.
 func (f *freezingFile) Preallocate(offset, length int64) error {
 	if f.fs.isFrozen() {
 		return nil
@@ -208,7 +216,7 @@ func (f *freezingFile) Preallocate(offset, length int64) error {
 
 func (f *freezingFile) Close() error { return f.fs.handleWriteError("closing", f.path, f.File.Close()) }
 
-// newDiscardFile returns an in-memory stand-in for a file that Pebble opens for writing after the disk was frozen.
+// newDiscardFile returns an in-memory stand-in for a file that Pebble opens for writing after the store has failed.
 // Nothing written to it reaches the disk.
 func newDiscardFile() (vfs.File, error) {
 	return vfs.NewMem().Create("lost", vfs.WriteCategoryUnspecified)

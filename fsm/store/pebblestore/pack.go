@@ -57,8 +57,8 @@ func newFrameCodec() *frameCodec {
 	})}
 }
 
-// packSegment compresses the first size bytes of the reader into a packed segment, with frameBytes of input in each
-// frame. It does not sync the output.
+// packSegment compresses the first size bytes of the reader into a packed segment: a file of zstd frames that can be
+// read one by one, each with frameBytes of input. It does not sync the output.
 func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
@@ -103,7 +103,8 @@ func appendPackedNumber(b []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n)) // #nosec G115 -- a segment has at most 64 MiB
 }
 
-// readNumberPair reads numbers i and i+1 from the header of a packed segment.
+// readNumberPair reads numbers i and i+1 from the header of a packed (compressed) segment file. The header has the
+// uncompressed frame size, followed by the offsets of the frames.
 func readNumberPair(file io.ReaderAt, i int64) (first, second int64, err error) {
 	var b [2 * packedNumberBytes]byte
 	_, err = file.ReadAt(b[:], i*packedNumberBytes)
@@ -128,9 +129,11 @@ func (c *frameCodec) decodeFrame(buffer, packed []byte, size int64) ([]byte, err
 	return plain, nil
 }
 
-// loadFrame reads and decodes the frame that contains offset. file holds the packed segment seg, and offset is relative
-// to the whole uncompressed file. If file is damaged, the error is errBadFrame or io.EOF.
+// loadFrame reads and decompresses the zstd frame that contains offset. file is the compressed form of seg, one segment
+// of a larger file, and offset is relative to that whole uncompressed file. If file is damaged, the error is
+// errBadFrame or io.EOF.
 func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (frame, error) {
+	// The header has the uncompressed frame size, followed by the offsets of the frames.
 	frameBytes, _, err := readNumberPair(file, 0)
 	if err != nil {
 		return frame{}, err
@@ -160,8 +163,8 @@ func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (fra
 	return frame{start, plain}, err
 }
 
-// readAt copies uncompressed bytes of the packed segment seg into b, from offset up to at most the end of that frame.
-// It returns the number of bytes copied.
+// readAt copies uncompressed bytes of seg, a file segment that is stored as zstd frames, into b. It starts at offset,
+// and stops at the end of that frame at the latest. It returns the number of bytes copied.
 func (c *frameCodec) readAt(file io.ReaderAt, seg segment, b []byte, offset int64) (n int, err error) {
 	found, ok := c.lookupCache(offset)
 	if !ok {

@@ -151,6 +151,8 @@ func (o Options) validate() error {
 // It must not be a method of [Options]. Go would then compile Pebble's generic types again in every package that can
 // reach that type, such as all importers of package node.
 func pebbleOptions(o Options, fs vfs.FS, h *healthMonitor) *pebble.Options {
+	// Pebble needs no write-ahead log, because Raft's log restores what a crash loses. It takes its memtables from the
+	// cache, so the cache is enlarged by them.
 	popts := &pebble.Options{
 		CacheSize:                   o.CacheBytes + memTablesCached*o.MemTableBytes,
 		CompactionConcurrencyRange:  func() (lower, upper int) { return 1, compactionsMax },
@@ -233,6 +235,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
 
+	// After the first failed write, h marks the store as failed, and fs lets no further write reach the disk.
 	h := &healthMonitor{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
 	fs := &freezingFS{FS: opts.FS, dir: dir, health: h}
 	s := &Store{
@@ -246,10 +249,12 @@ func Open(dir string, opts Options) (*Store, error) {
 		writeBehind:   opts.WriteBehind,
 		pendingCommit: newPendingCommit(),
 	}
+
+	// The tidier compresses and deletes old files in the background.
 	s.tidier = newTidier(s.series, &opts, &s.extents)
 
-	// Sync the series before Pebble writes a table. Otherwise, after a crash, Pebble could count records that the files
-	// have lost (decision 0023).
+	// Append-only records (series) are kept in files beside Pebble, which counts them. Sync those files before Pebble
+	// writes a table. Otherwise, after a crash, Pebble could count records that the files have lost (decision 0023).
 	fs.beforeCreate = s.series.sync
 	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }
@@ -263,8 +268,8 @@ func Open(dir string, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// openLocked checks the directory's format, opens Pebble and loads the series. The caller must hold the directory's
-// file lock. On error, Pebble is closed again.
+// openLocked checks the directory's format, opens Pebble and finds the files of the append-only series. The caller must
+// hold the directory's file lock. On error, Pebble is closed again.
 func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	if popts.ReadOnly {
 		err = checkFormatFile(s.fs, s.fs.PathJoin(dir, formatFileName), s.series.specs)
@@ -292,8 +297,9 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	return nil
 }
 
-// loadSeries reads the extents from Pebble and finds the segments that hold them. Unless the store is read-only, it
-// then removes the segments that a crash has left behind, and starts the tidier.
+// loadSeries opens the append-only series, which are kept in segment files beside Pebble. It reads their extents (which
+// records each holds) from Pebble, and finds those files. Unless the store is read-only, it then removes the files that
+// a crash has left behind, and starts the tidier, which compresses and deletes old ones.
 func (s *Store) loadSeries() error {
 	list, err := s.readExtents(s.db)
 	if err != nil {
@@ -317,7 +323,8 @@ func (s *Store) loadSeries() error {
 	return nil
 }
 
-// readExtents returns the extent of each series in a Pebble database or snapshot. In a new store, all are empty.
+// readExtents returns the extent of each append-only series (which records its files hold), as recorded in a Pebble
+// database or snapshot. In a new store, all are empty.
 func (s *Store) readExtents(r pebble.Reader) (extents, error) {
 	if len(s.series.specs) == 0 {
 		return nil, nil
@@ -351,14 +358,15 @@ func (s *Store) beginCall() error {
 // endCall releases the lock that beginCall took.
 func (s *Store) endCall() { s.mu.RUnlock() }
 
-// Get implements store.Store.
+// Get implements store.Store. It reads the records of append-only series from their files, and all other keys from
+// Pebble.
 func (s *Store) Get(key []byte) ([]byte, error) {
 	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
 	defer s.endCall()
 
-	// A write-behind commit has already returned, so reads must see it before it is written.
+	// A commit that is being written in the background has already returned, so reads must see it.
 	if value, err := s.pendingCommit.get(key); !errors.Is(err, errNotPending) {
 		return value, err
 	}
@@ -368,7 +376,8 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 		return s.pointReader.get(s.db, key)
 	}
 
-	// Keep the tidier from deleting the record's segment during the read.
+	// Pin the current extents, the range of records in each series, so that their files are not deleted during the
+	// read.
 	pinned := s.tidier.pin(nil)
 	defer s.tidier.unpin(pinned)
 
@@ -386,7 +395,8 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	return s.series.get(seriesIndex, key, list[seriesIndex])
 }
 
-// Commit implements store.Store.
+// Commit implements store.Store. It does not sync. With [Options.WriteBehind], a large commit returns once it is
+// validated and copied, and is written in the background.
 func (s *Store) Commit(writes []store.Write) error {
 	if err := store.CheckWrites(writes); err != nil {
 		return err
@@ -405,7 +415,8 @@ func (s *Store) Commit(writes []store.Write) error {
 
 	s.commitMu.Lock()
 
-	// Check the store's health again, because the previous commit may have failed while this one waited for the lock.
+	// spans has the range of records in each append-only series, and CheckAppends advances it by the writes. Check the
+	// store's health again, because the previous commit may have failed while this one waited for the lock.
 	spans := s.extents.Load().spans()
 	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.specs, spans, writes)); err != nil {
 		s.commitMu.Unlock()
@@ -426,9 +437,10 @@ func (s *Store) Commit(writes []store.Write) error {
 	return nil
 }
 
-// writeCommit writes a validated commit: first the records of series to their files, then one batch to Pebble. spans
-// are the ranges of the series after the commit. It does not sync, but schedules or starts a flush. Any error fails the
-// store. The caller must hold commitMu.
+// writeCommit writes a validated commit: first the records of append-only series to their files, then one batch to
+// Pebble. The batch includes the new extents (which records the files hold), so the appended records count only if the
+// batch does. spans are the ranges of the series after the commit. It does not sync, but schedules or starts a flush.
+// Any error fails the store. The caller must hold commitMu.
 func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	before := *s.extents.Load()
 	after, appended, err := s.series.appendWrites(before, spans, writes)
@@ -460,8 +472,8 @@ func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	return s.failOnError("flushing", err)
 }
 
-// applyBatch commits one unsynced batch to Pebble. It contains the writes that belong to no series, and the extents in
-// list if they have changed.
+// applyBatch commits one unsynced batch to Pebble. It omits the records of append-only series, which are already in
+// their files. Instead it includes list, which records how far those files extend, if that has changed.
 func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bool) (err error) {
 	totalBytes := 0
 	var pebbleWrites []int // positions in writes
@@ -501,8 +513,8 @@ func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bo
 	return err
 }
 
-// startFlush starts a Pebble flush in the background, tells the tidier, and returns a channel that is closed when the
-// flush ends. The caller must hold commitMu.
+// startFlush starts a Pebble flush in the background, and returns a channel that is closed when it ends. It tells the
+// tidier, which may compress and delete files only as far as the state is flushed. The caller must hold commitMu.
 func (s *Store) startFlush() (done <-chan struct{}, err error) {
 	done, err = s.db.AsyncFlush()
 	if err == nil {
@@ -524,8 +536,8 @@ func (s *Store) flushAfterDelay() {
 	_ = s.flush() // s.health records any error
 }
 
-// flush makes all commits so far durable, and waits for that. Pebble writes its memtables to tables, and freezingFS
-// syncs the files of the series first. The caller must not hold commitMu.
+// flush makes all commits so far durable, and waits for that. Pebble writes its memtables to tables, and the file
+// system wrapper syncs the append-only files beside Pebble before it creates one. The caller must not hold commitMu.
 func (s *Store) flush() error {
 	if s.readOnly {
 		return fmt.Errorf("flushing: %w", pebble.ErrReadOnly)
@@ -540,8 +552,8 @@ func (s *Store) flush() error {
 	return s.failOnError("flushing", err)
 }
 
-// Tidy syncs the store, and returns once it has packed and deleted all eligible segments. The store does the same in
-// the background after each flush; call Tidy before measuring its size.
+// Tidy syncs the store, and returns once it has compressed all eligible append-only files and deleted the truncated
+// ones. The store does the same in the background after each flush; call Tidy before measuring its size.
 func (s *Store) Tidy(ctx context.Context) error {
 	if err := s.beginCall(); err != nil {
 		return err
@@ -572,7 +584,7 @@ func (s *Store) Sync() error {
 	return s.flush()
 }
 
-// Scan implements store.Store.
+// Scan implements store.Store. It scans a snapshot, so that visit can use the store.
 func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	snap, err := s.Snapshot()
 	if err != nil {
@@ -581,9 +593,10 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 	return errors.Join(snap.Scan(lower, upper, visit), snap.Close())
 }
 
-// Snapshot implements store.Store.
+// Snapshot implements store.Store. A snapshot consists of a Pebble snapshot, and of the records in the append-only
+// files that this counts (its extents).
 func (s *Store) Snapshot() (store.Snapshot, error) {
-	// A Pebble snapshot would not include a write-behind commit that has returned but is not yet written.
+	// A Pebble snapshot would not include a commit that has returned but is still being written in the background.
 	s.pendingCommit.wait()
 	if err := s.beginCall(); err != nil {
 		return nil, err
@@ -592,7 +605,8 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 
 	s.openReaders.Add(1)
 
-	// Pin first, so that the pinned extents are no later than the snapshot and cover all of its records.
+	// The pin keeps the current records of those files, and all later ones, from being deleted. Take it first, so that
+	// it covers all records of the snapshot.
 	pinned := s.tidier.pin(nil)
 	snap := s.db.NewSnapshot()
 	return &snapshot{
@@ -603,18 +617,22 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	}, nil
 }
 
-// Checkpoint implements store.Store.
+// Checkpoint implements store.Store. It writes a Pebble checkpoint into dir, and adds the series: the append-only files
+// beside Pebble, whose records Pebble counts.
 func (s *Store) Checkpoint(dir string) error {
 	if err := s.beginCall(); err != nil {
 		return err
 	}
 	defer s.endCall()
 
-	// Keep the tidier from renaming or deleting segments while they are copied.
+	// Keep the background cleanup from renaming or deleting those files while they are copied.
 	s.tidier.workMu.Lock()
 	defer s.tidier.workMu.Unlock()
 
-	s.commitMu.Lock() // wait for a commit that has appended to the files but not to Pebble
+	// The lengths only decide which files are full and can be hard-linked. Pebble must count all records up to them, so
+	// wait for a commit that has appended to the files but not to Pebble. Later commits are harmless: the files are
+	// copied after Pebble, and Open ignores records that Pebble does not count.
+	s.commitMu.Lock()
 	lengths := s.series.fileLengths()
 	s.commitMu.Unlock()
 	if err := s.flush(); err != nil {
@@ -653,6 +671,7 @@ func (s *Store) Close() error {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
 
+	// A commit may still be being written in the background.
 	s.pendingCommit.wait()
 	s.closed = true
 	if s.flushTimer != nil {
@@ -661,6 +680,8 @@ func (s *Store) Close() error {
 
 	s.tidier.stop()
 	s.pointReader.invalidate()
+
+	// Pebble has no write-ahead log, so closing it would lose the commits since the last flush.
 	if !s.readOnly && s.health.err() == nil {
 		_ = s.flush() // s.health records any error
 	}

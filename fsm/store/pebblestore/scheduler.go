@@ -24,7 +24,8 @@ func newCompactionScheduler() *compactionScheduler {
 	return &compactionScheduler{CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
 }
 
-// Register implements pebble.CompactionScheduler. It also starts the task that grants free slots.
+// Register implements pebble.CompactionScheduler. It also starts the task that lets waiting compactions run, in place
+// of Pebble's ticker.
 func (s *compactionScheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.CompactionScheduler.Register(goroutines, db)
 	s.grantTask.Start(grantInterval, s.grantFreeSlots)

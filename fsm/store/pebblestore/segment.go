@@ -30,7 +30,7 @@ type segment struct {
 
 func (seg segment) size() int64 { return seg.end - seg.start }
 
-// suffix returns the end of the segment's file name: its byte range, and ".packed" if it is packed.
+// suffix returns the end of the segment's file name: its byte range, and ".packed" if it is compressed.
 func (seg segment) suffix() string {
 	suffix := fmt.Sprintf(segmentNameFormat, seg.start, seg.end)
 	if seg.packed {
@@ -39,7 +39,8 @@ func (seg segment) suffix() string {
 	return suffix
 }
 
-// parseSegment is the inverse of [segment.suffix]. ok is false for any other string, or for an invalid range.
+// parseSegment parses the end of a segment's file name: its byte range in the whole file, and whether it is packed
+// (compressed). It is the inverse of [segment.suffix]. ok is false for any other string, or for an invalid range.
 func parseSegment(suffix string) (seg segment, ok bool) {
 	seg.packed = strings.HasSuffix(suffix, packedSuffix)
 	_, err := fmt.Sscanf(suffix, "%d-%d", &seg.start, &seg.end)
@@ -47,8 +48,9 @@ func parseSegment(suffix string) (seg segment, ok bool) {
 	return seg, err == nil && inRange && seg.suffix() == suffix
 }
 
-// nextSegmentSize returns the size of a file's next segment. It grows with the bytes that the file retains, and with
-// those not yet synced during a burst of writes.
+// nextSegmentSize returns the size of the next segment of an append-only file. Files are compressed and deleted in
+// whole segments, so it grows with the bytes that the file retains. It also grows with the bytes not yet synced,
+// because each segment of a burst costs an open file and a sync.
 func nextSegmentSize(retainedBytes, unsyncedBytes int64) int64 {
 	return min(max(retainedBytes/retainedBytesDivisor, unsyncedBytes/unsyncedBytesDivisor, segmentBytesMin),
 		segmentBytesMax)
@@ -79,12 +81,12 @@ func (f *segmentedFile) failMissing(offset int64) error {
 	return f.health.failDamaged("the file %s* containing byte %d is missing", f.pathPrefix, offset)
 }
 
-// loadSegments initializes f with the segments that cover from ≤ offset < length. names is the sorted listing of the
-// store's directory. If a segment is missing or too short, it fails the store. The last one may be longer after a
+// loadSegments initializes f with the segment files that cover from ≤ offset < length. names is the sorted listing of
+// the store's directory. If a segment is missing or too short, it fails the store. The last one may be longer after a
 // crash; later appends overwrite the excess.
 //
-// It returns the paths of the file's other segments, which a crash has left behind: those that were cut, never flushed,
-// or not completely packed.
+// It returns the paths of the file's other segments, which a crash has left behind: those that were truncated away,
+// never flushed, or not completely compressed.
 func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftovers []string, err error) {
 	for _, name := range names {
 		suffix, ok := strings.CutPrefix(name, f.fs.PathBase(f.pathPrefix))
@@ -94,8 +96,8 @@ func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftov
 
 		seg, ok := parseSegment(suffix)
 
-		// This also catches the packed copy of a segment whose plain file still exists, because the plain name sorts
-		// first and has advanced from.
+		// This also catches the compressed copy of a segment whose plain file still exists, because the plain name
+		// sorts first and has advanced from.
 		if !ok || seg.end <= from || seg.start >= length {
 			leftovers = append(leftovers, f.pathPrefix+suffix)
 			continue
@@ -122,7 +124,7 @@ func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftov
 }
 
 // checkSegmentLength checks that seg's file on disk holds its share of a segmentedFile of the given length. A packed
-// segment must be full, and a plain one must not be too short. Otherwise it fails the store.
+// (compressed) segment must be full, and a plain one must not be too short. Otherwise it fails the store.
 func (f *segmentedFile) checkSegmentLength(seg segment, length int64) error {
 	if seg.packed && seg.end > length {
 		return f.health.failDamaged("file %s is packed but not full", f.segmentPath(seg))

@@ -57,7 +57,7 @@ type segmentedFile struct {
 	openOrder  []segment            // guarded by mu; the keys of reading, in the order in which they were opened
 }
 
-// append appends b to the file, with one write for each segment.
+// append appends b to the file, with one write for each of the segment files that it is stored in. It does not sync.
 func (f *segmentedFile) append(b []byte) error {
 	for len(b) > 0 {
 		length := f.length.Load()
@@ -189,8 +189,8 @@ func (f *segmentedFile) readAt(b []byte, offset int64) error {
 	return nil
 }
 
-// readSegment reads a prefix of b from the segment that contains offset, and returns its length. It returns 0 and no
-// error if that segment is not open. A damaged segment fails the store.
+// readSegment reads a prefix of b from the segment file that contains offset, and returns its length. It returns 0 and
+// no error if that file is not open, because opening it needs the write lock. A damaged segment fails the store.
 func (f *segmentedFile) readSegment(b []byte, offset int64) (n int, err error) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -226,6 +226,8 @@ func (f *segmentedFile) openForReading(offset int64) error {
 	if err != nil || f.readFiles[seg] != nil {
 		return err
 	}
+
+	// Use at most 1/64 of the process's limit on open files.
 	if len(f.openOrder) >= filelimit.Share(segmentsOpenMax, 64) {
 		if err := f.closeReaderLocked(f.openOrder[0]); err != nil {
 			return err
@@ -281,9 +283,9 @@ func (f *segmentedFile) removeBefore(offset int64) error {
 	return nil
 }
 
-// nextToPack returns the oldest plain segment, and reports whether to pack it now: it must be followed by at least as
-// many durable bytes as it holds. The latest records thus stay uncompressed, because followers and active sessions read
-// them.
+// nextToPack returns the oldest uncompressed segment, and reports whether to pack (compress) it now: it must be
+// followed by at least as many durable bytes as it holds. The latest records thus stay uncompressed, because followers
+// and active sessions read them.
 func (f *segmentedFile) nextToPack(durableLength int64) (segment, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -297,7 +299,8 @@ func (f *segmentedFile) nextToPack(durableLength int64) (segment, bool) {
 	return segment{}, false
 }
 
-// markPacked switches readers from a plain segment to its packed file, and closes the plain one.
+// markPacked switches readers from a plain segment file to its packed (compressed) replacement, and closes the plain
+// one.
 func (f *segmentedFile) markPacked(seg segment) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -305,8 +308,9 @@ func (f *segmentedFile) markPacked(seg segment) error {
 	return f.closeReaderLocked(seg)
 }
 
-// checkpoint copies the file into dir. It hard-links the segments that were full at flushedLength. It copies the
-// others, because a store that opens the checkpoint may append to them.
+// checkpoint copies the file's segments into dir. flushedLength is a length up to which the copy's Pebble database
+// counts all records. Segments that end within it never change, so they are hard-linked. The others are copied, because
+// a store that opens the checkpoint may append to them.
 func (f *segmentedFile) checkpoint(dir string, flushedLength int64) error {
 	currentLength := f.length.Load()
 	f.mu.RLock()

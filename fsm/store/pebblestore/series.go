@@ -46,8 +46,9 @@ type seriesSet struct {
 	syncMu sync.Mutex
 }
 
-// newSeriesSet returns the series of the store in dir, without accessing the disk; see [seriesSet.loadSegments].
-// segmentBytes is 0 except in tests.
+// newSeriesSet returns the append-only series of the store in dir, without accessing the disk; see
+// [seriesSet.loadSegments]. Each has a file of values, and an index file if their lengths vary. segmentBytes is 0
+// except in tests.
 func newSeriesSet(fs vfs.FS, dir string, h *healthMonitor, specs []store.Series, segmentBytes int64) *seriesSet {
 	set := &seriesSet{fs: fs, dir: dir, health: h, specs: specs}
 	for _, spec := range specs {
@@ -128,8 +129,9 @@ func (s *series) readValue(readers seriesReaders, b []byte, n int64) ([]byte, er
 	return s.values.readRecord(readers.values, b, offset, length)
 }
 
-// get returns the value of key, which belongs to the series at position at in specs. e is that series' extent. The
-// error is [merkle.ErrPruned] for a record before the extent, and [store.ErrNotFound] for any other missing key.
+// get returns the value of key from the files of an append-only series. e has the range of records that the reader may
+// see. The error is [merkle.ErrPruned] for a record before that range, and [store.ErrNotFound] for any other missing
+// key.
 func (set *seriesSet) get(seriesIndex int, key []byte, e extent) ([]byte, error) {
 	n, ok := set.specs[seriesIndex].Number(key)
 	if !ok || n >= e.End {
@@ -174,9 +176,10 @@ func resetBuffer(b []byte) []byte {
 	return b[:0]
 }
 
-// loadSegments finds the segments of the index and the values that hold extent e, and returns the paths of leftover
-// ones; see [segmentedFile.loadSegments].
+// loadSegments finds the segment files of the series' index and values that hold e, the records and bytes that Pebble
+// counts. It returns the paths of other segments, which a crash has left behind. names lists the store's directory.
 func (s *series) loadSegments(names []string, e extent) (leftovers []string, err error) {
+	// Load the index first, because it locates the values.
 	if s.index != nil {
 		leftovers, err = s.index.loadSegments(names,
 			e.position(e.First)*indexRecordBytes, e.position(e.End)*indexRecordBytes)
@@ -185,7 +188,8 @@ func (s *series) loadSegments(names []string, e extent) (leftovers []string, err
 		}
 	}
 
-	// The last record must end at the extent's length. With a forged length, the next commit would overwrite records.
+	// The last record must end at e.length. With a forged length, the next commit would overwrite records. If an
+	// indexed series has no records left, there is no last one to locate.
 	if s.index == nil || e.First < e.End {
 		offset, length, err := s.locateRecord(s.directReaders(), e.position(e.End)-1)
 		if err != nil {
@@ -204,19 +208,22 @@ func (s *series) loadSegments(names []string, e extent) (leftovers []string, err
 	return append(leftovers, more...), err
 }
 
-// recordOffset returns the offset of record n in the values file. n may be the end of the extent.
+// recordOffset returns the offset of record n in the values file. e describes the records in that file, and n may be
+// the number after the last.
 func (s *series) recordOffset(e extent, n uint64) (int64, error) {
 	switch n {
 	case e.End:
 		return e.length, nil
 	case e.base:
+		// The first record that was ever appended.
 		return 0, nil
 	}
 	offset, _, err := s.locateRecord(s.directReaders(), e.position(n))
 	return offset, err
 }
 
-// removeBefore deletes the segments of both files that contain only records before n.
+// removeBefore deletes the segment files of the values and the index that contain only records before n. e describes
+// the records in those files.
 func (s *series) removeBefore(e extent, n uint64) error {
 	offset, err := s.recordOffset(e, n)
 	if err == nil {
@@ -228,8 +235,9 @@ func (s *series) removeBefore(e extent, n uint64) error {
 	return err
 }
 
-// appendWrites appends those writes that belong to a series to its files, without syncing. spans are the ranges of the
-// series after the writes. It returns the new extents and the number of bytes appended.
+// appendWrites appends those writes that belong to an append-only series to its files, without syncing. spans are the
+// ranges of record numbers after the writes. It returns the new extents, which say what each series' files hold, and
+// the number of bytes appended.
 func (set *seriesSet) appendWrites(
 	before extents, spans []store.Span, writes []store.Write,
 ) (after extents, appended int64, err error) {
@@ -245,14 +253,16 @@ func (set *seriesSet) appendWrites(
 		appended += int64(len(s.pendingValues) + len(s.pendingIndex))
 		err = errors.Join(err, s.writeBuffered())
 
-		// A cut in a new series skips record numbers. They take no space in the files, so they shift the base.
+		// A cut (truncation) of a new series makes it start at a later number. The skipped records take no space in the
+		// files, so they shift the base, the number of the record at offset 0.
 		skipped := spans[i].End - after[i].End
 		after[i] = extent{Span: spans[i], base: before[i].base + skipped, length: s.values.length.Load()}
 	}
 	return after, appended, err
 }
 
-// sync makes all records that were appended before the call durable, including the names of new segments.
+// sync makes all records that were appended to the series' files before the call durable, including the names of new
+// segments.
 func (set *seriesSet) sync() error {
 	set.syncMu.Lock()
 	defer set.syncMu.Unlock()
@@ -274,8 +284,8 @@ func (set *seriesSet) sync() error {
 	return syncDir(set.fs, set.dir)
 }
 
-// loadSegments finds the segments of each series, given the extents in list, and returns the paths of leftover ones;
-// see [segmentedFile.loadSegments].
+// loadSegments finds the segment files of each append-only series, given in list which records they must hold. It
+// returns the paths of other segments, which a crash has left behind.
 func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error) {
 	names, err := set.fs.List(set.dir)
 	if err != nil {
@@ -293,7 +303,7 @@ func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error)
 	return leftovers, nil
 }
 
-// fileLengths returns the current length of each file, in the order that [seriesSet.checkpoint] expects.
+// fileLengths returns the current length of each append-only file, in the order that [seriesSet.checkpoint] expects.
 func (set *seriesSet) fileLengths() (list []int64) {
 	for _, s := range set.series {
 		for _, file := range s.files() {
@@ -303,9 +313,10 @@ func (set *seriesSet) fileLengths() (list []int64) {
 	return list
 }
 
-// checkpoint copies the files of all series into dir, which already has a Pebble checkpoint. lengths comes from
-// [seriesSet.fileLengths], and the Pebble checkpoint must count all records up to those lengths. A store that opens the
-// copy appends after the last counted record, and that position must not be in a hard-linked segment.
+// checkpoint copies the files of all append-only series into dir, which already has a Pebble checkpoint. lengths comes
+// from [seriesSet.fileLengths], and decides which segment files are full and can be hard-linked. The Pebble checkpoint
+// must count all records up to those lengths: a store that opens the copy appends after the last counted record, and
+// that position must not be in a hard-linked segment.
 func (set *seriesSet) checkpoint(dir string, lengths []int64) error {
 	for _, s := range set.series {
 		for _, file := range s.files() {
@@ -327,8 +338,8 @@ func (set *seriesSet) close() (err error) {
 	return err
 }
 
-// validateSeries checks Options.Series. Prefix 255 is not allowed, because a scan of a series needs an upper bound of
-// one byte.
+// validateSeries checks the append-only key ranges in Options.Series, each of which is identified by the first byte of
+// its keys. Prefix 255 is not allowed, because a scan of a series needs an upper bound of one byte.
 func validateSeries(list []store.Series) error {
 	for i, s := range list {
 		repeated := slices.ContainsFunc(list[:i], func(o store.Series) bool { return o.Prefix == s.Prefix })

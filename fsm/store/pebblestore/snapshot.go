@@ -36,7 +36,8 @@ func (s *snapshot) beginCall() error {
 	return err
 }
 
-// Get implements store.Snapshot.
+// Get implements store.Snapshot. It reads the records of append-only series from their files, within the extents
+// (record ranges) that the snapshot counts, and all other keys from Pebble.
 func (s *snapshot) Get(key []byte) ([]byte, error) {
 	if err := s.beginCall(); err != nil {
 		return nil, err
@@ -53,14 +54,15 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 		return nil, err
 	}
 
-	// After AllowCuts, s.pinned is nil and this pins the current extents. Records that were cut since the snapshot may
-	// be gone, so they read as pruned.
+	// The pin keeps the files from being deleted during the read. After AllowCuts, the snapshot has no pin of its own,
+	// so this pins the current extents. Records that were truncated since the snapshot may be gone, and read as pruned.
 	pinned := s.store.tidier.pin(s.pinned)
 	defer s.store.tidier.unpin(pinned)
 	return s.store.series.get(seriesIndex, key, list[seriesIndex].cutAt((*pinned)[seriesIndex].First))
 }
 
-// Scan implements store.Snapshot.
+// Scan implements store.Snapshot. It merges Pebble's records with those of the append-only series, which are kept in
+// files, within the extents (record ranges) that the snapshot counts.
 func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	if err := s.beginCall(); err != nil {
 		return err
@@ -78,7 +80,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: lowerBound, UpperBound: upper})
 
 	// visit may call the snapshot and need mu, so release it. The reader count keeps the store open instead, and the
-	// pin keeps the segments on disk.
+	// pin keeps the files from being deleted.
 	s.store.openReaders.Add(1)
 	defer s.store.openReaders.Add(-1)
 	pinned := s.store.tidier.pin(s.pinned)
@@ -88,7 +90,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 		return fmt.Errorf("scanning: %w", err)
 	}
 
-	// After AllowCuts, skip the records that were cut since the snapshot, because their segments may be gone.
+	// After AllowCuts, the snapshot has not protected its files, so skip the records that were truncated since.
 	list = slices.Clone(list)
 	for i, e := range *pinned {
 		list[i] = list[i].cutAt(e.First)
@@ -101,8 +103,9 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	return errors.Join(err, it.Close())
 }
 
-// mergeScan visits the records in Pebble and in the series with lower ≤ key < upper, in key order. The iterator must
-// already have these bounds, and list has the extents of the same snapshot.
+// mergeScan visits the records with lower ≤ key < upper in key order, both those in Pebble and those of the append-only
+// series, which are kept in files. Each series owns all keys with one first byte. The iterator must already have the
+// bounds, and list has the series' record ranges in the same snapshot.
 func (set *seriesSet) mergeScan(
 	it *pebble.Iterator, list extents, lower, upper []byte, visit func(key, value []byte) error,
 ) error {
@@ -112,7 +115,7 @@ func (set *seriesSet) mergeScan(
 	visitPebbleBefore := func(prefix int) error {
 		for ; it.Valid() && int(it.Key()[0]) < prefix; it.Next() {
 			if store.FindSeries(set.specs, it.Key()) >= 0 {
-				continue // the internal record at extentsKey
+				continue // the store's own record of those ranges; see extentsKey
 			}
 			if err := visit(it.Key(), it.Value()); err != nil {
 				return err
@@ -139,7 +142,8 @@ func (set *seriesSet) mergeScan(
 	return visitPebbleBefore(1 << 8)
 }
 
-// scan visits the records from ≤ n < to, skipping those that were cut from e. to must not exceed e.End.
+// scan visits the series' records from ≤ n < to, skipping those before e.First, which were truncated. to must not
+// exceed e.End.
 func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) error) (err error) {
 	var key, value []byte
 	readers := seriesReaders{&readAhead{file: &s.values}, &readAhead{file: s.index}}
@@ -153,14 +157,16 @@ func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) e
 	return err
 }
 
-// AllowCuts implements store.Snapshot. It releases the pin that keeps the snapshot's segments on disk.
+// AllowCuts implements store.Snapshot. It lets the store delete the files of truncated records, even if the snapshot
+// includes them.
 func (s *snapshot) AllowCuts() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unpinLocked()
 }
 
-// unpinLocked releases the snapshot's pin, if it still has one. The caller must hold mu for writing.
+// unpinLocked releases the pin that keeps the snapshot's files from being deleted, if it still has one. The caller must
+// hold mu for writing.
 func (s *snapshot) unpinLocked() {
 	if s.pinned != nil {
 		s.store.tidier.unpin(s.pinned)

@@ -39,7 +39,8 @@ type flushState struct {
 	done    <-chan struct{}
 }
 
-// newTidier returns a tidier that has not been started. current points to the store's extents.
+// newTidier returns a tidier, which compresses full segment files and deletes truncated ones in the background. It is
+// not started yet. current points to the store's extents: the range of records in each series after the last commit.
 func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents]) *tidier {
 	return &tidier{
 		series:         series,
@@ -52,9 +53,10 @@ func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents
 	}
 }
 
-// start starts the background goroutine, which t.stop ends. The current extents must be durable.
+// start starts the goroutine that compresses and deletes old segment files, which t.stop ends. It acts only on flushed
+// states, so the store's current state must be durable.
 func (t *tidier) start() {
-	// Record them as a completed flush, so that the first pass runs immediately.
+	// Record that state as a completed flush, so that the first pass runs immediately.
 	done := make(chan struct{})
 	close(done)
 	t.recordFlush(done)
@@ -68,8 +70,8 @@ func (t *tidier) start() {
 	}
 }
 
-// recordFlush records that a flush of the current extents has started, and wakes the goroutine. No commit may run
-// between the start of the flush and this call.
+// recordFlush records that a Pebble flush has started, along with the extents (record ranges) that it makes durable,
+// and wakes the goroutine. No commit may run between the start of the flush and this call.
 func (t *tidier) recordFlush(done <-chan struct{}) {
 	t.latestFlush.Store(&flushState{*t.currentExtents.Load(), done})
 	t.wake()
@@ -83,8 +85,8 @@ func (t *tidier) wake() {
 	}
 }
 
-// run tidies after each wakeup, until ctx is done or the store fails. It retries other errors at the next wakeup, and
-// logs only the first of consecutive ones.
+// run compresses and deletes old segment files after each wakeup, until ctx is done or the store fails. It retries
+// other errors at the next wakeup, and logs only the first of consecutive ones.
 func (t *tidier) run(ctx context.Context) {
 	health := t.series.health
 	warned := false
@@ -106,7 +108,7 @@ func (t *tidier) run(ctx context.Context) {
 	}
 }
 
-// tidy deletes and packs segments until nothing is left to do.
+// tidy deletes the segment files of truncated records and compresses full ones, until nothing is left to do.
 func (t *tidier) tidy(ctx context.Context) error {
 	for {
 		if more, err := t.tidyOnce(ctx); err != nil || !more {
@@ -115,12 +117,14 @@ func (t *tidier) tidy(ctx context.Context) error {
 	}
 }
 
-// tidyOnce waits for the latest flush, deletes all segments that are no longer needed, and packs at most one segment of
-// each series. It reports whether it packed any, in which case there may be more to do.
+// tidyOnce deletes the segment files whose records were truncated, and packs (compresses) at most one segment of each
+// append-only series. It reports whether it packed any, in which case there may be more to do.
 func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 	t.workMu.Lock()
 	defer t.workMu.Unlock()
 
+	// Act only on the extents (record ranges) of a completed flush, because a crash would undo later appends and
+	// truncations.
 	flush := t.latestFlush.Load()
 	t.series.health.waitForFlush(flush.done)
 	if err := errors.Join(t.series.health.err(), ctx.Err()); err != nil {
@@ -135,7 +139,7 @@ func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 	}
 
 	for i, s := range t.series.series {
-		// Records of a fixed length are hashes and numbers, which hardly compress.
+		// A series without an index has records of a fixed length. Those are hashes and numbers, which hardly compress.
 		if s.index == nil || t.noPacking {
 			continue
 		}
@@ -157,13 +161,14 @@ func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 	return packedAny, nil
 }
 
-// packSegment replaces a plain segment with a packed one. It never writes to the plain file, which checkpoints may
-// share.
+// packSegment replaces a plain segment file with a packed (compressed) one. It never writes to the plain file, which
+// checkpoints may share.
 func (t *tidier) packSegment(ctx context.Context, file *segmentedFile, seg segment, frameBytes int64) error {
 	plain := file.segmentPath(seg)
 	temp := plain + packingSuffix
 	err := t.writePacked(ctx, file, seg, frameBytes)
 	if err == nil {
+		// If the store has failed meanwhile, its files must stay as they are.
 		err = file.health.err()
 	}
 	if err == nil {
@@ -208,8 +213,9 @@ func removeIfExists(fs vfs.FS, path string) error {
 	return nil
 }
 
-// pin keeps the records of some extents, and all later records, on disk until unpin is called with its result. held
-// must be extents that the caller has already pinned, or nil for the current ones.
+// pin keeps the records in some extents (the record ranges of the append-only series), and all later records, from
+// being deleted until unpin is called with its result. held must be extents that the caller has already pinned, or nil
+// for the current ones.
 func (t *tidier) pin(held *extents) *extents {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,7 +224,7 @@ func (t *tidier) pin(held *extents) *extents {
 	return pinned
 }
 
-// unpin releases a pin that pin has returned.
+// unpin releases a reader's pin, which has kept the files of its records from being deleted.
 func (t *tidier) unpin(pinned *extents) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -230,14 +236,15 @@ func (t *tidier) unpin(pinned *extents) {
 
 	delete(t.pins, pinned)
 
-	// This may have been the reader that kept cut records from being deleted.
+	// If this reader saw an older state, it may have been the one that kept truncated records from being deleted.
 	if t.isBlockedByReader && pinned != t.currentExtents.Load() {
 		t.wake()
 	}
 }
 
-// oldestNeededRecords returns the first record of each series that a reader, or a restart after a crash, may need.
-// durable has the flushed extents. It also sets isBlockedByReader.
+// oldestNeededRecords returns the first record of each append-only series that must not be deleted, because a reader
+// has pinned it or a restart after a crash would need it. durable has the record ranges as of the last flush. It also
+// sets isBlockedByReader, so that unpin knows to trigger another pass.
 func (t *tidier) oldestNeededRecords(durable extents) []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -250,7 +257,8 @@ func (t *tidier) oldestNeededRecords(durable extents) []uint64 {
 			first = min(first, (*pinned)[i].First)
 		}
 
-		// A reader may predate the cut that set the start of a new series. No record exists before that start.
+		// A series may start at a number above 0, its base, and a reader may predate that start. No record exists
+		// before it.
 		needed[i] = max(first, e.base)
 		t.isBlockedByReader = t.isBlockedByReader || needed[i] < e.First
 	}

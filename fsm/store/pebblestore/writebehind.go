@@ -36,8 +36,8 @@ type notPendingGetter struct{}
 
 func (notPendingGetter) Get([]byte) ([]byte, error) { return nil, errNotPending }
 
-// canWriteBehind reports whether a commit may be written in the background: it must be within the limits for
-// write-behind, and contain no cut.
+// canWriteBehind reports whether a commit may be written in the background. It must be large enough to be worth a
+// goroutine, small enough to copy, and contain no cut (a truncation of old records).
 func canWriteBehind(writes []store.Write) bool {
 	size := 0
 	for i := range writes {
@@ -50,7 +50,8 @@ func canWriteBehind(writes []store.Write) bool {
 	return len(writes) >= writeBehindWritesMin && size <= writeBehindBytesMax
 }
 
-// begin makes writes the pending commit, which get can read. It returns a copy of them, which is valid until finish.
+// begin makes writes the pending commit, which get can read while it is written in the background. It returns a copy of
+// them, which is valid until finish.
 func (p *pendingCommit) begin(writes []store.Write) []store.Write {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,7 +68,8 @@ func (p *pendingCommit) begin(writes []store.Write) []store.Write {
 	return p.writes.Writes()
 }
 
-// finish ends the pending commit with the result of writing it, and wakes the callers of wait.
+// finish ends a commit that was written in the background, with the result of writing it, and wakes the callers of
+// wait.
 func (p *pendingCommit) finish(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,15 +81,16 @@ func (p *pendingCommit) finish(err error) {
 	close(p.done)
 }
 
-// get reads key from the pending commit, like [store.Getter.Get]. It returns errNotPending if the commit does not write
-// that key.
+// get reads key from the commit that is being written in the background, like [store.Getter.Get]. It returns
+// errNotPending if the commit does not write that key.
 func (p *pendingCommit) get(key []byte) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.writes.Get(key)
 }
 
-// wait blocks until every commit that has returned is written or has failed.
+// wait blocks until every commit that has returned is written or has failed. A large commit may return first, and be
+// written in the background.
 func (p *pendingCommit) wait() {
 	p.mu.Lock()
 	done := p.done
