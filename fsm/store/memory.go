@@ -38,7 +38,8 @@ type Memory struct {
 // every package that can reach [Memory].
 type opaqueTree any
 
-// unwrapTree returns the B-tree in hidden, or nil if there is none.
+// unwrapTree returns the B-tree in hidden, or nil if there is none. The tree's type is hidden only to save compile
+// time; see [opaqueTree].
 func unwrapTree(hidden opaqueTree) *btree.BTreeG[memoryItem] {
 	tree, _ := hidden.(*btree.BTreeG[memoryItem])
 	return tree
@@ -68,8 +69,9 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 	return memoryGet(unwrapTree(m.tree), m.series, m.spans, key)
 }
 
-// memoryGet implements Get for [Memory] and its snapshots. tree is nil once the reader is closed. It returns
-// [merkle.ErrPruned] for a record of a series that was cut.
+// memoryGet implements Get for [Memory] and its snapshots. tree is nil once the reader is closed. series are the
+// append-only key ranges, and spans the records that each still has. For a record that was truncated from one, it
+// returns [merkle.ErrPruned].
 func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, key []byte) ([]byte, error) {
 	if tree == nil {
 		return nil, ErrClosed
@@ -87,7 +89,7 @@ func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, ke
 	return nil, ErrNotFound
 }
 
-// Commit implements Store.
+// Commit implements Store. It validates all writes before it applies any, which makes it atomic.
 func (m *Memory) Commit(writes []Write) error {
 	if err := CheckWrites(writes); err != nil {
 		return err
@@ -103,14 +105,15 @@ func (m *Memory) Commit(writes []Write) error {
 		return nil
 	}
 
-	// Work on a copy, because snapshots share m.spans, and CheckAppends modifies its argument even if it fails.
+	// spans has the range of records in each append-only series. Work on a copy, because snapshots share m.spans, and
+	// CheckAppends modifies its argument even if it fails.
 	spans := slices.Clone(m.spans)
 	if err := CheckAppends(m.series, spans, writes); err != nil {
 		return err
 	}
 
 	m.spans = spans
-	m.frozen = nil
+	m.frozen = nil // the next snapshot needs a new copy of the tree
 	for i := range writes {
 		w := &writes[i]
 		if w.Cut {
@@ -127,7 +130,8 @@ func (m *Memory) Commit(writes []Write) error {
 	return nil
 }
 
-// deleteBefore deletes the records of key's series that precede key. The caller must hold mu.
+// deleteBefore truncates an append-only series: it deletes the records with the same first byte as key that precede
+// key. The caller must hold mu.
 func (m *Memory) deleteBefore(key []byte) {
 	var obsolete []memoryItem
 	unwrapTree(m.tree).Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
@@ -143,7 +147,7 @@ func (m *Memory) deleteBefore(key []byte) {
 	}
 }
 
-// Sync implements Store.
+// Sync implements Store. There is nothing to make durable.
 func (m *Memory) Sync() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -153,7 +157,7 @@ func (m *Memory) Sync() error {
 	return nil
 }
 
-// Scan implements Store.
+// Scan implements Store. It scans a snapshot, so that visit can use the store.
 func (m *Memory) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	snap, err := m.Snapshot()
 	if err != nil {
@@ -219,7 +223,7 @@ type memorySnapshot struct {
 }
 
 // Identity returns equal values for snapshots of a [Memory] between which nothing was written. For other readers it
-// returns nil.
+// returns nil. The simulator uses it to recognize a state that it has already seen.
 func Identity(r Reader) any {
 	if snap, ok := r.(*memorySnapshot); ok {
 		return snap.tree.Load()
@@ -231,6 +235,7 @@ func (s *memorySnapshot) Get(key []byte) ([]byte, error) {
 	return memoryGet(s.tree.Load(), s.series, s.spans, key)
 }
 
+// Scan implements [Reader]. It needs no lock, because the snapshot's tree never changes.
 func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) (err error) {
 	tree := s.tree.Load()
 	if tree == nil {
@@ -266,13 +271,14 @@ func (s *memorySnapshot) Close() error {
 // has no key, and the key of the first record as its value.
 const memoryFile = "memory.cbor"
 
-// Checkpoint implements Store, but does not sync the file.
+// Checkpoint implements Store. It writes all records to one file in the new directory dir, but does not sync it.
 func (m *Memory) Checkpoint(dir string) error {
 	frozen, err := m.Clone()
 	if err != nil {
 		return err
 	}
 
+	// For each truncated append-only series, first write where it starts, as a record without a key.
 	records := [][2][]byte{}
 	for i, span := range frozen.spans {
 		if span.First > 0 {
@@ -300,7 +306,8 @@ func (m *Memory) Checkpoint(dir string) error {
 	return nil
 }
 
-// OpenMemory loads the checkpoint in dir into a new store with these series. The store does not write to dir.
+// OpenMemory loads the checkpoint in dir into a new store with the given append-only series. The store does not write
+// to dir.
 func OpenMemory(dir string, series ...Series) (*Memory, error) {
 	b, err := os.ReadFile(filepath.Join(dir, memoryFile)) // #nosec G304 -- the caller names the directory it owns
 	mode, errMode := cbor.DecOptions{MaxArrayElements: math.MaxInt32}.DecMode()
@@ -314,7 +321,7 @@ func OpenMemory(dir string, series ...Series) (*Memory, error) {
 	for i := 0; i < len(records) && err == nil; i++ {
 		w := Write{Key: records[i][0], Value: records[i][1]}
 
-		// A record without a key is a cut; see memoryFile.
+		// A record without a key says where a truncated series starts; see memoryFile.
 		if len(w.Key) == 0 {
 			w = Write{Key: w.Value, Cut: true}
 		}

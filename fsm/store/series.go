@@ -29,7 +29,8 @@ func (s Series) AppendKey(b []byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, s.Prefix), n)
 }
 
-// Number returns the number in a key, or false if no record of the series can have that key.
+// Number returns the sequence number in the key of a record of the append-only series, or false if no record can have
+// that key.
 func (s Series) Number(key []byte) (n uint64, ok bool) {
 	if len(key) != seriesKeyBytes || key[0] != s.Prefix {
 		return 0, false
@@ -37,7 +38,8 @@ func (s Series) Number(key []byte) (n uint64, ok bool) {
 	return binary.BigEndian.Uint64(key[1:]), true
 }
 
-// Seek returns the number of the first record whose key is not less than key.
+// Seek returns the number of the first record of the append-only series whose key is not less than key. A key is the
+// series' prefix byte followed by a big-endian number.
 func (s Series) Seek(key []byte) uint64 {
 	switch {
 	case len(key) == 0 || key[0] < s.Prefix:
@@ -56,7 +58,8 @@ func (s Series) Seek(key []byte) uint64 {
 	return n
 }
 
-// FindSeries returns the position of the series that key belongs to, or -1.
+// FindSeries returns the position of the append-only series that key belongs to by its first byte, or -1 for an
+// ordinary key.
 func FindSeries(series []Series, key []byte) int {
 	for i := range series {
 		if len(key) > 0 && key[0] == series[i].Prefix {
@@ -66,8 +69,9 @@ func FindSeries(series []Series, key []byte) int {
 	return -1
 }
 
-// CheckAppends returns the error that Commit must return if the writes change a series other than by appending and
-// cutting, or nil. It applies the writes to spans, which has one element for each series, even if it returns an error.
+// CheckAppends returns the error that Commit must return if the writes change an append-only series other than by
+// appending records or cutting off the oldest ones, or nil. spans has the range of records in each series. The writes
+// are applied to it, even if there is an error.
 func CheckAppends(series []Series, spans []Span, writes []Write) error {
 	for i := range writes {
 		w := &writes[i]
@@ -77,6 +81,7 @@ func CheckAppends(series []Series, spans []Span, writes []Write) error {
 		case at < 0 && w.Cut:
 			err = errors.New("the store has no such series to cut")
 		case at < 0:
+			// An ordinary key may be written freely.
 		case w.Cut:
 			err = series[at].applyCut(&spans[at], w)
 		default:
@@ -91,8 +96,8 @@ func CheckAppends(series []Series, spans []Span, writes []Write) error {
 	return nil
 }
 
-// applyCut validates the cut w, and advances span.First to its record. A cut may lie beyond span.End only in a new
-// series, where it sets the number of the first record to append.
+// applyCut validates the cut w, which deletes the series' records before w.Key, and advances span.First to that record.
+// A cut may lie beyond span.End only in a new series, where it sets the number of the first record to append.
 func (s Series) applyCut(span *Span, w *Write) error {
 	n, ok := s.Number(w.Key)
 	switch {
@@ -109,7 +114,7 @@ func (s Series) applyCut(span *Span, w *Write) error {
 	return nil
 }
 
-// checkAppend returns an error unless w appends record number next.
+// checkAppend returns an error unless w appends record number next to the append-only series.
 func (s Series) checkAppend(next uint64, w *Write) error {
 	n, ok := s.Number(w.Key)
 	switch {

@@ -45,7 +45,8 @@ func (t *Txn) Get(key []byte) ([]byte, error) {
 	}
 }
 
-// findWrite returns the position of key's write in t.writes, or -1. It ignores cuts and the writes of parents.
+// findWrite returns the position of key's write in t.writes, or -1. It ignores cuts, which truncate a key range instead
+// of writing their key, and the writes of parents.
 func (t *Txn) findWrite(key []byte) int {
 	if len(t.writes) > linearSearchMax {
 		return t.index.find(t.writes, key)
@@ -64,7 +65,8 @@ func (t *Txn) Set(key, value []byte) { t.setOrDelete(key, t.arena.copy(value), f
 // Delete deletes a key. It may be absent.
 func (t *Txn) Delete(key []byte) { t.setOrDelete(key, nil, true) }
 
-// Cut makes the series of key begin at that record, see [Write]. Reads see the cut only after the commit.
+// Cut truncates the append-only series of key so that it begins at that record; see [Write]. Reads see the cut only
+// after the commit.
 func (t *Txn) Cut(key []byte) { t.appendWrite(Write{Key: t.arena.copy(key), Cut: true}) }
 
 // setOrDelete records a write of key, replacing any earlier one in t. It copies key but not value.
@@ -77,7 +79,8 @@ func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
 	t.appendWrite(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
 }
 
-// appendWrite appends a cut, or a write of a key that t has not written before, and updates the index.
+// appendWrite appends a write of a key that t has not written before, or a cut (a truncation). It maintains the hash
+// index, which is used only above [linearSearchMax] writes.
 func (t *Txn) appendWrite(w Write) {
 	t.writes = append(t.writes, w)
 	switch n := len(t.writes); {
@@ -99,6 +102,7 @@ func (t *Txn) Merge() {
 	}
 
 	for _, w := range t.writes {
+		// A cut truncates the records before its key, so it does not replace a write of that key.
 		if i := t.parent.findWrite(w.Key); i >= 0 && !w.Cut {
 			t.parent.writes[i] = w
 			continue
@@ -122,7 +126,8 @@ func (t *Txn) Reset() {
 		t.writes = nil
 	}
 
-	// Children share the arena, and their merged writes still point into it. Only the outermost Txn may reset it.
+	// The arena holds the bytes of keys and values. Children share it, and their merged writes still point into it, so
+	// only the outermost Txn may reset it.
 	if t.parent == nil {
 		t.arena.reset()
 	}
@@ -180,7 +185,8 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 	return nil
 }
 
-// writesBetween returns the latest write of each key in a range, from t and its parents, sorted by key.
+// writesBetween returns the latest write of each key in a range, from t and its parents, sorted by key. It omits cuts
+// (truncations), which take effect only at the commit.
 func (t *Txn) writesBetween(lower, upper []byte) []Write {
 	var writes []Write
 	for txn := t; txn != nil; txn = txn.parent {

@@ -28,7 +28,8 @@ func (x *writeIndex) hash(key []byte) uint64 {
 	return maphash.Bytes(x.seed, key)
 }
 
-// find returns the position of a key in writes, or -1.
+// find returns the position of a key in writes, or -1. It probes linearly, and skips cuts, which truncate a key range
+// instead of writing their key.
 func (x *writeIndex) find(writes []Write, key []byte) int {
 	h := x.hash(key)
 	for probe := h; ; probe++ {
@@ -37,6 +38,7 @@ func (x *writeIndex) find(writes []Write, key []byte) int {
 			return -1
 		}
 
+		// A slot has the upper half of the key's hash, and the 1-based position of its write.
 		position := int(s & slotPositionMask)
 		sameHash := uint64(s)>>slotPositionBits == h>>slotPositionBits
 		if sameHash && bytes.Equal(writes[position-1].Key, key) && !writes[position-1].Cut {
@@ -55,7 +57,8 @@ func (x *writeIndex) addLast(writes []Write) {
 	x.insert(writes[len(writes)-1].Key, len(writes))
 }
 
-// insert stores the 1-based position of key's write in the first free slot. The table must not be full.
+// insert stores the 1-based position of key's write in the first free slot, along with the upper half of the key's
+// hash. The table must not be full.
 func (x *writeIndex) insert(key []byte, position int) {
 	h := x.hash(key)
 	mask := uint64(len(x.slots) - 1) // #nosec G115 -- the table is not empty
