@@ -95,9 +95,9 @@ func (d *Dir) readFileInfo(name string) (Info, error) {
 	return info, errors.Join(err, file.Close())
 }
 
-// Compatible is like [Dir.List] but omits the snapshots that cannot be imported with the entries of log: those that
-// need pruned entries, exceed its size or have another root. A crash, a recovery, a Raft snapshot or a state sync can
-// leave such files behind.
+// Compatible lists the snapshots that belong to the ledger log, oldest first. An import needs recent entries along with
+// the snapshot, so it omits those that need pruned entries, exceed its size or have another root. A crash, a recovery,
+// a Raft snapshot or a state sync can leave such files behind.
 func (d *Dir) Compatible(log ledger.View) (compatible []Info, err error) {
 	list, err1 := d.List()
 	first, err2 := log.First()
@@ -122,9 +122,9 @@ func (d *Dir) Compatible(log ledger.View) (compatible []Info, err error) {
 	return compatible, nil
 }
 
-// Update writes a snapshot at the latest certificate of state, if there is none yet for that day of log time or under
-// that federation document. It returns [Dir.Compatible], even if writing failed. The caller must retain all entries
-// from the first snapshot's [Info.First] onward.
+// Update writes a snapshot of state at its latest certified checkpoint, if there is none yet for that day or under that
+// federation document. It returns the snapshots that match the ledger, even if writing failed. The caller must retain
+// all entries from the first snapshot's [Info.First] onward, because an import needs them.
 func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
 	return fsm.Query(state, func(view *fsm.View) ([]Info, error) {
 		list, err := d.Compatible(view.Ledger())
@@ -139,7 +139,7 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 
 		added, err := d.writeAtomically(func(file io.Writer) error { return Write(ctx, file, view) })
 
-		// The machine no longer has the certified state, for example after a restart. Wait for the next certificate.
+		// The machine no longer has the state at that checkpoint, for example after a restart. Wait for the next one.
 		if errors.Is(err, fsm.ErrNoSeal) {
 			return list, nil
 		}
@@ -150,8 +150,9 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 	})
 }
 
-// isSnapshotDue reports whether a snapshot should be written at the certified seal. That is so if list is empty, or if
-// the seal is from a later day of log time or a later federation document than the last snapshot in list.
+// isSnapshotDue reports whether a snapshot should be written at certified, the latest checkpoint that a quorum of
+// regions has signed. That is so if list is empty, or if the checkpoint is from a later day or a later version of the
+// federation document than the last snapshot in list.
 func isSnapshotDue(list []Info, certified *entry.Seal) bool {
 	if len(list) == 0 {
 		return true
@@ -176,7 +177,8 @@ func (d *Dir) Add(file io.Reader) (Info, error) {
 		return added, err
 	}
 
-	// Keep the added file even if others are at larger sizes, because a recovery may have abandoned their ledger.
+	// Move the added file to the end, so that it is kept even if others are at larger sizes. A disaster recovery may
+	// have abandoned their ledger.
 	list = slices.DeleteFunc(list, func(info Info) bool { return info.Size == added.Size })
 	_, err = d.keepLatest(append(list, added))
 	return added, err

@@ -56,11 +56,12 @@ type Info struct {
 }
 
 // First returns the index of the first entry that an import of the snapshot needs: the start of the tile that contains
-// the horizon.
+// the horizon, the oldest entry that execution may read.
 func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.TileHeight }
 
-// Write writes the snapshot at the latest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
-// have that state. It can then succeed after the next certificate.
+// Write writes a snapshot file of the state at the view's latest certified seal, a checkpoint that a quorum of regions
+// has signed. It returns [fsm.ErrNoSeal] if the machine does not have that state. It can then succeed after the next
+// such checkpoint.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 	return view.WithCertifiedView(func(certified *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)
@@ -68,6 +69,7 @@ func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 			return err
 		}
 
+		// The header has the horizon, which tells a receiver from which entry on it needs the ledger.
 		key, err := binary.Append([]byte(formatMagic), binary.BigEndian, []int64{seal.Number, certified.Horizon()})
 		if err != nil {
 			return err
@@ -113,8 +115,9 @@ func (w *frameWriter) writeFrame(kind byte, key, value []byte) error {
 	return err
 }
 
-// writeAdoptions writes one frame for each federation document that the ledger has adopted, oldest first. With these, a
-// receiver can follow the chain from its own document to the certificate's.
+// writeAdoptions writes one frame for each federation document that the ledger has adopted, oldest first. Each has the
+// signatures that made it active, so a receiver can follow the chain from the document that it trusts to the keys that
+// signed the snapshot's checkpoint.
 func (w *frameWriter) writeAdoptions(view *fsm.View) error {
 	var latestFirst [][]byte
 	if err := view.Documents().Adoptions(func(a *entry.Adoption) bool {
@@ -218,7 +221,8 @@ func (r *frameReader) checkEndFrame() error {
 	return err
 }
 
-// readHeader reads and parses the first frame of a file. It does not verify the certificate in it.
+// readHeader reads and parses the first frame of a snapshot file. It has the signed checkpoint, whose signatures it
+// does not verify, the checkpoint's number (Seal), and the first entry that an import needs (Horizon).
 func (r *frameReader) readHeader() (Info, error) {
 	if err := r.readFrame(); err != nil {
 		return Info{}, err
@@ -276,8 +280,8 @@ func Check(file io.Reader) (Info, error) {
 	return info, err
 }
 
-// KeptEntries visits the ledger entries of which the snapshot's state keeps a copy, oldest first. It returns
-// [ErrInvalid] if the file is damaged, but does not detect a forgery.
+// KeptEntries visits the ledger entries of which the snapshot's state keeps a copy so that they survive pruning, such
+// as changes of voters, oldest first. It returns [ErrInvalid] if the file is damaged, but does not detect a forgery.
 func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
 	r := newFrameReader(file)
 	_, err := r.readHeader()

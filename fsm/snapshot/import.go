@@ -17,7 +17,8 @@ var ErrUntrusted = errors.New("snapshot certificate is not trusted")
 // feedBatchBytes is the size of the batches that [Feed] reads.
 const feedBatchBytes = 1 << 20
 
-// Import is [ImportWith] for a client that trusts cfg.Own.
+// Import starts importing an untrusted snapshot file, like [ImportWith]. It verifies the file's signatures starting
+// from cfg.Own, the federation document that the node trusts.
 func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader) (*fsm.Import, error) {
 	if cfg.Own == nil {
 		return nil, errors.New("import snapshot: no federation document to verify it against")
@@ -25,9 +26,9 @@ func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader)
 	return ImportWith(ctx, certificate.NewClient(cfg.Own), st, cfg, file)
 }
 
-// ImportWith starts importing an untrusted file into an empty store; use [Feed] to complete the import. It writes
-// nothing until the light client has verified the certificate, as in [Verify]. After an error, such as [ErrInvalid],
-// discard the store.
+// ImportWith starts importing an untrusted snapshot file into an empty store; use [Feed] to add the ledger's recent
+// entries. It writes nothing until the light client has verified the file's certificate, the checkpoint signed by a
+// quorum of regions. After an error, such as [ErrInvalid], discard the store.
 func ImportWith(
 	ctx context.Context, client *certificate.Client, st store.Store, cfg fsm.Config, file io.Reader,
 ) (*fsm.Import, error) {
@@ -42,21 +43,24 @@ func ImportWith(
 		return nil, err
 	}
 
-	// The certificate does not cover the horizon in the header, so compare it with the one in the verified state.
+	// The signatures do not cover the header's claim of which entries the import needs, so compare it with the verified
+	// state.
 	if want, _ := imp.Next(); want.First != info.First() {
 		return nil, fmt.Errorf("%w: starts at entry %d, expected %d", ErrInvalid, info.First(), want.First)
 	}
 	return imp, nil
 }
 
-// Verify verifies the certificate of a file, without reading its records. The client first adopts the file's later
-// federation documents. The error is [ErrInvalid] if the file is rejected.
+// Verify verifies the certificate of a snapshot file, its checkpoint signed by a quorum of regions, without reading its
+// records. The light client first adopts the file's later federation documents, which may have new keys. The error is
+// [ErrInvalid] if the file is rejected.
 func Verify(ctx context.Context, client *certificate.Client, file io.Reader) (certificate.Verified, error) {
 	_, verified, err := newFrameReader(file).verifyHeader(ctx, client)
 	return verified, err
 }
 
-// verifyHeader reads a file up to its first record, and verifies its certificate.
+// verifyHeader reads a snapshot file up to its first record, and verifies its certificate, the checkpoint signed by a
+// quorum of regions. The file's federation documents first bring the light client up to the keys that signed it.
 func (r *frameReader) verifyHeader(
 	ctx context.Context, client *certificate.Client,
 ) (Info, certificate.Verified, error) {
@@ -75,9 +79,10 @@ func (r *frameReader) verifyHeader(
 	return info, verified, nil
 }
 
-// followAdoptions reads the adoption frames, and stops at the first frame of another kind. The client adopts the
-// documents that are later than its own. They must be in ascending order and not exceed version, which the file's
-// certificate references.
+// followAdoptions reads the adoption frames, each of which has a federation document with the signatures that made it
+// active. It stops at the first frame of another kind. The light client verifies and adopts the documents that are
+// later than its own. They must be in ascending order and not exceed version, under which the file's checkpoint was
+// signed.
 func (r *frameReader) followAdoptions(ctx context.Context, client *certificate.Client, version int64) error {
 	for previous := int64(0); ; {
 		if err := errors.Join(r.readFrame(), ctx.Err()); err != nil || r.kind != frameAdoption {
@@ -99,7 +104,8 @@ func (r *frameReader) followAdoptions(ctx context.Context, client *certificate.C
 	}
 }
 
-// Verify is like [Verify] for the directory's snapshot at the given ledger size.
+// Verify verifies that a quorum of regions has signed the checkpoint of the directory's snapshot at the given ledger
+// size; see [Verify].
 func (d *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
 	file, err := d.Open(size)
 	if err != nil {
@@ -109,8 +115,8 @@ func (d *Dir) Verify(ctx context.Context, size int64, client *certificate.Client
 	return errors.Join(err, file.Close())
 }
 
-// Feed completes an import: it reads all batches of hashes and entries that imp still needs from source, and then
-// finishes it.
+// Feed completes a snapshot import: it reads all batches of hashes and entries that imp still needs from source, and
+// then finishes it.
 func Feed(ctx context.Context, imp *fsm.Import, source fsm.BatchSource, progress fsm.Progress) error {
 	for {
 		want, more := imp.Next()

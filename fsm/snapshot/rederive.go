@@ -26,8 +26,8 @@ func (d *Dir) Rederive(
 	return fsm.Rederive(ctx, st, scratch, cfg, progress)
 }
 
-// importOldest imports the oldest snapshot that is compatible with the ledger in st into scratch, with the entries from
-// st. It does nothing if there is no such snapshot.
+// importOldest imports the oldest snapshot that belongs to the ledger in st into scratch, with the entries from st, as
+// the starting point of a replay. It does nothing if there is no such snapshot.
 func (d *Dir) importOldest(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) error {
