@@ -18,7 +18,7 @@ type Archive interface {
 	Tile(t tlog.Tile) ([]byte, error)
 }
 
-// Local returns the view without its archive.
+// Local returns the view without its archive, the backup from which it would otherwise read pruned entries and hashes.
 func (v View) Local() View { return View{Reader: v.Reader} }
 
 // prunedReader reads pruned entries and hashes from the stored edge and the archive. It lives for one call of a [View],
@@ -29,6 +29,7 @@ type prunedReader struct {
 	verifiedTiles map[tlog.Tile][]merkle.Hash
 }
 
+// newPrunedReader returns a reader for the pruned part of the ledger, as far as it is pruned now.
 func (v View) newPrunedReader() (*prunedReader, error) {
 	boundary, err := readPruneBoundary(v.Reader)
 	return &prunedReader{pruneBoundary: boundary, view: v, verifiedTiles: map[tlog.Tile][]merkle.Hash{}}, err
@@ -38,11 +39,12 @@ func (v View) newPrunedReader() (*prunedReader, error) {
 func (r *prunedReader) readHash(index int64) (merkle.Hash, error) {
 	level, n := tlog.SplitStoredHashIndex(index)
 
-	// This hash lies after the prune boundary, so the store should still have it.
+	// Only the hashes of entries before firstHash are pruned, so the store should still have this one.
 	if completingEntry(level, n) >= r.firstHash {
 		return merkle.Hash{}, corruptHashError(completingEntry(level, n), index, "missing")
 	}
 
+	// lowest is the first hash below this one on the tile's lowest level.
 	lowest := n << (level % TileHeight)
 	hashes, err := r.readHashTile(level/TileHeight, lowest/TileWidth)
 	if err != nil {
@@ -60,8 +62,8 @@ func hashInTile(tile []merkle.Hash, level int, n int64) merkle.Hash {
 }
 
 // readHashTile returns the hashes of a tile in the pruned part of the tree, the first firstHash entries. level counts
-// tiles, not tree levels. A partial tile comes from the stored edge. A full one is fetched from the archive and
-// verified.
+// tiles, not tree levels. The store keeps the partial tiles on the right edge of that part. A full tile is fetched from
+// the archive (the backup) and verified.
 func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, error) {
 	levelAbove := (level + 1) * TileHeight
 	if fullTiles := r.firstHash >> levelAbove; number == fullTiles {
@@ -96,9 +98,10 @@ func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, err
 	return hashes, nil
 }
 
-// readEntryTile fetches a tile of pruned entries from the archive, verifies it against the ledger's hashes, and returns
-// its [TileWidth] entries.
+// readEntryTile fetches a tile of pruned entries from the archive (the backup), verifies it against the ledger's
+// hashes, and returns its [TileWidth] entries.
 func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
+	// Level -1 denotes a tile of entries, each preceded by its length.
 	tile := tlog.Tile{H: TileHeight, L: -1, N: number, W: TileWidth}
 	data, err := r.fetchTile(tile)
 	if err != nil {
@@ -132,7 +135,8 @@ func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 	return entries, nil
 }
 
-// fetchTile returns an unverified tile from the archive. Any error is a [*PrunedError].
+// fetchTile returns an unverified tile from the archive, the backup that has the pruned part of the ledger. Any error
+// is a [*PrunedError], which includes the archive's error unless it simply lacks the tile.
 func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	if r.view.Archive == nil {
 		return nil, &PrunedError{First: r.firstEntry}
@@ -148,8 +152,8 @@ func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	return data, nil
 }
 
-// mismatchError returns the error for a tile from the archive that fails verification. It is not a [*Corruption],
-// because the store is not at fault.
+// mismatchError returns the error for a tile from the archive (the backup) that fails verification. It is not a
+// [*Corruption], because the store is not at fault.
 func (r *prunedReader) mismatchError(tile tlog.Tile) error {
 	return &PrunedError{First: r.firstEntry, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
 }

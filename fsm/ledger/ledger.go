@@ -48,11 +48,14 @@ type rightEdge struct {
 	hashByLevel [merkle.HeightMax + 1]merkle.Hash
 }
 
-// ReadHashes implements tlog.HashReader for the hashes that tlog needs to append an entry and to compute the root.
+// ReadHashes implements tlog.HashReader for the roots of the complete subtrees that form the tree, which are all that
+// tlog needs to append an entry and to compute the root.
 func (e *rightEdge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
 		level, n := tlog.SplitStoredHashIndex(index)
+
+		// The edge has a hash on each level whose bit is set in the size, and it is the last hash of that level.
 		if level > merkle.HeightMax || e.size>>uint(level)&1 == 0 || n != e.size>>uint(level)-1 {
 			return nil, fmt.Errorf("hash %d of level %d is not on the right edge of %d entries", n, level, e.size)
 		}
@@ -61,16 +64,16 @@ func (e *rightEdge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	return hashes, nil
 }
 
-// push advances the edge by one entry, given the hashes that its append stores. The last of them is the hash of the
-// largest subtree that the entry completes.
+// push advances the Merkle tree's right edge by one entry, given the hashes that its append stores. The last of them is
+// the hash of the largest subtree that the entry completes.
 func (e *rightEdge) push(stored []merkle.Hash) {
 	level := len(stored) - 1
 	e.hashByLevel[level] = stored[level]
 	e.size++
 }
 
-// Open reads the size and the right edge. It checks them against the last entry, and checks that nothing follows that
-// entry. If they do not match, the error is a *Corruption.
+// Open opens the stored ledger for appending. It reads the size and the Merkle tree's right edge, checks them against
+// the last entry, and checks that nothing follows that entry. If they do not match, the error is a *Corruption.
 func Open(r store.Reader) (*Log, error) {
 	view := View{Reader: r}
 	size, err := view.Size()
@@ -83,7 +86,8 @@ func Open(r store.Reader) (*Log, error) {
 		return nil, fmt.Errorf("opening the ledger: %w", err)
 	}
 
-	// Neither an entry nor a hash may follow the last entry.
+	// Neither an entry nor a hash may follow the last entry. During a snapshot import, the size can still be below the
+	// index of the first entry to store.
 	for _, surplus := range []struct {
 		part Part
 		key  []byte
@@ -103,15 +107,15 @@ func Open(r store.Reader) (*Log, error) {
 	return l, nil
 }
 
-// loadEdge initializes l from a stored ledger of the given size. It loads the right edge without the last entry, and
-// then adds that entry, which verifies the stored hashes that the entry completes.
+// loadEdge initializes l from a stored ledger of the given size. It loads the Merkle tree's right edge without the last
+// entry, and then adds that entry, which verifies the stored hashes that the entry completes.
 func (l *Log) loadEdge(view View, size int64) (err error) {
 	if l.firstEntry, err = view.First(); err != nil {
 		return err
 	}
 
-	// The ledger has no entry yet if it is empty, or if it is still receiving the leaf hashes that precede its first
-	// entry.
+	// The ledger has no entry yet if it is empty, or if a snapshot import is still receiving the leaf hashes that
+	// precede its first entry.
 	hasEntry := size > l.firstEntry
 	if hasEntry {
 		size--
@@ -155,6 +159,7 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	case index >= merkle.SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
 	case index < l.firstEntry:
+		// A ledger that starts from a snapshot takes only leaf hashes up to there; see [Log.AppendLeaf].
 		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w",
 			index, l.firstEntry, merkle.ErrOutOfRange)
 	}
@@ -165,8 +170,9 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	return index, nil
 }
 
-// AppendLeaf is like [Log.Append] but stores only the leaf hash of a pruned entry; see [Begin]. Once the ledger has
-// reached its first unpruned entry, it returns ErrOutOfRange.
+// AppendLeaf is like [Log.Append] but stores only an entry's leaf hash. A ledger that starts from a snapshot uses it
+// for the old entries that it does not need; see [Begin]. Once the ledger has reached its first entry to store, it
+// returns ErrOutOfRange.
 func (l *Log) AppendLeaf(kv KV, leaf merkle.Hash) error {
 	if l.edge.size >= l.firstEntry {
 		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, merkle.ErrOutOfRange)

@@ -44,8 +44,9 @@ type pruneBoundary struct {
 	edge       []merkle.Hash // [View.Edge] of the first firstHash entries
 }
 
-// validate returns ErrOutOfRange unless both indexes are in order and multiples of [TileWidth], and the edge has the
-// length that firstHash implies.
+// validate returns ErrOutOfRange unless the indexes from which a pruned ledger has hashes and entries are in order and
+// multiples of [TileWidth]. The edge, the hashes that stand for the tree before firstHash, must have the length that
+// this size implies.
 func (b *pruneBoundary) validate() error {
 	isOrdered := 0 <= b.firstHash && b.firstHash <= b.firstEntry && b.firstEntry <= merkle.SizeMax
 	isTileAligned := b.firstEntry%TileWidth == 0 && b.firstHash%TileWidth == 0
@@ -56,8 +57,8 @@ func (b *pruneBoundary) validate() error {
 	return nil
 }
 
-// readPruneBoundary reads the prune boundary from the store. It returns the zero value if nothing was pruned, and a
-// [*Corruption] if the record is malformed.
+// readPruneBoundary reads from which indexes the store has entries and hashes, and the right edge of the Merkle tree
+// before those hashes. It returns the zero value if nothing was pruned, and a [*Corruption] if the record is malformed.
 func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 	record, err := g.Get([]byte{prefixStart})
 	if errors.Is(err, store.ErrNotFound) {
@@ -82,8 +83,8 @@ func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 	return b, nil
 }
 
-// write validates the boundary, stores it in txn, and truncates the entries and hashes before it. It writes nothing if
-// no entry is pruned.
+// write validates and stores the indexes at which the pruned ledger starts, and deletes the entries and hashes before
+// them, in txn. It writes nothing if no entry is pruned.
 func (b *pruneBoundary) write(txn *store.Txn) error {
 	if err := b.validate(); err != nil || b.firstEntry == 0 {
 		return err
@@ -117,14 +118,15 @@ func NewPrunedError(g store.Getter) error {
 	return &PrunedError{First: boundary.firstEntry}
 }
 
-// First returns the index of the first entry that the store has. The archive does not count.
+// First returns the index of the first entry that the store has. Earlier ones are pruned, even if the archive (the
+// backup) still has them.
 func (v View) First() (int64, error) {
 	boundary, err := readPruneBoundary(v.Reader)
 	return boundary.firstEntry, err
 }
 
 // FirstHash returns the index of the first entry whose hashes the store has. Roots and consistency proofs at this size
-// or later do not need the archive.
+// or later do not need the archive (the backup).
 func (v View) FirstHash() (int64, error) {
 	boundary, err := readPruneBoundary(v.Reader)
 	return boundary.firstHash, err
@@ -139,7 +141,8 @@ func (v View) Edge(size int64) ([]merkle.Hash, error) {
 	return ReadEdge(v, size)
 }
 
-// ReadEdge is [View.Edge] for any source of stored hashes.
+// ReadEdge returns the right edge of the tree of the first size entries, from any source of stored hashes: the hashes
+// of its partial tiles, lowest level first.
 func ReadEdge(r tlog.HashReader, size int64) ([]merkle.Hash, error) {
 	var indexes []int64
 	for level := 0; size>>level > 0; level += TileHeight {
@@ -151,7 +154,8 @@ func ReadEdge(r tlog.HashReader, size int64) ([]merkle.Hash, error) {
 	return r.ReadHashes(indexes)
 }
 
-// edgeLength returns the number of hashes in [View.Edge].
+// edgeLength returns the number of hashes in the partial tiles of a tree of the given size, which form its right edge;
+// see [View.Edge].
 func edgeLength(size int64) (length int) {
 	for count := size; count > 0; count /= TileWidth {
 		length += int(count % TileWidth)
@@ -159,7 +163,8 @@ func edgeLength(size int64) (length int) {
 	return length
 }
 
-// partialTile returns the hashes of the edge's partial tile at the given tile level.
+// partialTile returns the hashes of the rightmost, partial tile at a tile level of the pruned part of the tree. They
+// are stored in b.edge.
 func (b *pruneBoundary) partialTile(level int) []merkle.Hash {
 	count := b.firstHash >> (level * TileHeight)
 
@@ -189,8 +194,8 @@ func subtreeIndexes(size int64) (indexes []int64) {
 	return indexes
 }
 
-// newRightEdge returns the right edge of a tree of the given size. hashes must be those at [subtreeIndexes] of that
-// size.
+// newRightEdge returns the right edge of a Merkle tree of the given size. hashes are the roots of the complete subtrees
+// that form it, in the order of [subtreeIndexes].
 func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
 	e := rightEdge{size: size}
 	for i, index := range subtreeIndexes(size) {
@@ -200,9 +205,10 @@ func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
 	return e
 }
 
-// Begin starts a pruned ledger in an empty store, from the [View.Edge] of firstHash entries. The caller continues with
-// [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted, because a later
-// root covers the edge and all leaves. If they are inconsistent, the error is ErrOutOfRange.
+// Begin starts a pruned ledger in an empty store, for a snapshot import. edge is the Merkle tree's right edge at
+// firstHash entries, and stands for all of them; see [View.Edge]. The caller continues with [Log.AppendLeaf] up to the
+// entry first, and then with [Log.Append]. The arguments may be untrusted, because a later root covers the edge and all
+// leaves. If they are inconsistent, the error is ErrOutOfRange.
 func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
 	boundary := pruneBoundary{firstEntry: first, firstHash: firstHash, edge: edge}
 	if err := boundary.write(txn); err != nil {
@@ -227,6 +233,8 @@ func (v View) Prune(txn *store.Txn, firstHash, first int64) error {
 	if err := v.checkHasSize(boundary.firstEntry + 1); err != nil {
 		return fmt.Errorf("pruning: %w", err)
 	}
+
+	// Keep the right edge of the deleted part of the tree, which every later root and proof needs.
 	if boundary.edge, err = v.Edge(boundary.firstHash); err != nil {
 		return fmt.Errorf("pruning: %w", err)
 	}

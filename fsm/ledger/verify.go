@@ -45,7 +45,8 @@ func corruptHashError(entryIndex, storedIndex int64, detail string) error {
 }
 
 // Verify recomputes all stored hashes from the entries and compares them. It returns a *Corruption for the first part
-// that is missing, different or surplus. Where entries are pruned, it begins at their leaf hashes. It reads no archive.
+// that is missing, different or surplus. Where entries are pruned, it begins at their leaf hashes. It reads only the
+// store, not the backup.
 //
 // Verify calls visit with each entry in order, and stops if visit returns an error. The entry is valid until visit
 // returns. It calls progress periodically, and at the end. Both functions may be nil.
@@ -72,6 +73,7 @@ func (v View) Verify(
 		return missingEntryError(boundary.firstEntry)
 	}
 
+	// verified is the right edge of the tree so far. It starts where the stored hashes do.
 	verified := boundary.prunedTreeEdge()
 	if err := v.verifyLeavesUpTo(ctx, &verified, boundary.firstEntry); err != nil {
 		return err
@@ -110,6 +112,7 @@ func (v View) Verify(
 func (v View) scanConsecutive(prefix byte, part Part, first, end int64, visit func(n int64, value []byte) error) error {
 	n := first
 	corrupt := func(detail string) error {
+		// Report a hash under the entry whose append stored it.
 		if part == PartHash {
 			return corruptHashError(completingEntry(tlog.SplitStoredHashIndex(n)), n, detail)
 		}
@@ -129,7 +132,8 @@ func (v View) scanConsecutive(prefix byte, part Part, first, end int64, visit fu
 	return err
 }
 
-// verifyNextEntry is like [View.verifyNextLeaf] but takes the entry that follows e, and also checks its size.
+// verifyNextEntry checks the size of an entry, and the hashes that were stored when it was appended. e is the Merkle
+// tree's right edge before the entry, and is advanced if they match.
 func (v View) verifyNextEntry(e *rightEdge, entry []byte) error {
 	if len(entry) > merkle.EntryBytesMax {
 		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes exceeds the limit of %d",
@@ -139,8 +143,8 @@ func (v View) verifyNextEntry(e *rightEdge, entry []byte) error {
 	return v.verifyNextLeaf(e, merkle.LeafHash(entry))
 }
 
-// verifyLeavesUpTo advances e to the given size over the stored leaf hashes, and verifies the stored hashes above them.
-// It is for pruned entries, of which only the hashes remain.
+// verifyLeavesUpTo advances e, the Merkle tree's right edge, to the given size over the stored leaf hashes, and
+// verifies the stored hashes above them. It is for pruned entries, of which only the hashes remain.
 func (v View) verifyLeavesUpTo(ctx context.Context, e *rightEdge, size int64) error {
 	for e.size < size {
 		if err := ctx.Err(); err != nil {
@@ -158,8 +162,9 @@ func (v View) verifyLeavesUpTo(ctx context.Context, e *rightEdge, size int64) er
 	return nil
 }
 
-// verifyNextLeaf recomputes the hashes that are stored when leaf is appended after e, and compares them with those in
-// the store. If they match, it advances e by that leaf. Otherwise it returns a [*Corruption].
+// verifyNextLeaf recomputes the hashes that are stored when leaf is appended to the tree with the right edge e, and
+// compares them with those in the store. If they match, it advances e by that leaf. Otherwise it returns a
+// [*Corruption].
 func (v View) verifyNextLeaf(e *rightEdge, leaf merkle.Hash) error {
 	stored, err := tlog.StoredHashesForRecordHash(e.size, leaf, e)
 	if err != nil {

@@ -55,7 +55,7 @@ func (v View) checkHasSize(size int64) error {
 	return nil
 }
 
-// Entry returns the entry at index. If it is pruned, Entry reads it from the archive.
+// Entry returns the entry at index. If it is pruned, Entry reads it from the archive (the backup), if there is one.
 func (v View) Entry(index int64) ([]byte, error) {
 	entry, err := ReadEntry(v.Reader, index)
 	if v.Archive == nil || !errors.Is(err, merkle.ErrPruned) {
@@ -72,8 +72,8 @@ func (v View) Entry(index int64) ([]byte, error) {
 	return entry, nil
 }
 
-// ReadEntry returns the entry at index from g, without using an archive. If g is a *store.Txn, it also finds the
-// uncommitted entries that were appended through it.
+// ReadEntry returns the entry at index from g, without falling back to the backup if it is pruned. If g is a
+// *store.Txn, it also finds the uncommitted entries that were appended through it.
 func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if index < 0 {
 		return nil, fmt.Errorf("entry %d: %w", index, merkle.ErrOutOfRange)
@@ -133,8 +133,9 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	return entries, nil
 }
 
-// VisitEntries visits the entries from ≤ index < to, in the archive and then in the store, until visit returns false.
-// The range must be in the ledger and not empty. The bytes of an entry are only valid during its visit.
+// VisitEntries visits the entries from ≤ index < to, until visit returns false. It reads pruned ones from the archive
+// (the backup), and the rest from the store. The range must be in the ledger and not empty. The bytes of an entry are
+// only valid during its visit.
 func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error {
 	pruned, err := v.newPrunedReader()
 	if err != nil {
@@ -157,8 +158,8 @@ func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error 
 	return v.visitStoredEntries(from, to, visit)
 }
 
-// visitStoredEntries is [View.VisitEntries] for a range that is not pruned. It returns a [*Corruption] if an entry is
-// missing.
+// visitStoredEntries visits the entries from ≤ index < to, none of which may be pruned, until visit returns false. It
+// returns a [*Corruption] if an entry is missing.
 func (v View) visitStoredEntries(from, to int64, visit func(entry []byte) bool) error {
 	lower := appendNumberKey(nil, prefixEntry, from)
 	upper := appendNumberKey(nil, prefixEntry, to)
@@ -266,6 +267,7 @@ func (v View) Tile(t tlog.Tile) ([]byte, error) {
 		return nil, err
 	}
 
+	// The tile's hashes, or entries, must all exist on its lowest tree level.
 	first := t.N << uint(t.H)
 	if first+int64(t.W) > size>>uint(t.H*level) {
 		return nil, fmt.Errorf("tile %s of %d entries: %w", t.Path(), size, merkle.ErrOutOfRange)
@@ -286,6 +288,8 @@ func isValidTile(t tlog.Tile) bool {
 	if t.H < 1 || t.H > tileHeightMax {
 		return false
 	}
+
+	// Level -1 denotes a tile of entries instead of hashes.
 	if t.L == -1 && t.H != TileHeight {
 		return false
 	}
@@ -321,8 +325,8 @@ func (v View) encodeEntryTile(from, to int64) ([]byte, error) {
 	return b, nil
 }
 
-// ReadHashes implements tlog.HashReader over the stored hashes. It recovers pruned hashes from the stored edge or the
-// archive.
+// ReadHashes implements tlog.HashReader over the stored hashes. It recovers a pruned hash from the right edge of the
+// pruned part, which stays in the store, or from the archive (the backup).
 func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	var pruned *prunedReader
 	hashes := make([]merkle.Hash, len(indexes))
@@ -355,8 +359,8 @@ func (v View) readHash(index int64) (merkle.Hash, error) {
 	return hashes[0], nil
 }
 
-// readUnprunedHash is like [View.readHash] but reads only from the store. If the hash is pruned, the error matches
-// [merkle.ErrPruned].
+// readUnprunedHash returns the hash at one of tlog's stored hash indexes, from the store only. If the hash is pruned,
+// the error matches [merkle.ErrPruned]. If it is missing or malformed, the error is a [*Corruption].
 func (v View) readUnprunedHash(index int64) (merkle.Hash, error) {
 	b, err := v.Get(appendNumberKey(nil, prefixHash, index))
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
