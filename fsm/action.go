@@ -48,12 +48,14 @@ type parsedAction struct {
 	generation string // of region.reopen
 }
 
-// changesRegion reports whether the action is one that the region's recovery key may sign.
+// changesRegion reports whether the action changes the federation document, or the region's voters, rules or children.
+// The region's recovery key may sign only such actions.
 func (a *parsedAction) changesRegion() bool {
 	return action.ChangesRegion(a.name, a.registry.VoterOp())
 }
 
-// needsOperatorQuorum reports whether the action requires the signatures of operators_needed operators.
+// needsOperatorQuorum reports whether one operator's signature is not enough for the action: as many must sign it as
+// the region's operators_needed setting says.
 func (a *parsedAction) needsOperatorQuorum() bool {
 	return action.NeedsOperatorQuorum(a.name, a.registry.VoterOp())
 }
@@ -62,7 +64,7 @@ func (a *parsedAction) needsOperatorQuorum() bool {
 type handler struct {
 	// read parses payload.data without looking at the state. It reports errors with [pci.Object.Failf].
 	read func(*parsedAction, *pci.Object)
-	// apply writes the action's changes to scratch, after [Machine.authorizeAndExecute] has checked its sender.
+	// apply writes the action's changes to actionTxn, after [Machine.authorizeAndExecute] has checked its sender.
 	apply func(*Machine, *evaluation) error
 }
 
@@ -122,8 +124,8 @@ func handlerOf(name string) handler {
 	}
 }
 
-// read parses and validates the envelope's payload.data into a, without reading the state. This completes the SCHEMA
-// gate, whose first half checked the envelope itself.
+// read parses and validates the envelope's payload.data into a, without reading the state. The envelope's own fields
+// were validated when it was decoded. region is this region's name, and hasMarket says whether it has a compute market.
 func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) error {
 	info := action.Of(env.Payload.Action)
 	*a = parsedAction{reader: a.reader, name: env.Payload.Action, allowedSenders: info.Senders}
@@ -146,12 +148,13 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	}
 	a.step.Agent = env.Sender.AgentID
 
+	// An action that does not build on a session step must name this region, and leave state_hash empty.
 	if !info.BuildsOnHead {
 		entry.CheckStandalone(data, env, region)
 		return data.Done()
 	}
 
-	// Only a transition that opens its session must specify the region: see [Machine.checkTip].
+	// data.region is optional here. [Machine.checkTip] requires it if the transition opens its session.
 	a.hasRegion = a.name == action.SessionTransition && data.Has("region")
 	if a.hasRegion {
 		entry.CheckRegion(data, region)
@@ -164,7 +167,8 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 			a.call.Needs.Kind, noMarketMessage(region))
 	}
 
-	// An empty state_hash leaves the zero hash, which matches no tip.
+	// state_hash is the digest of the step that this one extends. An empty one leaves the zero hash, which matches no
+	// step.
 	if head, err := session.ParseHash(env.Payload.StateHash); err == nil {
 		a.step.StateHash = head
 	}
@@ -189,15 +193,16 @@ func (m *Machine) endApproval(eval *evaluation) error {
 	return approvals.End(m.exec(), &eval.sender.Sender, &eval.act.approval, &eval.out.Details)
 }
 
-// applySessionStep is the handler of all session.* actions. It completes the step with the log time and the proof's
-// digest, which becomes the new head, and applies it.
+// applySessionStep is the handler of all session.* actions. It completes the step with the entry's log time and the
+// proof's digest, by which later steps reference it, and applies it.
 func (m *Machine) applySessionStep(eval *evaluation) error {
 	eval.act.step.TimeMillis = eval.now.Log
 	eval.act.step.Digest = eval.env.Digest()
 	return m.openOrExtendSession(eval)
 }
 
-// readOpen parses payload.data of session.open.
+// readOpen parses payload.data of session.open, which creates a session's first step. The optional data.agents lists
+// other agents that may add steps. Errors are recorded in data.
 func (a *parsedAction) readOpen(data *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = entry.ReadSessionID(data)
@@ -226,7 +231,8 @@ func (a *parsedAction) readOpen(data *pci.Object) {
 	a.step.Agents = agents
 }
 
-// readStep parses payload.data of a transition, branch, merge or rollback.
+// readStep parses payload.data of a step that extends a session: a transition, branch, merge or rollback. A session's
+// steps form a DAG, whose tips are the steps that it can continue from. Errors are recorded in data.
 func (a *parsedAction) readStep(data *pci.Object) {
 	a.step.Session = entry.ReadSessionID(data)
 	switch a.name {
@@ -259,7 +265,8 @@ func (a *parsedAction) readStep(data *pci.Object) {
 	}
 }
 
-// readHashes parses the field name as a list of at most countMax distinct session heads.
+// readHashes parses the field name as a list of at most countMax distinct hashes of session steps. Errors are recorded
+// in data.
 func readHashes(data *pci.Object, name string, countMax int) []session.Hash {
 	var hashes []session.Hash
 	for _, text := range data.Texts(name, countMax, 64) {
@@ -276,7 +283,8 @@ func readHashes(data *pci.Object, name string, countMax int) []session.Hash {
 	return hashes
 }
 
-// readTargetState parses data.to. The default is computing, which makes the transition a tool call.
+// readTargetState parses data.to, the session state that a transition moves to. The default is computing, which makes
+// the transition a tool call. Errors are recorded in data.
 func readTargetState(data *pci.Object) session.State {
 	if !data.Has("to") {
 		return session.Computing
@@ -290,8 +298,9 @@ func readTargetState(data *pci.Object) session.State {
 	return to
 }
 
-// readPreviousResult parses data.previous, the result of the session's running call. The result must be compatible with
-// the target state to.
+// readPreviousResult parses data.previous, in which a transition reports the result of the session's running tool call.
+// With that result, the session must be able to move from computing to the target state to. Errors are recorded in
+// data.
 func readPreviousResult(data *pci.Object, to session.State) session.Result {
 	if !data.Has("previous") {
 		return session.NotReported
@@ -306,7 +315,8 @@ func readPreviousResult(data *pci.Object, to session.State) session.Result {
 	return previous
 }
 
-// readTransition parses the fields that are specific to session.transition, including the tool call.
+// readTransition parses the fields that are specific to session.transition, including the tool call. Errors are
+// recorded in data.
 func (a *parsedAction) readTransition(data *pci.Object) {
 	a.step.To = readTargetState(data)
 	a.step.Previous = readPreviousResult(data, a.step.To)

@@ -28,8 +28,9 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	return m.exchange.Apply(m.exec(), &eval.sender.Sender, eval.act.trade, &eval.out.Details)
 }
 
-// checkLicenses is the license gate. It releases the reservations of the tips that a step replaces, and then reserves
-// the units that the step requires, so a call can reuse the units of its predecessor. A denial undoes both.
+// checkLicenses denies a session step if its agent's owner has too few free licensed units of the resources that the
+// step requires. A step keeps its units reserved until a later step replaces it. The reservations of the steps that
+// this one replaces are released first, so a call can reuse the units of its predecessor. A denial undoes both changes.
 func (m *Machine) checkLicenses(eval *evaluation) error {
 	step := &eval.act.step
 	if err := m.exchange.EndReservations(m.exec(), step); err != nil {
@@ -50,8 +51,8 @@ func (m *Machine) checkLicenses(eval *evaluation) error {
 	return nil
 }
 
-// requiredResources returns the resources that a step must reserve: the one that its sender signed, and the one that
-// the constitution declares for its tool.
+// requiredResources returns the market resources that a session step must reserve: the one that its sender signed, and
+// the one that the constitution (the federation's policy) declares for its tool.
 func (m *Machine) requiredResources(act *parsedAction) (required []effect.Resource) {
 	signed := act.call.Needs
 	var declared effect.Resource
@@ -71,7 +72,7 @@ func (m *Machine) requiredResources(act *parsedAction) (required []effect.Resour
 	return required
 }
 
-// activateMarketRules applies the market rules of the document that has just become active.
+// activateMarketRules applies the market rules of the federation document that has just become active.
 func (m *Machine) activateMarketRules() error {
 	if err := m.exchange.Adopt(m.exec()); err != nil {
 		return fmt.Errorf("activate market rules: %w", err)
@@ -81,7 +82,8 @@ func (m *Machine) activateMarketRules() error {
 	return nil
 }
 
-// settleMarketIfDue calls [Machine.settleMarket] if a market epoch has ended.
+// settleMarketIfDue settles the compute market if one of its epochs (accounting periods) has ended. The machine has no
+// timer, so it checks this for each admitted proof.
 func (m *Machine) settleMarketIfDue() error {
 	if due, err := m.exchange.Due(m.exec()); err != nil || !due {
 		return err
@@ -91,8 +93,8 @@ func (m *Machine) settleMarketIfDue() error {
 
 func epochKey(number int64) []byte { return kv.Numbered(keyEpoch, number) }
 
-// settleMarket settles all market epochs that have ended, appends one entry for them, and indexes that entry by the
-// number of the last epoch.
+// settleMarket settles all epochs (accounting periods) of the compute market that have ended, appends one ledger entry
+// for them, and indexes that entry by the number of the last epoch.
 func (m *Machine) settleMarket() error {
 	ex := m.exec()
 	m.enterLayer(LayerMarket)
@@ -108,8 +110,8 @@ func (m *Machine) settleMarket() error {
 	return m.appendSystemEntry(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})
 }
 
-// replayEpoch replays an entry that settled the market. It returns [ErrDiverged] unless an epoch is due at the entry's
-// log time.
+// replayEpoch replays a ledger entry that settled an epoch (accounting period) of the compute market. It returns
+// [ErrDiverged] unless an epoch has ended by the entry's time.
 func (m *Machine) replayEpoch(e *entry.Entry) error {
 	if m.region == nil {
 		return fmt.Errorf("%w: the entry settles an epoch before genesis", ErrDiverged)
@@ -128,8 +130,8 @@ func (m *Machine) replayEpoch(e *entry.Entry) error {
 	return m.settleMarket()
 }
 
-// checkMarket is the stage of [Check] that audits the market's records, and compares the epoch index with the ledger.
-// It passes if the region has no market.
+// checkMarket is the stage of [Check] that audits the compute market's records, and compares the index of settled
+// epochs with the ledger. It passes if the region has no market.
 func (m *Machine) checkMarket(ctx context.Context, view *View) error {
 	rules, err := view.marketRules()
 	if errors.Is(err, ErrNotFound) {
@@ -156,7 +158,8 @@ func (m *Machine) checkMarket(ctx context.Context, view *View) error {
 		return err
 	})
 
-	// The scan skips entries before the horizon. If it found none, the last settlement may be among those.
+	// The scan skips entries before the horizon, which may be pruned. If it found no later one, the last settlement may
+	// be among those.
 	allExpired := lastRecorded == 0 && view.Horizon() > 0
 	if err == nil && !allExpired && lastRecorded != lastSettled {
 		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",

@@ -21,8 +21,8 @@ func (a *parsedAction) readForget(data *pci.Object) { a.forgetID = memory.ReadID
 
 func (a *parsedAction) readErase(data *pci.Object) { a.erasure = entry.ReadErasure(data) }
 
-// storeMemory is the handler of memory.store. It applies the rules last, so that nobody is asked to approve a memory
-// that cannot be stored.
+// storeMemory is the handler of memory.store, which records a note that agents can recall later. It applies the
+// policy's rules last, so that nobody is asked to approve a memory that cannot be stored.
 func (m *Machine) storeMemory(eval *evaluation) error {
 	if err := memories.Store(m.exec(), &eval.sender.Agent, eval.env.Digest(), &eval.act.memory); err != nil {
 		return err
@@ -30,17 +30,18 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	return m.checkMemoryRules(eval)
 }
 
-// checkMemoryRules applies the policy's rules to a memory.store, and denies it if they forbid it or it lacks a required
-// approval. Only a signed approval of exactly this memory counts. As in [Machine.checkFate], an approval that the proof
-// references must be valid even if no rule requires one, and is spent.
+// checkMemoryRules applies the policy's rules to a memory.store proof, which saves a note for later sessions, and
+// denies it if they forbid it or it lacks a required approval. Only a signed approval of exactly this memory counts. As
+// in [Machine.checkFate], an approval that the proof references must be valid even if no rule requires one, and is used
+// up.
 func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
 	verdict := call.ApplyRules(m.policy.effective.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
 	eval.forbidden = call.Forbidden
 
-	// While the circuit breaker is open, every memory requires approval: it could carry whatever misled the agent into
-	// later sessions.
+	// The agent's circuit breaker opens after repeated violations. Every memory then requires approval, because it
+	// could carry whatever misled the agent into later sessions.
 	if eval.agentState.BreakerOpen() && verdict != effect.Deny {
 		call.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
@@ -56,13 +57,15 @@ func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	case !call.Approval.Given:
 		return nil
 	case call.Approval.Call != *call.Request:
+		// The approval is for something other than this memory.
 		return module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
 	}
 	return approvals.Spend(m.exec(), eval.approvalAttempt())
 }
 
-// forgetMemory is the handler of memory.forget. It records the oldest erased memory in the outcome, so that a backup
-// can tell from the entries alone which attachments to erase.
+// forgetMemory is the handler of memory.forget, which erases a note that an agent has stored. It records the oldest
+// erased memory in the outcome, so that a backup can tell from the entries alone which attachments (off-ledger texts)
+// to erase.
 func (m *Machine) forgetMemory(eval *evaluation) (err error) {
 	eval.out.Record, err = memories.Forget(m.exec(), &eval.sender.Sender, eval.act.forgetID)
 	return err

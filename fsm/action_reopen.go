@@ -14,8 +14,9 @@ func (m *Machine) reopenRegion(eval *evaluation) error {
 	return documents.Reopen(m.exec(), eval.act.generation)
 }
 
-// checkOperatorsOnly denies proofs from anyone but operators while a recovered region waits for region.reopen. The lost
-// entries may have revoked that sender's access. A denied proof can be resubmitted later.
+// checkOperatorsOnly denies proofs from anyone but operators after a disaster recovery, until an operator reopens the
+// region with region.reopen. The recovery may have lost entries that revoked the sender's access. A denied proof can be
+// resubmitted later.
 func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 	if m.isOpenToAll {
 		return nil
@@ -26,6 +27,7 @@ func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 		return err
 	}
 	if !recovery.OperatorsOnly {
+		// Cache the result, which only another recovery can change.
 		m.isOpenToAll = true
 		return nil
 	}
@@ -35,8 +37,9 @@ func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 		return nil
 	}
 
-	// A recovery closes all invitations with a use count, so an open one was issued afterward. Accept it, so that an
-	// operator who has lost a login can get another. A reusable invitation may have been revoked in a lost entry.
+	// The proof redeems an invitation. A recovery closes all invitations with a use count, so an open one was issued
+	// afterward. Accept it, so that an operator who has lost a login can get another. A reusable invitation stays open,
+	// and may have been revoked in a lost entry.
 	if eval.act.allowedSenders == action.Invitations {
 		invitation, err := registry.FindGrant(m.exec(), eval.env, action.Invitations)
 		if err != nil || !invitation.Grant.Reusable {

@@ -14,8 +14,9 @@ import (
 // restrictions. Other regions replay the change like any entry. The policy hash does not cover the layer: the region
 // applies it regardless of what a proof references.
 
-// replaceRegionRules is the handler of region.rules. The new layer applies from the next entry on. The proof must
-// reference the active document and the layer that it replaces.
+// replaceRegionRules is the handler of region.rules, which replaces the rules that this region adds to the federation's
+// policy. They apply from the next entry on. The proof must reference the active federation document and the rules that
+// it replaces.
 func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	next := eval.act.rules
 	old := m.policy.regionRules
@@ -23,8 +24,9 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesChanged)
 	}
 
-	// An agent's machine sees only the latest proof, and orders two proofs by document and then by timestamp, so
-	// timestamps must increase. A counter would not work, because a restore would set it back.
+	// An agent's machine receives only the latest region.rules proof, and tells whether it is newer than its own by
+	// federation document and then by timestamp. Timestamps must therefore increase. A counter would not work, because
+	// restoring a backup would set it back.
 	if old != nil && old.Document == next.Document && eval.env.TimestampMicros() <= old.Proof.TimestampMicros() {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesOlder)
 	}
@@ -35,8 +37,8 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	return m.loadPolicy() // this cannot be rolled back, but no later gate can deny the proof
 }
 
-// loadPolicy combines the active constitution with the region's stored layer of rules, and publishes the result as the
-// active policy.
+// loadPolicy combines the constitution (the federation's rules) with the region's own layer of rules, and publishes the
+// result as the active policy. The layer is stored as the operator's signed proof that set it.
 func (m *Machine) loadPolicy() error {
 	policy := &activeDocument{
 		digest:     m.doc.Digest(),
@@ -67,7 +69,8 @@ func (m *Machine) loadPolicy() error {
 	return nil
 }
 
-// RegionRules returns the region's own layer, or nil if it has never had one. The caller must not change it.
+// RegionRules returns the rules that the region adds to the federation's policy, or nil if it has never had any. The
+// caller must not change them.
 func (v *View) RegionRules() *entry.RegionRules {
 	if v.doc == nil {
 		return nil

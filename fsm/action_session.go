@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// checkTip loads the proof's session into eval, and denies a step that does not extend one of its tips. It passes
-// proofs without a session.
+// checkTip loads the proof's session into eval, and denies a step unless its parent (payload.state_hash) is a tip: one
+// of the steps that the session can continue from. It passes proofs without a session.
 //
-// It runs before all gates that create an entry or count against the agent. If one step of a presigned chain is denied,
-// the steps after it therefore leave no trace.
+// It runs before all checks whose denials create an entry or count against the agent. An agent may sign a chain of
+// steps in advance, and if one is denied, the steps after it therefore leave no trace.
 func (m *Machine) checkTip(eval *evaluation) (err error) {
 	step := &eval.act.step
 	if step.Session == "" {
@@ -23,6 +23,8 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	}
 
 	eval.session, eval.latestIndex, err = m.lookupSession(step.Session)
+
+	// session.open has no parent step.
 	if err != nil || step.Type == session.Genesis {
 		return err
 	}
@@ -32,7 +34,8 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 			return module.Deny(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 		}
 
-		// Otherwise anyone could replay the session in another region that accepts the agent's key.
+		// All regions share the federation document. Without the region's name, anyone could replay the session in
+		// another region that accepts the agent's key.
 		if !eval.act.hasRegion {
 			return pci.Rejectf(pci.RejectSchema,
 				`data.region is required in the proof that opens a session: add "region": %q`, m.cfg.Region)
@@ -54,8 +57,9 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	return nil
 }
 
-// openOrExtendSession opens a session or adds a step to one. It runs the FATE, session, budget and license gates in
-// that order, and stages the session's new record for the entry. [Machine.checkTip] must have passed.
+// openOrExtendSession opens a session or adds a step to one. It checks, in order, the policy's rules (FATE), the
+// session's state machine, its call budget and the market licenses. It then stages the session's new record, which is
+// written with the ledger entry. [Machine.checkTip] must have loaded the session into eval.
 func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	step := &eval.act.step
 	step.Index = m.log.Size()
@@ -73,6 +77,8 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	if err := current.CheckRole(step.Agent); err != nil {
 		return err
 	}
+
+	// A merge may combine only tips, the steps that the session can continue from.
 	if err := current.CheckHeads(step); err != nil {
 		return err
 	}
@@ -98,6 +104,8 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	if eval.act.isCall() {
 		rec.Calls++
 	}
+
+	// The NTU is the session's running summary of successes and failures.
 	if err := m.updateSessionNTU(eval, rec); err != nil {
 		return err
 	}
@@ -106,8 +114,8 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	return accounting.AddSpent(m.exec(), &eval.sender.Agent, step.Session, eval.act.call.Spent)
 }
 
-// computeNextSession is the session gate. It returns the session as it would be after the proof's step, or denies an
-// invalid step. For a rollback, it first looks up the ancestor's state.
+// computeNextSession returns the session as it would be after the proof's step, or denies a step that the session's
+// state machine does not allow. A rollback returns to the state of an earlier step, which it looks up first.
 func (m *Machine) computeNextSession(eval *evaluation) (_ *session.Session, err error) {
 	defer m.leaveLayer(m.enterLayer(LayerSession))
 	step := &eval.act.step
@@ -121,8 +129,8 @@ func (m *Machine) computeNextSession(eval *evaluation) (_ *session.Session, err 
 
 // openSession applies session.open, and denies it if the session already exists.
 func (m *Machine) openSession(eval *evaluation) error {
-	// The first proof references the federation document, and every later one references an earlier proof. No step of a
-	// session can therefore be replayed in another federation.
+	// A session's first proof references the federation document by its digest, and every later one references an
+	// earlier proof. No step of a session can therefore be replayed in another federation.
 	if eval.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
 		return module.Deny(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
 	}
@@ -136,7 +144,8 @@ func (m *Machine) openSession(eval *evaluation) error {
 	return nil
 }
 
-// newSession returns the record of a new session. tier may be nil.
+// newSession returns the record of a new session. tier is the requested size of its call budget, or nil for the
+// default.
 func (m *Machine) newSession(opened session.Session, tier *budget.Tier) *sessionRecord {
 	// The strings are slices of the envelope. Copy them, or the cached record would keep the whole envelope in memory.
 	opened.ID = strings.Clone(opened.ID)

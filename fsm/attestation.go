@@ -17,33 +17,38 @@ import (
 // independently of the others.
 const attestationVersion = 1
 
-// EncodeVote returns the [attestation.VoteCommand] for another region's signed checkpoint, under a version of the
-// federation document. proof shows that the checkpoint extends the region's lock.
+// EncodeVote returns the Raft command that records this region's vote for note, a signed checkpoint of the region
+// origin. document is the version of the federation document. proof shows that the checkpoint extends this region's
+// lock: the size and root of that ledger that it last committed to.
 func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
 	return encodeAttestation(kindVote, &attestation.VoteCommand{
 		Origin: origin, Document: document, Note: note, Proof: proof,
 	})
 }
 
-// EncodeCertify returns the [attestation.CertifyCommand] for one of this region's seals. The caller must have verified
-// the note.
+// EncodeCertify returns the Raft command that records note as the certificate (the checkpoint signed by a quorum of
+// regions) of this region's seal with the given number. The caller must have verified the note.
 func EncodeCertify(number int64, note []byte) []byte {
 	return encodeAttestation(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
 }
 
-// EncodeEvidence returns the [attestation.EvidenceCommand] against a region.
+// EncodeEvidence returns the Raft command that records evidence that the region origin has signed contradicting
+// checkpoints.
 func EncodeEvidence(origin string, evidence []byte) []byte {
 	return encodeAttestation(kindEvidence, &attestation.EvidenceCommand{Origin: origin, Evidence: evidence})
 }
 
-// EncodeTakeLocks returns the [attestation.HandoverCommand] under the active version of the federation document.
+// EncodeTakeLocks returns the Raft command by which the region, after a change of the federation document, takes over
+// the locks that a quorum of regions has reported. A lock is the size and root of a ledger that a region has committed
+// to. document is the active version, and pending lists the regions whose locks it cannot take over yet.
 func EncodeTakeLocks(document int64, moves []attestation.LockMove, pending ...string) []byte {
 	return encodeAttestation(kindLocks, &attestation.HandoverCommand{
 		Document: document, Moves: moves, Pending: pending,
 	})
 }
 
-// EncodeAdvanceLock returns the [attestation.AdvanceCommand] under the active version of the federation document.
+// EncodeAdvanceLock returns the Raft command that advances a lock, the size and root of another region's ledger that
+// this region has committed to, to a certified checkpoint. document is the active version of the federation document.
 func EncodeAdvanceLock(document int64, move attestation.LockMove) []byte {
 	return encodeAttestation(kindAdvance, &attestation.AdvanceCommand{Document: document, Move: move})
 }
@@ -52,8 +57,8 @@ func encodeAttestation(kind uint8, cmd attestation.Command) []byte {
 	return encodeCommand(command{Kind: kind, Payload: append([]byte{attestationVersion}, kv.MustMarshal(cmd)...)})
 }
 
-// decodeAttestation decodes the payload of an attestation command. It returns [ErrStop] if the payload is malformed or
-// has an unknown version.
+// decodeAttestation decodes the payload of an attestation command, one of the Raft commands by which regions cosign
+// each other's checkpoints. It returns [ErrStop] if the payload is malformed or has an unknown version.
 func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) {
 	if len(payload) == 0 {
 		return nil, fmt.Errorf("%w: empty attestation command", ErrStop)
@@ -83,7 +88,8 @@ func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) 
 	return cmd, nil
 }
 
-// applyAttestation applies an attestation command. If the command records a new certificate, it saves that fact for
+// applyAttestation applies a command that records a vote, certificate, lock or evidence, by which regions cosign each
+// other's checkpoints. If it records a new certificate of this region's ledger, it saves that fact for
 // [Machine.publishCertified], which runs after the commit.
 func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result, error) {
 	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, SealAt: m.sealAt}
@@ -93,14 +99,17 @@ func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result
 	}
 
 	if res.Kind == attestation.KindCertificate && res.Accepted() && !res.Repeated {
+		// A certificate also covers all earlier checkpoints, which are numbered from 0.
 		m.newlyCertified = res.Number + 1
 	}
 	return res, nil
 }
 
-// updateLocksForDocument updates the region's locks and evidence before the document next becomes active. Outside a
-// replay, it also passes on the region's latest seal, which goes into its next lock report.
+// updateLocksForDocument prepares the attestation records for the federation document next, before it becomes active.
+// They include the region's locks: for each other region's ledger, the size and root that this one has committed to.
 func (m *Machine) updateLocksForDocument(next *federation.Document) (err error) {
+	// After the change, the region reports its locks and its own latest checkpoint to the others. Only its voters do
+	// that, so a replica that replays the ledger needs no checkpoint.
 	var latest *entry.Seal
 	if !m.replaying && m.meta.Seals > 0 {
 		if latest, err = m.sealAt(m.meta.Seals - 1); err != nil {
@@ -114,6 +123,8 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 	a.confirmation = attestation.ReadConfirmation(data)
 }
 
+// confirmCheckpoint is the handler of region.confirm, by which operators vouch for another region's checkpoint that
+// this region cannot verify by itself.
 func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 	return attestation.Confirm(m.exec(), &eval.act.confirmation, m.replaying)
 }

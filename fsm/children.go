@@ -18,10 +18,14 @@ func (m *Machine) removeChild(eval *evaluation) error {
 	return children.Remove(m.exec(), m.registry, &eval.act.child)
 }
 
+// adoptChildDocument is the handler of child.adopt, which updates this region's copy of a child federation's federation
+// document.
 func (m *Machine) adoptChildDocument(eval *evaluation) error {
 	return children.Adopt(m.exec(), m.registry, eval.sender.child, &eval.act.child)
 }
 
+// anchorChild is the handler of child.anchor, which records a certified checkpoint of a child federation's ledger in
+// this one.
 func (m *Machine) anchorChild(eval *evaluation) error {
 	return children.ApplyAnchor(m.exec(), eval.sender.child, &eval.act.child)
 }

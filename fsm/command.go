@@ -52,8 +52,8 @@ func (c *Command) decodeProof(i int, canonical []byte) (*pci.Envelope, error) {
 	return pci.DecodeShared(canonical)
 }
 
-// DecodeProofs decodes a command's proofs for [Command.Decoded]. It returns nil if anything is invalid, which
-// [Machine.Apply] then reports.
+// DecodeProofs decodes a command's proofs for [Command.Decoded], so that this work can be done before the command is
+// applied. It returns nil if anything is invalid, which [Machine.Apply] then reports.
 func DecodeProofs(data []byte) []*pci.Envelope {
 	cmd, err := decodeCommand(data)
 	if err != nil {
@@ -114,8 +114,9 @@ func encodeCommand(c command) []byte {
 }
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
-// [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. analyses is empty, or has one element for
-// each proof. An element is nil unless the proof is a tool call whose input the leader received.
+// [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. An analysis lists the effects that the
+// leader found in a tool call's input. analyses is empty, or has one element for each proof. An element is nil unless
+// the proof is a tool call whose input the leader received.
 func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.Analysis) []byte {
 	c := command{Kind: kindProofs, StampMillis: stampMillis}
 	if slices.ContainsFunc(analyses, func(a *outcome.Analysis) bool { return a != nil }) {
@@ -139,7 +140,8 @@ func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
 	})
 }
 
-// EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.
+// EncodeSeal returns the command that makes each voter record a seal: an unsigned checkpoint of the ledger and the
+// state. It has no content, because every voter computes the seal itself.
 func EncodeSeal() []byte { return encodeCommand(command{Kind: kindSeal}) }
 
 // decodeCommand decodes [Command.Data]. It returns [ErrStop] if the command is malformed, too large, or of an unknown
@@ -164,7 +166,8 @@ func decodeCommand(data []byte) (command, error) {
 	return c, nil
 }
 
-// decodeAnalyses returns one analysis for each proof in a command of kindProofs. It is nil for a proof without one.
+// decodeAnalyses returns one analysis for each proof in a command of kindProofs. An analysis lists the effects that the
+// leader found in a tool call's input. It is nil for a proof without one.
 func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 	if len(c.Payload) == 0 {
 		return make([]*outcome.Analysis, len(c.Proofs)), nil
@@ -179,8 +182,8 @@ func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 	return analyses, nil
 }
 
-// ReceiptsOf looks up the receipts of the proofs in an applied command. The receipt of a proof without an entry is
-// empty. A proof counts as repeated if its entry's timestamp differs from the command's.
+// ReceiptsOf looks up the receipts of the proofs in a Raft command that was applied earlier. The receipt of a proof
+// without a ledger entry is empty.
 func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
 	cmd, err := decodeCommand(data)
 	if err != nil {
@@ -203,6 +206,8 @@ func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
 		}
 
 		receipts[i] = v.ReceiptOf(entry)
+
+		// An entry records the leader's clock from the command that created it. If that differs, the proof was a retry.
 		receipts[i].Repeated = entry.ClockMillis() != cmd.StampMillis
 	}
 	return receipts, nil

@@ -27,6 +27,7 @@ func (r *Receipt) detailedMessage() string {
 	case r.Reason == reasonSNR && r.Claim < r.ClaimMin:
 		return explainClaim("snr_score", r.Claim, r.ClaimMin)
 	case r.Beyond != nil:
+		// A trade exceeded one of the market's limits.
 		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + explainReason(r.Reason)
 	case accounting.IsQuotaReason(r.Reason) && r.Agent != nil:
 		return accounting.ExplainQuota(r.Agent, r.AgentID, r.Reason)
@@ -53,7 +54,8 @@ func (r *Receipt) detailedMessage() string {
 	}
 }
 
-// explainUnlicensed describes a denial by the license gate, and how to get the missing units.
+// explainUnlicensed describes the denial of a step whose owner holds too few market licenses for a resource, and how to
+// get the missing units.
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	if u.Reserved > 0 {
 		return fmt.Sprintf("The step requires %d units of %v. Owner %.80q has licenses for %d, but other calls "+
@@ -74,7 +76,8 @@ func explainClaim(field string, claim, minimum float64) string {
 		claim, field, minimum)
 }
 
-// explainState describes the state of a tip and the states that a step can reach. from is "" for a new session.
+// explainState describes a session's state, from, and the states that a step can reach from there. from is "" for a new
+// session.
 func explainState(from string) string {
 	state, _ := session.ParseState(from) // the zero state is init
 
@@ -85,8 +88,8 @@ func explainState(from string) string {
 	return fmt.Sprintf("The session is in state %v, where data.to can be: %s.", state, strings.Join(targets, ", "))
 }
 
-// explainRules describes which rule denied or held a call, and what to do next. ruling may be nil. message is the
-// rule's own message.
+// explainRules describes which rule denied or held a call, and what to do next. ruling identifies that rule, and may be
+// nil. message is the rule's own message.
 func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	nextStep := explainReason(reason)
 	if ruling != nil && ruling.Request != 0 && reason == outcome.ReasonApprovalNeeded {
@@ -120,7 +123,8 @@ func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	return text
 }
 
-// explainScores describes each FATE score that is 0 for a reason that no approval can override, and how to fix it.
+// explainScores describes each of a tool call's FATE scores (fidelity, accountability, transparency, ethics) that is 0
+// for a reason that no approval can override, and how to fix it.
 func explainScores(details *outcome.Details) string {
 	scores := &details.Fate.Scores
 

@@ -27,8 +27,9 @@ type Rederived struct {
 	State    [32]byte // commitment
 }
 
-// Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every seal,
-// and finally every record that the entries determine. It does not change st. The error describes the first difference.
+// Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every seal
+// (unsigned checkpoint), and finally every record that the entries determine. It does not change st. The error
+// describes the first difference.
 //
 // If scratch contains an imported snapshot, the replay starts there. A pruned ledger cannot be replayed without one.
 func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress Progress) (_ Rederived, err error) {
@@ -39,6 +40,7 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	defer func() { err = errors.Join(err, disk.Close()) }()
 
 	return Query(disk, func(v *View) (Rederived, error) {
+		// Entries reference federation documents by digest. Take their content from the store that is being checked.
 		cfg.Document = func(digest [32]byte) ([]byte, bool) {
 			b, err := documents.LoadText(v.snap, digest)
 			return b, err == nil
@@ -53,7 +55,7 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	})
 }
 
-// replayAndCompare implements [Rederive]. m and v are the machine and view of the stored state. It replays their
+// replayAndCompare implements [Rederive]. m and view are the machine and view of the stored state. It replays their
 // entries into replayer, and then compares the two states.
 func (m *Machine) replayAndCompare(
 	ctx context.Context, view *View, replayer *Machine, progress Progress,
@@ -93,8 +95,8 @@ func (m *Machine) replayAndCompare(
 	return result, nil
 }
 
-// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored seal to compare it with the
-// one that replayer computes, and counts it in r.Seals.
+// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored seal (an unsigned checkpoint
+// of the ledger and state) to compare it with the one that replayer computes, and counts it in r.Seals.
 func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
 	first, err := disk.SealCovering(replayer.Size())
 	if err != nil {
@@ -107,7 +109,7 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 			return err
 		}
 
-		// Seal numbers have gaps, because a voter discards superseded seals.
+		// Seal numbers have gaps, because a voter discards seals that a later certified one covers.
 		number = s.Number
 		if s.Size < replayer.Size() || s.Size > r.Entries {
 			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
@@ -127,7 +129,8 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 }
 
 // compareWithReplayed compares the machine's records with those that a replay produced. If either store started from a
-// snapshot or was pruned, only the records that execution can still read must be equal.
+// snapshot or was pruned, it lacks old records. Only those since the horizon, the oldest entry that execution may read,
+// must then be equal.
 func (m *Machine) compareWithReplayed(
 	ctx context.Context, v *View, replayedStore store.Reader, fromSnapshot bool,
 ) error {
@@ -135,6 +138,8 @@ func (m *Machine) compareWithReplayed(
 	if err != nil {
 		return err
 	}
+
+	// A store that still has checkpoint 0 was neither imported nor pruned.
 	if !fromSnapshot && firstSeal == 0 {
 		return compareStores(ctx, v.snap, replayedStore, m.txn, replayedStore)
 	}
@@ -148,7 +153,9 @@ type horizonFilter struct {
 	machine *Machine
 }
 
-// Get returns the record under key, or [ErrNotFound] if it is hidden.
+// Get returns the record under key, or [ErrNotFound] if it belongs to an entry before the horizon, the oldest entry
+// that execution may read. Two correct stores may differ in such records, so a comparison must not see them. It also
+// hides seals (unsigned checkpoints), which are compared separately.
 func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	horizon := f.machine.head.History.Horizon
 	value, err := f.Getter.Get(key)
@@ -161,6 +168,7 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 			return nil, ErrNotFound
 		}
 	case keyRecord:
+		// A snapshot has only the latest record of each unexpired session, so hide the others.
 		if index, _ := kv.ParseIndex(key[1:]); !f.machine.activity.isActive(index) {
 			return nil, ErrNotFound
 		}
@@ -169,7 +177,8 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 			return nil, ErrNotFound
 		}
 
-		// A snapshot import does not restore links that point before the horizon, so make all such links equal.
+		// A row summarizes an entry, and links it to earlier entries of its session. A snapshot import does not restore
+		// links that point before the horizon, so make all such links equal.
 		if r, parseErr := parseRow(value); parseErr == nil {
 			r.previous = max(r.previous, horizon-1)
 			r.parent = max(r.parent, horizon-1)
@@ -179,7 +188,8 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// countSessionsAndAgents sets r.Sessions to the number of unexpired sessions, and r.Agents to the number of agents.
+// countSessionsAndAgents sets r.Sessions to the number of unexpired sessions, and r.Agents to the number of agents. A
+// session expires when its latest entry falls behind the horizon, the oldest entry that execution may read.
 func (r *Rederived) countSessionsAndAgents(ctx context.Context, v *View) error {
 	countSession := func(_, value []byte) error {
 		index, err := kv.ParseIndex(value)
@@ -212,9 +222,10 @@ func replayUpTo(ctx context.Context, source ledger.View, m *Machine, to, total i
 	return nil
 }
 
-// compareStores returns [ErrDiverged] for the first difference among the records that the entries determine. It scans
-// the keys of disk and replayedStore, but reads their values from got and want, so that the caller can include
-// uncommitted updates of the prefix tree, and hide records.
+// compareStores returns [ErrDiverged] for the first difference between a stored state and a replayed one, among the
+// records that the ledger's entries determine. It scans the keys of disk and replayedStore, but reads their values from
+// got and want. The caller can thus hide records, and include uncommitted updates of the prefix tree, the Merkle tree
+// over the state.
 func compareStores(ctx context.Context, disk, replayedStore store.Reader, got, want store.Getter) error {
 	compareRecord := func(key, _ []byte) error {
 		stored, storedErr := got.Get(key)

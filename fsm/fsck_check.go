@@ -18,12 +18,13 @@ import (
 // Progress receives the progress of a check: done of total steps of a stage.
 type Progress func(stage string, done, total int64)
 
-// Check verifies that the records of a store are consistent, without replaying entries. It covers the ledger's hashes,
-// the rows, the state commitment, the sessions, the latest seal, the attestation records, the documents and the market.
-// A node uses it on a received snapshot. The error describes the first inconsistency. The store may be pruned up to the
-// horizon.
+// Check verifies that the records of a store are consistent, without replaying entries. It covers the ledger's hashes
+// and indexes, the state hash, the sessions, the latest checkpoint, the attestation records, the federation documents
+// and the market. A node uses it on a received snapshot. The error describes the first inconsistency. The store may be
+// pruned up to the horizon, the oldest entry that execution may read.
 func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) error {
-	cfg.Archive = nil // the archive would hide entries that the store lacks
+	// The archive supplies pruned entries from the backup, and would hide that the store lacks them.
+	cfg.Archive = nil
 	m, err := Open(st, cfg)
 	if err != nil {
 		return err
@@ -49,13 +50,14 @@ func CheckApplied(ctx context.Context, st store.Store, cfg Config, progress Prog
 	return applied, m.Close()
 }
 
-// checkStore runs the stages of [Check] in order, and returns the first error.
+// checkStore runs the consistency checks of [Check] in order, and returns the first error.
 func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress) error {
 	er, err := view.entryReader()
 	if err != nil {
 		return err
 	}
 
+	// Execution may read any entry from the horizon on, so none of those may be pruned.
 	if er.firstReadable > view.Horizon() {
 		return fmt.Errorf("%w: the ledger starts at entry %d, but replay requires entries from %d onward",
 			ErrDiverged, er.firstReadable, view.Horizon())
@@ -88,7 +90,8 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 	return nil
 }
 
-// checkEntry verifies that the stored [row] at index matches the entry data, and that its links are correct.
+// checkEntry verifies the stored [row] at index, which is a fixed-size summary of the entry data. For a session step,
+// it also verifies the row's links to earlier entries of the session.
 func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
@@ -110,6 +113,8 @@ func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	if got != want || linksWithoutSession || firstHasParent {
 		return fmt.Errorf("%w: row %d does not match its entry", ErrDiverged, index)
 	}
+
+	// A session's first step, like an entry without a session, has no links.
 	if got.stepNumber == 0 {
 		return nil
 	}
@@ -117,11 +122,11 @@ func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	return m.checkLinks(er, entry, &got)
 }
 
-// checkLinks verifies that r, the row of a session step, points to the session's previous entry and to the entry that
-// created the step's parent.
+// checkLinks verifies that r, the stored summary of a session step's entry, points to the session's previous entry and
+// to the entry of the step that it extends. These differ if the session has branches.
 func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
-	// Links that point before the horizon are not checked: execution never follows them, and a snapshot import does not
-	// restore them.
+	// Execution reads no entry before the horizon, and a snapshot import does not restore links to such entries, so
+	// those links are not checked.
 	horizon := m.head.History.Horizon
 
 	if r.previous >= horizon {
@@ -146,7 +151,8 @@ func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
 	return nil
 }
 
-// checkCommitment rebuilds the prefix tree from all state records, and compares its root with that of the stored tree.
+// checkCommitment verifies the state commitment, the hash of the state that checkpoints sign. It rebuilds the prefix
+// tree, the Merkle tree over the state records, from scratch, and compares the result with that of the stored tree.
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	var scanErr error
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
@@ -166,6 +172,8 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	if err := errors.Join(err, m.reload()); err != nil {
 		return err
 	}
+
+	// The commitment also covers the activity map, which stands for the sessions and is checked with them.
 	if state != entry.StateHash(m.activity.root(), built) {
 		return fmt.Errorf("%w: the state commitment does not match the state, whose prefix tree has root %x",
 			ErrDiverged, built)
@@ -173,15 +181,16 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	return nil
 }
 
-// checkSessions verifies that each unexpired session's record matches its latest entry, that the activity map has bits
-// for exactly these entries, and that the step index is complete.
+// checkSessions verifies that each unexpired session's record matches its latest entry, and that the activity map, a
+// bitmap over the ledger, marks exactly these entries. It also verifies the step index, which locates every
+// [stepIndexInterval]th step of a session.
 func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 	er, err := view.entryReader()
 	if err != nil {
 		return err
 	}
 
-	// Each session that has not expired accounts for one bit of the activity map.
+	// Each session accounts for one bit, unless it has expired because its latest entry is before the horizon.
 	unmatchedBits := m.activity.countActive()
 	if err := kv.ScanTable(ctx, view.snap, keySession, func(key, value []byte) error {
 		index, err := kv.ParseIndex(value)
@@ -210,8 +219,9 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 	return checkStepIndex(ctx, view, er, indexedSteps)
 }
 
-// checkStepIndex verifies that each record of the step index ([keyStep]) since the horizon points to the right entry,
-// and that there are exactly as many as the caller passes in remaining.
+// checkStepIndex verifies the step index ([keyStep]), which maps every [stepIndexInterval]th step of a session to its
+// entry. Each record must point to the right entry, and there must be exactly remaining of them. Records before the
+// horizon are skipped, because their entries may be pruned.
 func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int64) error {
 	err := kv.ScanTable(ctx, v.snap, keyStep, func(key, value []byte) error {
 		id, number, found := bytes.Cut(key[1:], []byte{0})
@@ -250,8 +260,8 @@ func (*Machine) checkDocuments(ctx context.Context, v *View) error {
 	return v.Documents().Check(ctx, v.head.DocumentDigest)
 }
 
-// checkSeals verifies that the first retained seal can be read, and that the root in the latest seal matches the
-// ledger.
+// checkSeals verifies that the first retained seal (unsigned checkpoint) can be read, and that the root in the latest
+// one matches the ledger.
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.Seals == 0 {
 		return nil

@@ -13,14 +13,16 @@ import (
 
 // This file decides what counts against an agent. Package accounting keeps the counts.
 
-// isTrackedAgent reports whether the state tracks the sender's proof counts and reputation. It does not for operators
-// and grants, or for a self-registering agent whose first proof was denied.
+// isTrackedAgent reports whether the state tracks the sender's proof counts and reputation. It does only for registered
+// agents: not for operators or invitations, and not for an agent that tried to register itself with a proof that was
+// denied.
 func (eval *evaluation) isTrackedAgent() bool {
 	return eval.sender.IsAgent() && (!eval.sender.SelfRegistering || eval.out.Code == pci.Success)
 }
 
-// checkQuota is the quota gate. It denies the proof of an agent that has exhausted its quota, or of a child's region
-// that has exhausted its share. It records in eval.quotaStatus when the sender may retry.
+// checkQuota denies the proof of an agent that has exhausted its quota of ledger writes. A region of a child federation
+// submits as an agent too, and is also limited by its share of this ledger. It records in eval.quotaStatus when the
+// sender may retry.
 func (m *Machine) checkQuota(eval *evaluation) error {
 	if !eval.sender.IsAgent() {
 		return nil
@@ -36,18 +38,20 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 		return nil
 	}
 
-	// Nodes throttle a rate-limited sender by its key, but an unlisted sender can use a new key each time.
+	// The key is not listed in the child's federation document, so anyone may have signed. Nodes throttle a
+	// rate-limited sender by its key, which would not stop one that uses a new key each time.
 	if child != nil && child.Unlisted {
 		return module.Deny(pci.RejectRoleViolation, children.ReasonKey)
 	}
 
+	// until is in log time, the ledger's monotonic time, which clients do not know. Convert it to clock time.
 	eval.quotaStatus = eval.agentState.Status(eval.now)
-	eval.quotaStatus.Until = outcome.Time(eval.now.ClockAt(until)) // clients do not know log time
+	eval.quotaStatus.Until = outcome.Time(eval.now.ClockAt(until))
 	return module.Deny(pci.RejectRateLimited, reason)
 }
 
 // chargeQuota charges the entry that was just appended to the sending agent's quota. The size includes the session's
-// record and the proof's attachments.
+// record and the proof's attachments, the texts that voters store outside the ledger.
 func (m *Machine) chargeQuota(eval *evaluation) error {
 	if !eval.sender.IsAgent() {
 		return nil
@@ -64,14 +68,16 @@ func (m *Machine) chargeQuota(eval *evaluation) error {
 	if err := m.accounts.Charge(m.exec(), &eval.agentState, size, eval.isTrackedAgent()); err != nil {
 		return err
 	}
+
+	// A region of a child federation also has a limited share of this ledger.
 	if eval.sender.child != nil {
 		return eval.sender.child.Charge(m.exec(), eval.act.name, size)
 	}
 	return nil
 }
 
-// attachmentCost returns an upper bound on the bytes that a voter stores for one attachment of the proof. The state
-// machine sees only the digest, so it cannot charge the actual size.
+// attachmentCost returns an upper bound on the bytes that a voter stores for one attachment of the proof, a text that
+// is kept outside the ledger. The state machine sees only the digest, so it cannot charge the actual size.
 func (eval *evaluation) attachmentCost(digest attachment.Digest) int64 {
 	header := int64(attachment.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
 	if eval.act.name == action.MemoryStore && eval.out.Code == pci.Success {
@@ -82,8 +88,8 @@ func (eval *evaluation) attachmentCost(digest attachment.Digest) int64 {
 
 // isViolation reports whether the proof lowers its agent's reputation: it made a false claim, or broke a deny rule.
 func (eval *evaluation) isViolation() bool {
-	// An agent with instances serves many users. If denials counted, one of them could open the circuit breaker for
-	// all.
+	// An agent that runs as several instances serves many users. If denials counted, one user could ruin its
+	// reputation, which opens its circuit breaker for all.
 	countsDenials := !eval.sender.Agent.IsInstance()
 	return eval.isTrackedAgent() && (eval.madeFalseClaim || (countsDenials && eval.breaksRule()))
 }
@@ -91,8 +97,8 @@ func (eval *evaluation) isViolation() bool {
 // breaksRule reports whether a deny rule forbids the call, either in the region or, as reported in the proof, on the
 // agent's own machine.
 func (eval *evaluation) breaksRule() bool {
-	// If another gate denies the report, for example for an old policy hash, the machine signs it again. It must count
-	// only once.
+	// If the report of a local denial is itself denied for another reason, such as an old policy hash, the agent's
+	// machine signs and submits it again. Count only the last attempt.
 	isFinal := eval.out.Code == pci.Success || eval.out.Code == pci.RejectFateViolation
 	return eval.forbidden || (eval.act.call.DeniedLocally && isFinal)
 }
@@ -117,6 +123,7 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	if eval.isViolation() {
 		err = eval.agentState.Penalize(m.exec())
 	} else if eval.breaksRule() {
+		// The agent runs as several instances, so the denial costs no reputation. It is recorded only for monitoring.
 		err = eval.agentState.NoteRuleDenial(m.exec())
 	}
 
@@ -132,7 +139,8 @@ func (m *Machine) recordSerial(eval *evaluation) error {
 		return nil
 	}
 
-	// Only the envelope was denied. The call's record counts as missing until its machine signs it again.
+	// The proof was signed for an outdated policy, and the agent's machine will sign it again. Until then, the call
+	// counts as missing.
 	if eval.out.Code == pci.RejectPolicyMismatch {
 		return nil
 	}

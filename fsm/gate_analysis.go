@@ -11,13 +11,14 @@ import (
 // analysisHeadroomBytes is the space for an analysis in an entry that holds an envelope of the maximum size.
 const analysisHeadroomBytes = 2 << 10
 
-// checkAnalysis validates the leader's analysis of a tool call's input. It denies the proof if the analysis is missing,
-// stale, malformed or too large. Its denials create no entry.
+// checkAnalysis validates the analysis of a tool call: the effects that the leader found in the call's input, and
+// proposed along with the proof. It denies the proof if the analysis is missing, stale, malformed or too large. Its
+// denials create no ledger entry.
 func (m *Machine) checkAnalysis(eval *evaluation) error {
 	analysis := eval.analysis
 
-	// The leader rejects a call whose input attachment is missing, so that a relay gains nothing by dropping it.
-	// Checking here makes the other regions enforce that too.
+	// The input travels beside the proof as an attachment. The leader rejects a call without it, so that a relay cannot
+	// avoid the analysis by dropping it. Checking here makes the regions that replay this ledger enforce that too.
 	if analysis == nil && eval.act.isCall() && eval.act.call.InputIsAttached {
 		return attachment.MissingError("input")
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// readTier reads data.tier, or returns nil if there is none.
+// readTier reads data.tier, which selects the size of a session's call budget. It returns nil if there is none. Errors
+// are recorded in data.
 func readTier(data *pci.Object) *budget.Tier {
 	if !data.Has("tier") {
 		return nil
@@ -21,7 +22,8 @@ func readTier(data *pci.Object) *budget.Tier {
 	return &tier
 }
 
-// chooseTier returns the requested budget tier, or the default if that is nil, capped at the constitution's tier_max.
+// chooseTier returns the tier of a session, which sets how many tool calls it may make. That is the requested tier, or
+// the default if requested is nil, capped at the policy's tier_max.
 func (m *Machine) chooseTier(requested *budget.Tier) budget.Tier {
 	tier := budget.DefaultTier
 	if requested != nil {
@@ -30,15 +32,16 @@ func (m *Machine) chooseTier(requested *budget.Tier) budget.Tier {
 	return min(tier, m.constitution.Budget.TierMax)
 }
 
-// budget returns the session's tier, its calls so far, and its limit.
+// budget returns the session's call budget under the policy con: its tier, the tool calls made so far, and the number
+// that the tier allows.
 func (r *sessionRecord) budget(con *constitution.Constitution) outcome.Budget {
 	// A lowered tier_max also applies to sessions that are already open.
 	tier := min(r.Tier, con.Budget.TierMax)
 	return outcome.Budget{Tier: tier, Calls: r.Calls, Limit: tier.Calls()}
 }
 
-// checkBudget is the budget gate. It denies a tool call if the session has used all the calls of its tier, and any step
-// that tries to change the tier. All branches of a session share one count, and no step lowers it.
+// checkBudget denies a tool call if the session has made all the calls that its budget tier allows, and any step that
+// tries to change the tier. All branches of a session share one count, and no step lowers it.
 func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
 	defer m.leaveLayer(m.enterLayer(LayerBudget))
 

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// isCall reports whether the action is a tool call, which is a transition to computing.
+// isCall reports whether the action is a tool call, which is a transition to the session state computing.
 func (a *parsedAction) isCall() bool {
 	return a.name == action.SessionTransition && a.step.To == session.Computing
 }
@@ -28,9 +28,9 @@ func (a *parsedAction) posesAsCall() bool {
 	return !a.isCall() && a.step.To != session.Suspended && a.call.IsDescribed()
 }
 
-// checkFate is the FATE (fidelity, accountability, transparency, ethics) gate. It applies the rules to a tool call,
-// scores it, and spends the approval that it references. It then passes the call, denies it, or holds it for approval.
-// Other transitions have nothing to measure, and are not scored.
+// checkFate is the FATE gate, which scores a tool call for fidelity, accountability, transparency and ethics. It
+// applies the policy's rules, computes the scores, and uses up the human approval that the call references, if any. It
+// then passes the call, denies it, or holds it for approval. Other transitions are not scored.
 func (m *Machine) checkFate(eval *evaluation) error {
 	// If a step that is not scored could describe a call, its entry would look as if FATE had passed that call.
 	if eval.act.posesAsCall() {
@@ -60,6 +60,9 @@ func (m *Machine) checkFate(eval *evaluation) error {
 
 	// The scores are computed again if a signed approval turns out to be valid.
 	eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
+
+	// These two lower the agent's reputation later. A false click is a claim that a user confirmed the call at the
+	// agent's prompt, by an agent that is not registered as having one.
 	eval.forbidden = call.Forbidden
 	eval.madeFalseClaim = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
 
@@ -78,7 +81,7 @@ func (m *Machine) checkFate(eval *evaluation) error {
 		eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
 	}
 
-	// A step with data.request only requests approval, so it never runs, even if it passed.
+	// A step with data.request only requests approval, so its call must not run, even if it passed.
 	if !eval.out.Fate.Passed || call.Request != nil {
 		return m.requireApproval(eval)
 	}
@@ -93,7 +96,8 @@ type limitCounter struct {
 	err     error
 }
 
-// count adds the call to the agent's usage of a rule's limit. It returns nil unless the call exceeds the limit.
+// count adds the tool call to the agent's usage of the limit that a rule sets. It returns nil unless the call exceeds
+// the limit. A storage error is saved in c.err.
 func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, rule)
 	c.err = errors.Join(c.err, err)
@@ -111,8 +115,9 @@ func (eval *evaluation) approvalAttempt() *approvals.Attempt {
 	}
 }
 
-// requireApproval denies a call or a memory that requires approval, so it always returns an error. The denial discards
-// m.scratch, so a new request is kept in eval until [Machine.recordRequest] stores it.
+// requireApproval denies a tool call or a memory.store that requires human approval, so it always returns an error. A
+// denial discards the proof's writes, so a new approval request is kept in eval until [Machine.recordRequest] stores
+// it.
 func (m *Machine) requireApproval(eval *evaluation) (err error) {
 	eval.newRequest, err = approvals.RequireApproval(m.exec(), eval.approvalAttempt())
 	return err
@@ -129,8 +134,8 @@ func (m *Machine) recordRequest(eval *evaluation) error {
 	return approvals.SaveRequest(m.exec(), &eval.sender.Agent, eval.newRequest)
 }
 
-// unapprovableReason returns the denial reason if a FATE score is 0 in a way that no approval can override. Otherwise
-// it returns "".
+// unapprovableReason returns the denial reason if one of a tool call's four scores is 0 in a way that no human approval
+// can override. Otherwise it returns "".
 func unapprovableReason(decision *fate.Decision) string {
 	scores := &decision.Scores
 	switch {
@@ -139,6 +144,7 @@ func unapprovableReason(decision *fate.Decision) string {
 	case scores.Fidelity.Value == 0, scores.Transparency.Value == 0:
 		return reasonFate
 	case scores.Accountability.Reason == fate.ReasonFalseClick:
+		// The agent claims that a user confirmed the call at its prompt, but it is not registered as attended.
 		return reasonFate
 	default:
 		return ""
@@ -152,8 +158,9 @@ type StepDecision struct {
 	Message         string // Reason as a sentence
 }
 
-// EvaluateStep applies the FATE gate to payload.data of a session.transition, without a ledger. It therefore treats all
-// limits as unused, and all signed approvals as invalid. The error is a [*pci.Reject] if the data is malformed.
+// EvaluateStep predicts the decision of the FATE gate, which applies the policy's rules to a tool call and scores it,
+// for payload.data of a session.transition. It has no ledger, so it treats all limits as unused, and all signed
+// approvals as invalid. The error is a [*pci.Reject] if the data is malformed.
 func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	fields := pci.ReadObject(data)
 	act := parsedAction{name: action.SessionTransition}
@@ -171,6 +178,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 		return step, nil
 	}
 	if !act.isCall() {
+		// The step only records a call that has already run or was stopped.
 		if act.call.IsDescribed() {
 			step.Verdict = outcome.Recorded
 		}
@@ -189,7 +197,9 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	if step.Reason == "" && needsApproval {
 		step.Reason = outcome.ReasonApprovalNeeded
 	}
-	step.Verdict = verdictOf(step.Reason == "", step.Reason, true)
+	const isEvaluated = true
+	isAccepted := step.Reason == ""
+	step.Verdict = verdictOf(isAccepted, step.Reason, isEvaluated)
 
 	denial := Receipt{Reason: step.Reason, Details: step.Details}
 	denial.RuleMessage = ruleMessage(call.Policy.Rules, step.Ruling)

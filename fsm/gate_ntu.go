@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// decodeNTU returns the session's NTU (neural-tensor unit), or a new one if it has observed nothing yet.
+// decodeNTU returns the session's NTU, a running summary of its steps' successes and failures. It returns a new one if
+// the session has reported no result yet.
 func (r *sessionRecord) decodeNTU() (ntu.Unit, error) {
 	if len(r.Unit) == 0 {
 		return ntu.New(ntu.Config{})
@@ -18,8 +19,9 @@ func (r *sessionRecord) decodeNTU() (ntu.Unit, error) {
 	return u, err
 }
 
-// observation returns the result that a transition reports for the NTU, from 0 (failed) to 1 (done). An explicit
-// data.observation takes precedence. reported is false if the action reports no result.
+// observation returns the result that a transition reports, from 0 (failed) to 1 (done), as input for the session's
+// running summary of results (its NTU). An explicit data.observation takes precedence. reported is false if the action
+// reports no result.
 func (a *parsedAction) observation() (value float64, reported bool) {
 	switch {
 	case a.name != action.SessionTransition:
@@ -37,8 +39,8 @@ func (a *parsedAction) reportsFailure() bool {
 	return a.step.Previous == session.ResultFailed || a.step.To == session.Failed
 }
 
-// updateSessionNTU feeds the result that an accepted step reports into the session's NTU (neural-tensor unit), and adds
-// the new values to the outcome. The NTU is informational, and never denies a step.
+// updateSessionNTU feeds the result that an accepted step reports into the session's NTU, a running summary of its
+// successes and failures, and adds the new values to the outcome. The NTU is informational, and never denies a step.
 func (m *Machine) updateSessionNTU(eval *evaluation, rec *sessionRecord) error {
 	value, reported := eval.act.observation()
 	if !reported {

@@ -33,8 +33,9 @@ func newNonceWindow(firstIndex, startMillis int64) nonceWindow {
 	return nonceWindow{newNonceGeneration(firstIndex, startMillis), newNonceGeneration(firstIndex, startMillis)}
 }
 
-// loadNonces rebuilds the replay window from the rows of the latest entries. It runs at startup, and when a new
-// constitution becomes active, because its window may be longer.
+// loadNonces rebuilds the in-memory window of recent nonces, which detects replayed proofs, from the rows (stored
+// summaries) of the latest entries. It runs at startup, and when a new policy becomes active, because its window may be
+// longer.
 func (m *Machine) loadNonces() error {
 	er := m.entryReader()
 
@@ -49,7 +50,8 @@ func (m *Machine) loadNonces() error {
 		return r.timeMillis > m.head.TimeMillis-m.constitution.Thresholds.NonceWindowMillis
 	}))
 
-	// If the window reaches back to the horizon, memory holds every nonce that execution may consider.
+	// All nonces after startMillis will be in memory. If the window reaches back to the oldest entry that execution may
+	// read, that holds for all time.
 	startMillis := int64(math.MinInt64)
 	if first > er.firstReadable {
 		previous, err := readRow(er, first-1)
@@ -70,6 +72,7 @@ func (m *Machine) loadNonces() error {
 		}
 	}
 
+	// The rows that the proof index covers are read from the store. The later ones are in m.recentRows.
 	indexed := m.proofIndex.size.Load()
 	err := scanRows(m.st, first, indexed, add)
 	for i := range m.recentRows { // the store may not have these yet
@@ -79,7 +82,8 @@ func (m *Machine) loadNonces() error {
 }
 
 // add records that the entry at index, with log time timeMillis, used a nonce. previousMillis is the log time of the
-// entry before it. If the young generation already covers the window, add rotates the generations first.
+// entry before it. Nonces expire in bulk: once the young generation covers the whole replay window by itself, it
+// replaces the old one.
 func (n *nonceWindow) add(nonce uint64, index, timeMillis, previousMillis, windowMillis int64) {
 	coversWindow := n.young.startMillis <= timeMillis-windowMillis || index-n.young.firstIndex >= noncesMax
 	if coversWindow && len(n.young.entryByNonce) > 0 {
@@ -98,12 +102,13 @@ func (n *nonceWindow) find(nonce uint64) (index int64, found bool) {
 	return index, found
 }
 
-// isCertainlyNew is the fast path of duplicate detection. It returns true only if the proof cannot be in the ledger
-// since the horizon, and uses only the nonces in memory. False means that the caller must look it up.
+// isCertainlyNew is the fast path of duplicate detection, and uses only the recent nonces in memory. It returns true
+// only if the proof cannot be among the entries that execution may read. False means that the caller must look it up.
 func (m *Machine) isCertainlyNew(env *pci.Envelope, now module.Time) bool {
-	// If the proof were in the ledger, its timestamp would have been within the timestamp window then, as it is now. So
-	// at most two windows have passed, and its nonce is in memory if memory goes back that far. It may not, after very
-	// many entries or after the nonce window was shortened.
+	// A proof is accepted only while its timestamp is within the timestamp window of the leader's clock. If this one is
+	// acceptable now and was accepted before, at most the current window plus the longest one ever active has passed.
+	// Its nonce is then in memory, unless memory does not go back that far, as after very many entries or after the
+	// nonce window was shortened.
 	earliest := now.Clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
 	if earliest <= m.nonces.old.startMillis {
 		return false
@@ -112,14 +117,15 @@ func (m *Machine) isCertainlyNew(env *pci.Envelope, now module.Time) bool {
 	return !known && env.CheckTime(now.Clock, m.thresholds) == nil
 }
 
-// checkReplay is the NONCE_REPLAY gate. It denies a proof whose nonce another proof used within the nonce window.
+// checkReplay denies a proof whose nonce another proof used within the policy's nonce window.
 func (m *Machine) checkReplay(eval *evaluation) error {
 	if eval.isCertainlyNew {
 		return nil
 	}
 
-	// Replicas may hold different nonces beyond these two bounds, for example after a restart. Ignore those, so that
-	// all get the same result.
+	// Replicas may differ in the nonces that they hold from before the horizon (the oldest entry that execution may
+	// read) or from more than noncesMax entries ago, for example after a restart. Ignore those, so that all get the
+	// same result.
 	index, found := m.nonces.find(hashedFingerprint(eval.env.Nonce[:]))
 	if !found || index < m.head.History.Horizon || m.log.Size()-index > noncesMax {
 		return nil

@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// EncodeGenesis returns the command that creates the ledger with a federation document, under [LatestStateVersion].
+// EncodeGenesis returns the command that creates the ledger with a federation document, under the latest version of the
+// state machine's rules, [LatestStateVersion].
 func EncodeGenesis(stampMillis int64, document []byte) []byte {
 	return encodeCommand(command{
 		Kind:        kindGenesis,
@@ -17,7 +18,8 @@ func EncodeGenesis(stampMillis int64, document []byte) []byte {
 	})
 }
 
-// applyGenesis applies the command of [EncodeGenesis].
+// applyGenesis applies the command that creates the ledger. Its payload is the version of the state machine's rules,
+// followed by the federation document; see [EncodeGenesis].
 func (m *Machine) applyGenesis(payload []byte) error {
 	version, n := binary.Varint(payload)
 	if n <= 0 {
@@ -41,6 +43,8 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 	if err != nil {
 		return err
 	}
+
+	// The document must be a version of the one that this node was configured to trust.
 	if err := m.documents.CheckLineage(m.txn, m.cfg.Region, doc); err != nil {
 		return err
 	}
@@ -48,7 +52,8 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 		return err
 	}
 
-	// The document readmits this region with a prefix of its former ledger, which a new ledger would contradict.
+	// The document says that this region continues an earlier ledger after a recovery, which a new ledger would
+	// contradict.
 	if kept := m.region.Keeps.Entries; kept > 0 {
 		return fmt.Errorf("%w: region %s must continue its existing ledger, keeping %d entries",
 			documents.ErrUntrusted, m.cfg.Region, kept)

@@ -69,8 +69,8 @@ func daySpanPrefix(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016
 
 func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(index) }
 
-// isPermanent reports whether the state must keep a copy of the entry beyond the horizon. Bundles, new voters,
-// workstations and the memory index need such entries regardless of their age.
+// isPermanent reports whether the state must keep a copy of the entry, so that it survives the pruning of the ledger.
+// Offline verification, new voters, workstations and the memory index need such entries regardless of their age.
 func isPermanent(e *entry.Entry) bool {
 	_, namesDocument := e.RequiredDocument()
 	_, _, forgets := e.ForgottenMemory()
@@ -78,11 +78,13 @@ func isPermanent(e *entry.Entry) bool {
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 
-// advanceHorizon runs after each proof's entry e is appended. The first proof of a day closes the previous day and
-// expires old ones. Every proof then continues the sweep of obsolete records.
+// advanceHorizon maintains the horizon: the oldest entry that execution may read, which trails the latest by
+// history_days days with proofs. It runs after each proof's entry e is appended. The first proof of a day closes the
+// previous day and expires old ones. Every proof then deletes a few obsolete records.
 //
 // Entries without a proof must not call it. A market settlement is appended in the middle of a proof that has already
-// loaded its session, whereas a replay applies it before that proof.
+// loaded its session, whereas a replay applies it before that proof. If it could expire that session, the two would
+// diverge.
 func (m *Machine) advanceHorizon(e *entry.Entry) error {
 	h := &m.head.History
 	today := e.TimeMillis / module.DayMillis
@@ -98,19 +100,23 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 
 	h.Today = today
 
-	// Only proofs that reference the active constitution count toward its timestamp floor.
+	// Track the latest timestamp under the active policy. Once this day has expired, proofs up to that timestamp are
+	// rejected as possible replays.
 	if e.Envelope.Payload.PolicyHash == m.thresholds.PolicyHash {
 		h.SignedMillis = max(h.SignedMillis, e.Envelope.TimestampMicros()/1000)
 	}
 	return m.sweepObsoleteRecords()
 }
 
-// closeDaySpan saves the proofs since its last call in the current day's [daySpan]. It runs when a day ends or the
-// federation document is replaced. index and logTime belong to the entry at which that happens.
+// closeDaySpan updates the [daySpan] of the current day and policy, which records where their proofs end and their
+// latest timestamp. Both are needed when the day expires. It runs when a day ends or the federation document is
+// replaced. index and logTime belong to the entry at which that happens.
 func (m *Machine) closeDaySpan(index, logTime int64) error {
 	h := &m.head.History
 	closed := daySpan{Policy: m.thresholds.PolicyHash}
 	key := daySpanPrefix(h.Newest).Key(closed.Policy)
+
+	// The span may exist already, if the document was replaced earlier on this day.
 	if _, err := kv.Load(m.txn, key, &closed); err != nil {
 		return err
 	}
@@ -122,8 +128,8 @@ func (m *Machine) closeDaySpan(index, logTime int64) error {
 	return kv.Save(m.txn, key, &closed)
 }
 
-// expireOldDays moves the horizon past the days beyond history_days, and drops the sessions that expire with them. The
-// horizon never moves backward, even if history_days has grown.
+// expireOldDays moves the horizon, the oldest entry that execution may read, past the days beyond history_days, and
+// drops the sessions that expire with them. The horizon never moves backward, even if history_days has grown.
 func (m *Machine) expireOldDays() error {
 	h := &m.head.History
 	h.WaitsMillis = 0
@@ -131,6 +137,8 @@ func (m *Machine) expireOldDays() error {
 		if err := m.expireOldestDay(); err != nil {
 			return err
 		}
+
+		// The clocks were ahead on that day, so it cannot expire yet.
 		if h.WaitsMillis != 0 {
 			break
 		}
@@ -143,11 +151,15 @@ func (m *Machine) expireOldDays() error {
 	return errors.Join(m.loadTimestampFloor(), m.advanceHashHorizon())
 }
 
-// advanceHashHorizon advances the first entry whose hashes nodes must keep, so that it stays [hashRetentionFactor]
-// times history_days in the past.
+// advanceHashHorizon advances the hash horizon, the first entry whose Merkle hashes nodes must keep. It stays
+// [hashRetentionFactor] times history_days in the past, so that a region that was offline can still get consistency
+// proofs. Entries themselves are needed for only history_days.
 func (m *Machine) advanceHashHorizon() error {
 	h := &m.head.History
+
+	// The oldest unexpired day is already history_days back, hence the factor minus one.
 	for range min(h.Oldest-h.HashDay-(hashRetentionFactor-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
+		// Each expired day has left a record with the index of the entry after it.
 		key := stateExpired.Indexed(h.HashDay)
 		if _, err := kv.Load(m.txn, key, &h.HashHorizon); err != nil {
 			return err
@@ -158,8 +170,10 @@ func (m *Machine) advanceHashHorizon() error {
 	return nil
 }
 
-// expireOldestDay moves the horizon forward by one day, and raises the timestamp floor of each constitution that was
-// active on that day. If that would block current proofs, it only sets WaitsMillis.
+// expireOldestDay moves the horizon, the oldest entry that execution may read, forward by one day. Duplicates of that
+// day's proofs can then no longer be recognized. So for each policy that was active on that day, it raises the floor:
+// the timestamp up to which proofs are rejected. If that would block current proofs, it only records until when the
+// horizon must wait.
 func (m *Machine) expireOldestDay() error {
 	history := &m.head.History
 	var spans []daySpan
@@ -195,25 +209,28 @@ func (m *Machine) expireOldestDay() error {
 		history.HorizonMillis = max(history.HorizonMillis, s.EndMillis)
 	}
 
+	// Start deleting the records that are now obsolete, and save where the day ended for [Machine.advanceHashHorizon].
 	history.Oldest++
 	history.Sweeping = true
 	return kv.Save(m.txn, stateExpired.Indexed(history.Oldest-1), history.Horizon)
 }
 
-// timestampFloorOf returns the timestamp floor of a constitution, or 0 if none of its proofs has expired.
+// timestampFloorOf returns the timestamp up to which proofs for a policy are rejected as possible replays. It is the
+// latest one among that policy's expired proofs, or 0 if none has expired.
 func (m *Machine) timestampFloorOf(policyHash string) (millis int64, err error) {
 	_, err = kv.Load(m.txn, stateFloor.Key(policyHash), &millis)
 	return millis, err
 }
 
-// loadTimestampFloor copies the timestamp floor of the active constitution to the head record.
+// loadTimestampFloor caches the active policy's floor in m.head: the timestamp up to which
+// [Machine.checkTimestampFloor] rejects proofs as possible replays.
 func (m *Machine) loadTimestampFloor() (err error) {
 	m.head.History.FloorMillis, err = m.timestampFloorOf(m.thresholds.PolicyHash)
 	return err
 }
 
-// checkTimestampFloor rejects a proof whose timestamp is not above the floor. It could be a replay of a proof before
-// the horizon, which duplicate detection no longer recognizes.
+// checkTimestampFloor rejects a proof whose timestamp is not above the floor, the latest timestamp among the active
+// policy's expired proofs. Duplicate detection no longer sees those, so this proof could be a replay of one.
 func (m *Machine) checkTimestampFloor(env *pci.Envelope) error {
 	floor := m.head.History.FloorMillis
 	if floor == 0 || env.TimestampMicros()/1000 > floor {
@@ -234,7 +251,8 @@ func (m *Machine) checkTimestampFloor(env *pci.Envelope) error {
 // Horizon returns the index of the first entry that execution may read. It is the same on every replica.
 func (v *View) Horizon() int64 { return v.head.History.Horizon }
 
-// HashHorizon returns the first entry whose hashes nodes keep. It is twelve times as far in the past as the horizon.
+// HashHorizon returns the first entry whose Merkle hashes nodes must keep. It is [hashRetentionFactor] times as far in
+// the past as [View.Horizon].
 func (v *View) HashHorizon() int64 { return v.head.History.HashHorizon }
 
 // HorizonStatus says where the horizon is, and whether wrong clocks affect it. Times are Unix milliseconds.
@@ -247,7 +265,8 @@ type HorizonStatus struct {
 	FloorMillis int64
 }
 
-// HorizonStatus returns the status of the horizon. It reads nothing from the store.
+// HorizonStatus returns the position of the horizon, the oldest entry that execution may read, and whether wrong clocks
+// affect it. It reads nothing from the store.
 func (v *View) HorizonStatus() HorizonStatus {
 	h := &v.head.History
 	return HorizonStatus{
@@ -261,7 +280,8 @@ func (v *View) HorizonStatus() HorizonStatus {
 // EntryBytes returns the canonical form of the entry at an index. Entries in [View.PermanentEntries] are available even
 // after pruning.
 func (v *View) EntryBytes(index int64) ([]byte, error) {
-	// Try the state's permanent copy first, so that such an entry does not depend on the archive.
+	// An entry before the horizon may be pruned. Try the state's permanent copy first, so that such an entry does not
+	// depend on the backup.
 	if index >= 0 && index < v.Horizon() {
 		text, err := v.snap.Get(permanentEntryKey(index))
 		if !errors.Is(err, ErrNotFound) {
@@ -277,7 +297,8 @@ func (v *View) PermanentEntries(visit func(*entry.Entry) error) error {
 	return v.PermanentEntriesBetween(0, math.MaxInt64, visit)
 }
 
-// PermanentEntriesBetween is [View.PermanentEntries] for the indexes in the range [from, to).
+// PermanentEntriesBetween visits the entries with indexes in [from, to) of which the state keeps a copy that survives
+// pruning, oldest first; see [View.PermanentEntries].
 func (v *View) PermanentEntriesBetween(from, to int64, visit func(*entry.Entry) error) error {
 	if from >= to {
 		return nil

@@ -21,8 +21,8 @@ const (
 	PermanentRecordsMax = 1_000_000
 )
 
-// checkMemoryProofSize rejects a memory.store proof that exceeds [MemoryProofBytesMax], because the state keeps a
-// permanent copy of it.
+// checkMemoryProofSize rejects a memory.store proof (a note for agents to recall later) that exceeds
+// [MemoryProofBytesMax], because the state keeps a permanent copy of it.
 func checkMemoryProofSize(env *pci.Envelope) error {
 	size := len(env.Canonical())
 	if env.Payload.Action != action.MemoryStore || size <= MemoryProofBytesMax {
@@ -33,8 +33,8 @@ func checkMemoryProofSize(env *pci.Envelope) error {
 		size, MemoryProofBytesMax)
 }
 
-// permanentRecordCount returns how many records the action adds toward [PermanentRecordsMax]. Revocations do not count:
-// they must always be possible, and add no record.
+// permanentRecordCount returns how many records the action adds that are never pruned, and so count toward its sender's
+// [PermanentRecordsMax]. Revocations do not count: they must always be possible, and add no record.
 func (a *parsedAction) permanentRecordCount() int64 {
 	switch a.name {
 	case action.AgentRegister, action.AttachmentErase, action.RegionVoter, action.ChildRegister,
@@ -47,8 +47,8 @@ func (a *parsedAction) permanentRecordCount() int64 {
 	}
 }
 
-// chargePermanentRecords adds the permanent records that a proof has created to its sender's total. It denies the proof
-// if the total would exceed [PermanentRecordsMax].
+// chargePermanentRecords adds the records that a proof has created and that are never pruned, such as agent
+// registrations, to its sender's total. It denies the proof if the total would exceed [PermanentRecordsMax].
 func (m *Machine) chargePermanentRecords(eval *evaluation) error {
 	added := eval.act.permanentRecordCount()
 	payer := eval.env.Sender.PublicKey[:]

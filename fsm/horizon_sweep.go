@@ -19,8 +19,9 @@ import (
 // SweptMax is the maximum number of records that one proof examines.
 const SweptMax = 16
 
-// sweepObsoleteRecords continues the incremental sweep of the state, if one is in progress. It passes up to [SweptMax]
-// records to their modules' sweepers, and saves a cursor for the next proof.
+// sweepObsoleteRecords continues the incremental garbage collection of the state, which starts whenever a day of
+// history expires. It passes up to [SweptMax] records to their modules' sweepers, which delete the obsolete ones, and
+// saves a cursor for the next proof.
 func (m *Machine) sweepObsoleteRecords() error {
 	if !m.head.History.Sweeping {
 		return nil
@@ -40,6 +41,7 @@ func (m *Machine) sweepObsoleteRecords() error {
 
 	remaining := SweptMax
 	for _, sweeper := range sweepers {
+		// List one more than this proof may examine. That one becomes the cursor.
 		ids, err := m.listRecordIDs(sweeper.Prefix, cursor, remaining+1)
 		if err != nil {
 			return err

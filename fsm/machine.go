@@ -175,6 +175,8 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if err := m.reload(); err != nil {
 		return nil, fmt.Errorf("open state of region %q: %w", cfg.Region, err)
 	}
+
+	// Keep a view of the state at the latest checkpoint, from which the state of a session can be proved.
 	if err := m.restoreSealedState(); err != nil {
 		return nil, fmt.Errorf("open checkpointed state of region %q: %w", cfg.Region, err)
 	}
@@ -184,6 +186,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 // reload discards all uncommitted changes and caches, and reads the state from the store. It runs at startup, and to
 // roll back a failed replay.
 func (m *Machine) reload() (err error) {
+	// Keep a concurrent Prune from deleting what is being read.
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
 
@@ -206,6 +209,7 @@ func (m *Machine) reload() (err error) {
 		return err
 	}
 
+	// The head record holds the region's global values, such as log time and the active federation document.
 	found, err := kv.Load(m.st, stateHead.Key(""), &m.head)
 	if err != nil {
 		return err
@@ -241,8 +245,8 @@ func (m *Machine) reload() (err error) {
 	return m.loadNonces()
 }
 
-// loadDocument restores the active state version and federation document from the store. It returns [ErrStop] if the
-// document is not a version of [Config.Own].
+// loadDocument restores the active version of the state machine's rules and the active federation document from the
+// store. It returns [ErrStop] if that document is not a version of the one that the node was configured to trust.
 func (m *Machine) loadDocument() (err error) {
 	if m.version, err = m.cfg.findStateVersion(m.head.StateVersion, ""); err != nil {
 		return err
@@ -268,8 +272,8 @@ func (m *Machine) loadDocument() (err error) {
 	return m.useDocument(doc)
 }
 
-// parseDocument parses a federation document, or returns [Config.Own] if that has the same canonical form. A node has
-// many machines with the same document, and a parsed one is large.
+// parseDocument parses a federation document, or returns the node's configured one if that has the same canonical form.
+// A node runs a machine for each region's ledger, all with the same document, and a parsed one is large.
 func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 	if own := m.cfg.Own; own != nil && own.HasCanonicalForm(text) {
 		return own, nil
@@ -287,8 +291,8 @@ type activeDocument struct {
 	effective   *constitution.Policy // the constitution with the region's layer
 }
 
-// useDocument sets the machine's in-memory rules from doc. Unlike [Machine.activateDocument], it changes no stored
-// state.
+// useDocument sets the machine's in-memory rules from a federation document: this region's settings and the policy.
+// Unlike [Machine.activateDocument], it changes no stored state.
 func (m *Machine) useDocument(doc *federation.Document) error {
 	region, ok := doc.Region(m.cfg.Region)
 	if !ok {
@@ -303,7 +307,8 @@ func (m *Machine) useDocument(doc *federation.Document) error {
 	return m.loadPolicy()
 }
 
-// loadDirtyKeys restores m.dirtyKeys from the markers in the store.
+// loadDirtyKeys restores m.dirtyKeys, the state keys that changed since the state hash was last updated, from their
+// markers in the store.
 func (m *Machine) loadDirtyKeys() error {
 	return m.st.Scan([]byte{keyDirty}, []byte{keyDirty + 1}, func(key, _ []byte) error {
 		m.dirtyKeys[string(key[1:])] = true
@@ -311,8 +316,9 @@ func (m *Machine) loadDirtyKeys() error {
 	})
 }
 
-// exec returns the execution context of the next entry, for a module. It is valid until the state of the machine
-// changes, so call exec again for each use.
+// exec returns the context in which a module, such as the registry, executes the next entry. A denial discards what the
+// module writes to Tx, but not what it writes to Outer. The context is valid until the state of the machine changes, so
+// call exec again for each use.
 func (m *Machine) exec() *module.Exec {
 	m.execution = module.Exec{
 		Tx:     m.actionTxn,
@@ -372,8 +378,9 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 	return results, nil
 }
 
-// applyCommand executes one Raft command, and commits its changes atomically with its Raft index. It then updates the
-// sealed states from which sessions are proved.
+// applyCommand executes one Raft command, and commits its changes atomically with its Raft index. If the command
+// created a seal (an unsigned checkpoint), it keeps a view of that state, from which the state of a session can be
+// proved later.
 func (m *Machine) applyCommand(c *Command, res *Result) error {
 	if err := m.dispatchCommand(c, res); err != nil {
 		return err
@@ -385,7 +392,8 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 
 	var err error
 	if res.Seal != nil || res.Withheld != nil {
-		// The seal has updated the commitment, so no key is dirty.
+		// Computing a seal, even one that is withheld from signing, has brought the state hash up to date. No dirty
+		// keys are left to mark.
 		err = m.writeToStore(nil)
 	} else {
 		err = m.commitChanges()
@@ -424,6 +432,7 @@ func (m *Machine) dispatchCommand(c *Command, res *Result) error {
 		}
 		return m.applyProofs(c, cmd.Proofs, analyses, res)
 	case kindAdopt:
+		// The proof references a federation document by its digest, and the command carries the document itself.
 		m.attachedDocument = cmd.Payload
 		defer func() { m.attachedDocument = nil }()
 		return m.applyProofs(c, cmd.Proofs, make([]*outcome.Analysis, len(cmd.Proofs)), res)
@@ -448,7 +457,8 @@ func (m *Machine) dispatchCommand(c *Command, res *Result) error {
 	}
 }
 
-// applyProofs evaluates the proofs of a command in order, and puts a receipt for each into res.
+// applyProofs evaluates the proofs of a command in order, and puts a receipt for each into res. analyses has, for each
+// proof, the effects that the leader found in its input, or nil.
 func (m *Machine) applyProofs(c *Command, proofs []sharedBytes, analyses []*outcome.Analysis, res *Result) error {
 	res.Receipts = make([]Receipt, len(proofs))
 	for i, canonical := range proofs {
@@ -467,8 +477,9 @@ func (m *Machine) applyProofs(c *Command, proofs []sharedBytes, analyses []*outc
 	return nil
 }
 
-// commitChanges commits m.txn to the store. It defers the update of the state commitment until more than [dirtyKeysMax]
-// keys are dirty. Until then, it stores a marker for each, so that the update can follow a restart.
+// commitChanges commits m.txn to the store. It updates the state commitment, a Merkle root over the state, only once
+// more than [dirtyKeysMax] keys have changed, because that is cheaper in batches. Until then, it stores a marker for
+// each of these dirty keys, so that a restart does not forget them.
 func (m *Machine) commitChanges() error {
 	if err := m.flushHeadAndAccounts(); err != nil {
 		return err
@@ -492,7 +503,8 @@ func (m *Machine) commitChanges() error {
 	return m.writeToStore(nil)
 }
 
-// flushHeadAndAccounts writes the cached account records to m.txn, and the head record if it has changed.
+// flushHeadAndAccounts writes the records that the machine changes in memory to m.txn: the agents' quota and reputation
+// accounts, and the head record with the region's global values, if it has changed.
 func (m *Machine) flushHeadAndAccounts() error {
 	if err := m.accounts.Flush(m.txn); err != nil || m.head == m.savedHead {
 		return err
@@ -501,21 +513,23 @@ func (m *Machine) flushHeadAndAccounts() error {
 	return m.saveHead()
 }
 
-// writeToStore commits m.txn to the store without a sync, and then updates the caches and what views see. marks are the
-// dirty key markers from [Machine.markDirtyKeys], or nil if the state commitment is up to date.
+// writeToStore commits m.txn to the store without a sync, and then updates the caches and what views see. dirtyMarkers
+// record the changed keys that the state hash does not cover yet. They come from [Machine.markDirtyKeys], and are nil
+// if the hash is up to date.
 func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 	if err := kv.Save(m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
 
+	// Exclude the commits of a concurrent Prune.
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
 
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), dirtyMarkers...)
 
-	// A view that opens during the commit cannot tell which side of it its snapshot is on. nil makes [Machine.View]
-	// read the records from that snapshot.
+	// lastCommit caches two records for new views. A view that opens during the commit cannot tell whether its snapshot
+	// includes the commit, so nil makes it read them from the snapshot.
 	m.lastCommit.Store(nil)
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
@@ -524,6 +538,7 @@ func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 
 	m.indexRecentRows()
 	for i := range dirtyMarkers {
+		// true means that the key's marker is stored.
 		m.dirtyKeys[string(dirtyMarkers[i].Key[1:])] = true
 	}
 
@@ -533,23 +548,24 @@ func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 	return nil
 }
 
-// markDirtyKeys adds the state keys that m.txn changed to m.dirtyKeys. It returns a marker write for each newly dirty
-// key, so that the set survives a restart.
+// markDirtyKeys adds the state keys that m.txn changed to m.dirtyKeys, the keys that the state hash does not cover yet.
+// It returns a marker write for each newly dirty key, so that the set survives a restart.
 func (m *Machine) markDirtyKeys() (dirtyMarkers []store.Write) {
 	for _, w := range m.txn.Writes() {
 		if w.Key[0] != kv.State {
 			continue
 		}
 		if _, isDirty := m.dirtyKeys[string(w.Key)]; !isDirty {
-			m.dirtyKeys[string(w.Key)] = false
+			m.dirtyKeys[string(w.Key)] = false // its marker is not stored yet
 			dirtyMarkers = append(dirtyMarkers, store.Write{Key: append([]byte{keyDirty}, w.Key...)})
 		}
 	}
 	return dirtyMarkers
 }
 
-// updateCommitment applies all dirty keys to the prefix tree, and returns the new state commitment. The changes stay
-// uncommitted in m.txn.
+// updateCommitment returns the state commitment, the hash of the whole state. It first applies the keys that changed
+// since the last call to the prefix tree, the Merkle tree over the state records. The changes stay uncommitted in
+// m.txn.
 func (m *Machine) updateCommitment() ([32]byte, error) {
 	if err := m.flushHeadAndAccounts(); err != nil {
 		return [32]byte{}, err
@@ -575,6 +591,8 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 		}
 
 		changes = append(changes, change)
+
+		// Delete the marker that recorded the key as dirty, if one was stored.
 		if m.dirtyKeys[key] {
 			m.txn.Delete(append([]byte{keyDirty}, key...))
 		}
@@ -586,5 +604,7 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 	}
 
 	clear(m.dirtyKeys)
+
+	// Sessions are not in the prefix tree. The activity map commits to them.
 	return entry.StateHash(m.activity.root(), treeRoot), nil
 }

@@ -40,7 +40,8 @@ func Layers() (all []Layer) {
 	return all
 }
 
-// enterLayer tells the observer that a layer begins. It returns l, for use as in defer m.leaveLayer(m.enterLayer(l)).
+// enterLayer tells the observer, which measures where evaluation spends its time, that a stage begins. It returns l,
+// for use as in defer m.leaveLayer(m.enterLayer(l)).
 func (m *Machine) enterLayer(l Layer) Layer {
 	if m.cfg.Observer != nil {
 		m.cfg.Observer.Enter(l)

@@ -56,20 +56,23 @@ func (p *Prediction) Verdict() outcome.Verdict {
 	if p.Step == nil || p.Step.Verdict == "" {
 		return ""
 	}
+
+	// An earlier check denies the proof before the rules see the call.
 	if p.DecidedBy != GateNone && p.DecidedBy != GateFate {
 		return outcome.Denied
 	}
 	return p.Step.Verdict
 }
 
-// Predict says whether a proof would pass the constitution: the sender's claims, the rules about effects, and the four
-// FATE scores. It reports every reason against the proof, not only the first one.
+// Predict says whether a proof would pass the constitution (the federation's policy). It checks the sender's
+// self-reported quality scores (Ihsan and SNR), the policy hash, and for a tool call the rules and the four FATE
+// scores. It reports every reason against the proof, not only the first one.
 //
 // It does not read the ledger. A [Machine] may therefore deny a proof that passes here, because of its time, a replay,
-// the agent's role, the session's state, the breaker, an approval or the budget.
+// the agent's role, the session's state, the agent's circuit breaker, an approval or the budget.
 //
 // The error is a [*pci.Reject] for a transition with malformed data. layer is the region's layer of rules, and analysis
-// is what its leader would find in the input. Both may be nil.
+// is the effects that its leader would find in the input. Both may be nil.
 func Predict(
 	policy *constitution.Constitution, layer *constitution.Layer,
 	actionName string, data pci.Value, claims Claims, analysis *outcome.Analysis,
@@ -111,10 +114,12 @@ func Predict(
 	return prediction, nil
 }
 
-// ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is
+// ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the checks. It is
 // empty if the proof passes.
 func (p *Prediction) ToPass() []string {
 	steps := []string{}
+
+	// Ihsan and SNR are quality scores that the sender reports about its own work.
 	if !p.Ihsan.Passed || !p.SNR.Passed {
 		steps = append(steps, "redo the work: the sender scored it below the constitution's minimum")
 	}
@@ -131,8 +136,10 @@ func (p *Prediction) ToPass() []string {
 }
 
 // ParseProof parses a signed envelope, or a bare payload such as {"action": …, "data": …}. It returns the envelope's
-// own claims, or the given ones for a bare payload. It does not verify the signature.
+// own claims (its self-reported scores, policy hash and sender), or the given ones for a bare payload. It does not
+// verify the signature.
 func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
+	// Drop any attachments, the off-ledger texts that are sent along with a proof.
 	if text, _, err = attachment.Split(text); err != nil {
 		return "", data, claims, err
 	}

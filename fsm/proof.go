@@ -46,9 +46,9 @@ type evaluation struct {
 // reported in the receipt. An error means that this replica must stop. The steps are:
 //
 //  1. Return the original receipt if the proof is a duplicate.
-//  2. [Machine.admitProof] runs the gates whose denials create no ledger entry.
+//  2. [Machine.admitProof] runs the gates (checks) whose denials create no ledger entry.
 //  3. [Machine.decideOutcome] runs the other gates, and executes the action or records its denial.
-//  4. Append the entry, charge it to the sender's quota, and advance the horizon.
+//  4. Append the entry, charge it to the sender's quota, and expire old history.
 func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res *Result) (Receipt, error) {
 	receipt := Receipt{
 		Digest:     env.Digest(),
@@ -88,13 +88,16 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 
 	err := m.admitProof(eval)
 	if err == nil {
-		// An epoch that has ended gets its own entry, which must precede the proof's.
+		// If an accounting period of the compute market has ended, it gets its own entry, which must precede the
+		// proof's.
 		err = m.settleMarketIfDue()
 	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		receipt.Code = rej.Code
 		receipt.Reason = rej.Detail
 		receipt.Agent = eval.quotaStatus
+
+		// The step does not extend one of its session's latest steps, so name the session.
 		if receipt.MissedTip() {
 			receipt.Session = eval.act.step.Session
 		}
@@ -117,7 +120,7 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 		receipt.Code = pci.RejectRateLimited
 		receipt.Reason = "too many rejected proofs from this agent in the current minute"
 		if eval.sender.IsAgent() {
-			// The leader rejects further proofs from this agent until that time.
+			// Tell the sender when the minute ends. The leader rejects further proofs from this agent until then.
 			nextMinute := (eval.now.Log/module.MinuteMillis + 1) * module.MinuteMillis
 			receipt.Agent = eval.agentState.Status(eval.now)
 			receipt.Agent.Until = outcome.Time(eval.now.ClockAt(nextMinute))
@@ -138,8 +141,8 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 	return receipt, m.advanceHorizon(&entry)
 }
 
-// admitProof runs all gates whose denials create no ledger entry: those of [Machine.validateProof], the quota, and
-// the check of the leader's analysis. A denial is a [*pci.Reject].
+// admitProof runs all checks whose denials create no ledger entry: those of [Machine.validateProof], the sender's
+// quota, and the check of the effects that the leader found in a tool call's input. A denial is a [*pci.Reject].
 func (m *Machine) admitProof(eval *evaluation) error {
 	if err := m.validateProof(eval); err != nil {
 		return err
@@ -150,8 +153,9 @@ func (m *Machine) admitProof(eval *evaluation) error {
 	return m.checkAnalysis(eval)
 }
 
-// decideOutcome executes an admitted proof and fills in eval.out. It keeps the action's changes if the proof is
-// accepted. If it is denied, it discards them and counts the denial against the sender.
+// decideOutcome executes a proof that has passed [Machine.admitProof], and fills in eval.out, the outcome for its
+// ledger entry. It keeps the action's changes if the proof is accepted. If it is denied, it discards them and counts
+// the denial against the sender.
 //
 // The proof gets no entry if the error is a [module.UnrecordedError], or if rateLimited is true, which means that the
 // sender has reached its limit of denials for this minute.
@@ -163,7 +167,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	accessBefore := m.head.Access
 	err = m.authorizeAndExecute(eval)
 	if err != nil {
-		m.head.Access = accessBefore // resetting scratch does not undo changes to the head record
+		m.head.Access = accessBefore // m.head is in memory, so resetting the transaction does not undo this
 	}
 
 	rej, denied := errors.AsType[*pci.Reject](err)
@@ -175,11 +179,13 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 		m.actionTxn.Reset()
 		return false, err
 	case denied && child != nil && child.Unlisted:
-		// Anyone can send a proof with an unlisted key. An entry would let them use up the child's share.
+		// The sender claims to be a region of a child federation, but with a key that anyone could have made. An entry
+		// would let them use up the child's limited share of this ledger.
 		m.actionTxn.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied && eval.sender.Grant != nil:
-		// Invitations and their holders have no quota, so recorded denials would let them fill the ledger.
+		// The sender is an invitation, or a key that one has admitted. These have no quota, so recorded denials would
+		// let them fill the ledger.
 		m.actionTxn.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied:
@@ -187,13 +193,15 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 		setDenial(&eval.out, rej)
 		eval.change = nil
 
-		// A child is limited by its share instead. Only entries count toward that share, so every proof that was
-		// verified must get one.
+		// Limit the sender's recorded denials per minute. A child federation is limited by its share instead. Only
+		// entries count toward that share, so every proof that was verified must get one.
 		if child == nil {
+			// Honest agents get these denials too, so they have a separate limit.
 			benign := rej.Code == pci.RejectStateMismatch || isRuleOrApprovalReason(rej.Detail)
 			rateLimited, err = accounting.CountDenial(m.exec(), eval.env.Sender.PublicKey, benign)
 
-			// A proof that changes the state must get an entry even above the limit, or mirrors would diverge.
+			// A proof that changes the state must get an entry even above the limit, or replicas that replay the ledger
+			// would diverge.
 			rateLimited = rateLimited && !eval.justRegistered && !eval.needsPenalty()
 			if rateLimited || err != nil {
 				return rateLimited, err
@@ -217,7 +225,8 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	return false, m.recordConduct(eval)
 }
 
-// setDenial records a denial in out, and clears the fields that describe changes that were rolled back.
+// setDenial records a denial in out, the outcome for a proof's ledger entry. It clears the fields that describe changes
+// that were rolled back, such as the session's new state.
 func setDenial(out *outcome.Proof, rej *pci.Reject) {
 	out.Code = rej.Code
 	out.Reason = rej.Detail
@@ -225,11 +234,17 @@ func setDenial(out *outcome.Proof, rej *pci.Reject) {
 	out.State = ""
 	out.Record = ""
 	out.NTU = nil
+
+	// Ends is the entry of an earlier call that this proof concludes. A denied proof does so only if its approval
+	// request replaces that call's.
 	if rej.Detail != outcome.ReasonApprovalNeeded {
-		out.Ends = 0 // a denial ends an earlier call only if its new request replaces that call's
+		out.Ends = 0
 	}
+
+	// Ruling is the rule that matched. If another check denied the step, the approval that satisfied that rule was not
+	// used up.
 	if rej.Code != pci.RejectFateViolation {
-		out.Ruling = nil // the approval that let the step pass the rules was not spent
+		out.Ruling = nil
 	}
 	if rej.Code != pci.RejectBudgetExceeded {
 		out.Budget = nil
@@ -260,7 +275,7 @@ type sender struct {
 	child *children.Sender // set if the agent is a region of a child federation
 }
 
-// validateProof checks the proof's schema, sender, session tip, timestamp and nonce, in that order. Its denials create
+// validateProof checks the proof's schema, sender, parent step, timestamp and nonce, in that order. Its denials create
 // no ledger entry. It fills eval with the parsed action, the sender, the session and the agent's state.
 func (m *Machine) validateProof(eval *evaluation) (err error) {
 	env := eval.env
@@ -279,7 +294,8 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 		return err
 	}
 
-	// This precedes the sender lookup, because a recovery may have lost the sender's registration too.
+	// After a disaster recovery, only operators may submit. This precedes the sender lookup, because the recovery may
+	// have lost the sender's registration too.
 	if err := m.checkOperatorsOnly(eval); err != nil {
 		return err
 	}
@@ -304,8 +320,8 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 		return err
 	}
 
-	// An approver's key signs only decisions. If other actions were denied with an entry, that key alone could write to
-	// the ledger.
+	// An approver's key signs only decisions about calls. If other actions were denied with an entry, that key alone
+	// could write to the ledger.
 	if eval.sender.Agent.Approver {
 		if err := registry.CheckApproverAction(env); err != nil {
 			return err
@@ -315,8 +331,8 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 		return err
 	}
 
-	// The timestamp is compared with the leader's clock, not with log time, which stays ahead after wrong clocks are
-	// corrected (decision 0021).
+	// The timestamp is compared with the leader's clock, not with the ledger's monotonic log time, which stays ahead
+	// after wrong clocks are corrected (decision 0021).
 	if err := env.CheckTime(eval.now.Clock, m.thresholds); err != nil {
 		return err
 	}
@@ -334,8 +350,8 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	return err
 }
 
-// findSender resolves the proof's signer to a grant, a region of a child federation, an operator or an agent. It denies
-// an unknown or revoked signer. It does not verify the signature.
+// findSender resolves the proof's signer to an invitation or a key that one has admitted (a holder), a region of a
+// child federation, an operator or an agent. It denies an unknown or revoked signer. It does not verify the signature.
 func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	env := eval.env
 	act := eval.act
@@ -345,7 +361,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		return sender{Sender: holder}, err
 	}
 
-	// A child's agent ID takes this path for any action, so that it cannot act as an ordinary agent.
+	// A child federation submits under reserved agent IDs. Such an ID takes this path for any action, so that it cannot
+	// act as an ordinary agent.
 	if act.allowedSenders == action.Children || entry.IsChildAgent(env.Sender.AgentID) {
 		child, err := children.FindSender(m.exec(), m.registry, env, &act.child)
 		if err != nil {
@@ -354,7 +371,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		return sender{Sender: registry.Sender{Agent: child.Agent}, child: child}, nil
 	}
 
-	// The recovery key acts as an operator, but only for actions that change the region.
+	// The region's recovery key, which is for emergencies, acts as an operator, but only for actions that change the
+	// region itself, such as its voters.
 	byRecoveryKey := act.changesRegion() && m.region.IsRecoveryKey(key)
 	if byRecoveryKey || m.region.IsOperator(key) {
 		return sender{Sender: registry.Sender{Operator: true}}, nil
@@ -364,8 +382,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	return sender{Sender: agent}, err
 }
 
-// authorizeAndExecute checks the proof's claimed scores, policy hash and role, and then runs the action's handler,
-// which writes to m.scratch. The caller merges or discards those writes.
+// authorizeAndExecute checks the proof's self-reported scores, policy hash and role, and then runs the action's
+// handler, which writes to m.actionTxn. The caller merges or discards those writes.
 //
 // A [*pci.Reject] from it gets a ledger entry, so its reason must be a fixed token, like those in reasons.go.
 func (m *Machine) authorizeAndExecute(eval *evaluation) error {
@@ -392,6 +410,7 @@ func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 		}
 	}
 
+	// The sender is unknown, and the region lets agents register themselves with their first proof.
 	if from.SelfRegistering {
 		if err := m.selfRegister(eval); err != nil {
 			return err
@@ -414,20 +433,21 @@ func (m *Machine) selfRegister(eval *evaluation) error {
 		return err
 	}
 
-	// A tool call registers its agent even if it is denied, as session.open would have. Otherwise the agent could not
-	// request approval, and its violations would cost no reputation.
+	// Merge now, so that a tool call registers its agent even if it is denied. Otherwise the agent could not request
+	// approval, and its violations would cost no reputation.
 	m.actionTxn.Merge()
 	eval.sender.SelfRegistering = false
 	eval.justRegistered = true
 	return nil
 }
 
-// checkClaims runs the IHSAN, SNR and POLICY gates: the envelope's self-reported scores must reach the constitution's
-// minimums, and its policy hash must be that of the active constitution.
+// checkClaims checks what an envelope claims about itself. Its self-reported quality scores, Ihsan and SNR, must reach
+// the policy's minimums, and its policy hash must be that of the active policy.
 func (m *Machine) checkClaims(eval *evaluation) error {
 	defer m.leaveLayer(m.enterLayer(LayerClaims))
 
-	// The recovery key is exempt from the scores. Otherwise an operator could lock it out by raising their minimum.
+	// The region's recovery key, which is for emergencies, is exempt from the scores. Otherwise an operator could lock
+	// it out by raising their minimum.
 	if err := eval.env.CheckScores(m.thresholds); err != nil && !m.region.IsRecoveryKey(eval.env.Sender.PublicKey) {
 		reason := reasonIhsan
 		if pci.CodeOf(err) == pci.RejectSNRBelowMin {
@@ -454,14 +474,16 @@ func (m *Machine) appendSystemEntry(kind string, logTime int64, out entry.Outcom
 	return err
 }
 
-// appendEntry appends an entry to the ledger, along with its [row] and its session change, which may be nil. It
-// advances log time, and adds the proof's nonce to the replay window. The receipt is empty if the entry has no proof.
+// appendEntry appends an entry to the ledger. It also writes the entry's [row], a fixed-size summary for lookups, and
+// its session change, which may be nil. It advances log time, the ledger's monotonic clock, and remembers the proof's
+// nonce against replays. The receipt is empty if the entry has no proof.
 func (m *Machine) appendEntry(entry *entry.Entry, change *sessionChange) (Receipt, error) {
 	defer m.leaveLayer(m.enterLayer(LayerLedger))
 
+	// Log time is ahead of the leader's clock after that clock was set back. A replay needs both.
 	entry.AheadMillis = entry.TimeMillis - m.leaderClock
 
-	// No mirror could get past an entry that [entry.Parse] rejects, so check it before it is appended. The ledger
+	// No replica could replay past an entry that [entry.Parse] rejects, so check it before it is appended. The ledger
 	// checks the size, with the same limit.
 	var err error
 	if m.lastEntryBytes, err = entry.AppendChecked(m.lastEntryBytes[:0]); err != nil {

@@ -30,14 +30,15 @@ func (p *pruneState) close() {
 	p.closed = true
 }
 
-// Prune deletes the entries before first, with their rows, records, seals, certificates and indexes, and those of their
-// hashes that are before [View.HashHorizon]. It caps first at the horizon and at the last certified entry, and rounds
-// it down to a multiple of 256, so no argument can affect execution. Open views can still read their entries by index.
+// Prune deletes the entries before first, with their indexes, session records, checkpoints and certificates, and those
+// of their hashes that are before [View.HashHorizon]. It caps first at the horizon (the oldest entry that execution may
+// read) and at the last entry that a quorum of regions has certified, and rounds it down to a multiple of 256. No
+// argument can therefore affect execution. Open views can still read their entries by index.
 //
 // Any goroutine may call it. It works in small commits, and the next call finishes what an interrupted one has left.
 // Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) Prune(ctx context.Context, first int64) error {
-	// First truncate the append-only series in one commit. The seals and indexes that point into them follow in
+	// First truncate the append-only records in one commit. The checkpoints and indexes that point into them follow in
 	// batches.
 	alreadyPruned := false
 	err := m.runInBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
@@ -99,8 +100,8 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 	return more, m.st.Commit(txn.Writes())
 }
 
-// truncateSeries truncates the append-only series (entries, hashes, rows and session records) as close to the entry
-// wanted as is safe. It returns the index of the new first entry.
+// truncateSeries truncates the store's append-only sequences (entries, hashes, entry summaries and session records) as
+// close to the entry wanted as is safe. It returns the index of the new first entry.
 func (v *View) truncateSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 	oldFirst, err1 := v.Ledger().First()
 	oldFirstHash, err2 := v.Ledger().FirstHash()
@@ -109,7 +110,8 @@ func (v *View) truncateSeries(txn *kv.Tx, wanted int64) (first int64, err error)
 		return 0, err
 	}
 
-	// Execution reads everything since the horizon, and entries that no certificate covers must stay too.
+	// Execution may read every entry from the horizon on, and entries that no quorum of regions has certified must stay
+	// too. Hashes are kept for longer than entries, for consistency proofs.
 	first = max(oldFirst, roundDownToGroup(min(wanted, v.Horizon(), certified-1)))
 	firstHash := roundDownToGroup(min(first, v.HashHorizon()))
 	if first == oldFirst && firstHash <= oldFirstHash {
@@ -120,19 +122,20 @@ func (v *View) truncateSeries(txn *kv.Tx, wanted int64) (first int64, err error)
 	return first, v.Ledger().Prune(txn.Txn, firstHash, first)
 }
 
-// truncateRows deletes the rows and session records before the entry first.
+// truncateRows deletes the rows (entry summaries) and session records before the entry first.
 func truncateRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRow, first))
 	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
-// pruneSeals returns a step that deletes the seals before the entry first, and their certificates.
+// pruneSeals returns a step that deletes, one batch per call, the seals (unsigned checkpoints) that end before the
+// entry first, and their certificates.
 func pruneSeals(first int64) pruneStep {
 	return func(v *View, txn *kv.Tx) (bool, error) {
 		from, err1 := v.FirstSeal()
 		covering, err2 := v.SealCovering(first + 1)
 
-		// The last of these seals stays, because it shows [View.SealFrom] that no later one is missing.
+		// The last of these seals stays. It shows a search by size ([View.SealFrom]) that no later seal was pruned.
 		firstRetained := covering - 1
 		if err := errors.Join(err1, err2); err != nil || from >= firstRetained {
 			return false, err
@@ -143,6 +146,8 @@ func pruneSeals(first int64) pruneStep {
 			return false, err
 		}
 
+		// Seal numbers have gaps. to ends up as the first seal that remains, which is why one more than a batch is
+		// listed.
 		to := from
 		for i, number := range numbers {
 			to = number
@@ -181,9 +186,12 @@ func pruneIndex(prefix byte, first int64) pruneStep {
 	}
 }
 
-// FirstSeal returns the number of the first seal that this replica has.
+// FirstSeal returns the number of the first seal (unsigned checkpoint) that this replica has. It is 0 unless the
+// replica was pruned or started from a snapshot.
 func (v *View) FirstSeal() (int64, error) { return loadFirstSealNumber(v.snap) }
 
+// loadFirstSealNumber returns the number of the oldest seal (unsigned checkpoint) in the store. Only pruning and
+// snapshot imports record that number, and otherwise it is 0.
 func loadFirstSealNumber(g store.Getter) (int64, error) {
 	record, err := g.Get([]byte{keyFirstSeal})
 	if errors.Is(err, ErrNotFound) {
@@ -200,8 +208,8 @@ func saveFirstSealNumber(txn *kv.Tx, number int64) {
 	txn.Set(record[:1], record[1:])
 }
 
-// translatePrunedError takes the error from reading the seal or certificate with a number. If it is [ErrNotFound]
-// because that seal was pruned, it returns [merkle.ErrPruned] instead.
+// translatePrunedError takes the error from reading the seal (unsigned checkpoint) with a number, or its certificate.
+// If it is [ErrNotFound] because that seal was pruned, it returns [merkle.ErrPruned] instead.
 func translatePrunedError(g store.Getter, number int64, readErr error) error {
 	if !errors.Is(readErr, ErrNotFound) {
 		return readErr

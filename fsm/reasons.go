@@ -111,6 +111,7 @@ func explainReason(reason string) string {
 
 // Message returns a message for the user that says what happened and what to do.
 func (r *Receipt) Message() string {
+	// PolicyHash is set only if the proof was denied for referencing another policy.
 	if r.PolicyHash != "" {
 		return "payload.policy_hash does not match the active constitution, whose hash is " + r.PolicyHash +
 			". Sign again with that hash."

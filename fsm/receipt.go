@@ -40,14 +40,15 @@ type Receipt struct {
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
-// MissedTip reports whether the proof is a step whose parent is not a tip of its session. Such a step has no entry, and
-// may still be accepted once its parent is.
+// MissedTip reports whether the proof is a session step whose parent is not a tip, one of the steps that the session
+// can continue from. Such a step has no entry, and may still be accepted once its parent is.
 func (r *Receipt) MissedTip() bool { return r.Code == pci.RejectStateMismatch && !r.HasEntry }
 
 const receiptVersion = 1
 
-// Finality returns the proof's finality, one of the constants of package outcome. attestedSize is that of
-// [View.AttestedSize], or 0 if it is not known.
+// Finality returns how final the proof is: refused without a ledger entry, committed by this region's Raft, or attested
+// by other regions too. attestedSize is the number of entries that other regions have cosigned, or 0 if it is not
+// known.
 func (r *Receipt) Finality(attestedSize int64) string {
 	switch {
 	case !r.HasEntry:
@@ -58,7 +59,8 @@ func (r *Receipt) Finality(attestedSize int64) string {
 	return outcome.FinalityCommitted
 }
 
-// Public returns the receipt in the form that clients get. attestedSize is as in [Receipt.Finality].
+// Public returns the receipt in the form that clients get. attestedSize is the number of entries that other regions
+// have cosigned, or 0 if it is not known.
 func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 	public := &outcome.Receipt{
 		Version:    receiptVersion,
@@ -80,6 +82,8 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 		public.Index = &r.Index
 		public.Time = outcome.Time(r.TimeMillis)
 	}
+
+	// The ledger's time never goes back, so it can be ahead of the leader's clock. Show both then.
 	if r.AheadMillis != 0 {
 		public.ClockTime = outcome.Time(r.TimeMillis - r.AheadMillis)
 	}
@@ -87,7 +91,7 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 }
 
 // receiptOf returns the receipt for the proof in an entry. If active is not nil, it adds details from the active
-// constitution that the entry does not store, such as the rule's message.
+// constitution (the federation's policy) that the entry does not store, such as the rule's message.
 func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 	out := &recorded.Outcome
 	receipt := Receipt{
@@ -127,6 +131,8 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 	if out.Ruling != nil && active.policyHash == recorded.Envelope.Payload.PolicyHash {
 		receipt.RuleMessage = ruleMessage(active.effective.Rules, out.Ruling)
 		if receipt.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
+			// An approver needs the ID under which this memory is approved. It depends on the salted digest of the
+			// memory's text.
 			s := memory.ReadStore(pci.ReadObject(recorded.Envelope.Payload.Data))
 			receipt.RuleMessage += " The call ID is " + s.Call() + "; it changes with the attachment's salt."
 		}

@@ -22,8 +22,9 @@ func (m *Machine) ApplyEntries(entries [][]byte) error {
 	return m.ApplyParsed(parsed, entries)
 }
 
-// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [entry.Parse] or
-// [entry.ParseForReplay] for entries[i].
+// ApplyParsed replays ledger entries and commits them together, like [Machine.ApplyEntries], for a caller that has
+// already parsed them. parsed[i] is the result of [entry.Parse] or [entry.ParseForReplay] for entries[i]. If an entry
+// fails, none of them takes effect.
 func (m *Machine) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	if m.stopErr != nil {
 		return m.stopErr
@@ -62,8 +63,8 @@ func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 			ErrDiverged, index, m.head.TimeMillis, recorded.TimeMillis)
 	}
 
-	// Log time follows from the previous entry and the leader's clock, so check it instead of trusting the entry
-	// (decision 0021).
+	// Log time, the ledger's monotonic clock, follows from the previous entry and the leader's clock. So check it
+	// instead of trusting the entry (decision 0021).
 	m.leaderClock = recorded.ClockMillis()
 	if t := m.head.nextTime(m.leaderClock).Log; t != recorded.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock (%d) implies %d",

@@ -18,9 +18,9 @@ const WithheldKept = 64
 
 func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) }
 
-// withholdSeal computes and stores a seal that will not be signed, and sets res.Withheld. The region's voters still
-// compare it, so they detect diverging states even while no regular seals are created. It does nothing if the ledger
-// has not grown since the last withheld seal.
+// withholdSeal computes and stores a seal (the ledger's size, root and state hash) that will not be signed as a
+// checkpoint, and sets res.Withheld. The region's voters still compare it, so they detect diverging states even while
+// no regular seals are created. It does nothing if the ledger has not grown since the last withheld seal.
 func (m *Machine) withholdSeal(res *Result) error {
 	number := m.meta.Withheld
 	switch last, err := loadSealByKey(m.txn, withheldKey(number-1)); {
@@ -44,8 +44,8 @@ func (m *Machine) withholdSeal(res *Result) error {
 	return kv.Save(m.txn, withheldKey(number), s)
 }
 
-// createSeal applies a seal command: it records the ledger's size, root and state commitment, which the region then
-// signs as a checkpoint. It does nothing if the ledger has not grown since the last seal.
+// createSeal applies a seal command. It records a seal: the ledger's size, root and state hash, which the region then
+// signs as a checkpoint. It does nothing before genesis, or if the ledger has not grown since the last seal.
 func (m *Machine) createSeal(res *Result) error {
 	if m.doc == nil {
 		return nil
@@ -67,8 +67,8 @@ func (m *Machine) createSeal(res *Result) error {
 		return err
 	}
 
-	// A region that needs new keys must not sign checkpoints, and the number of uncertified seals is bounded. In both
-	// cases, compute a seal that is only compared between voters.
+	// A region must not sign checkpoints while its keys await replacement, or while too many await the signatures of
+	// other regions. In both cases, compute a seal that is only compared between voters.
 	if needsKeys || backlogFull {
 		return m.withholdSeal(res)
 	}
@@ -83,6 +83,8 @@ func (m *Machine) createSeal(res *Result) error {
 	if err := m.putSeal(s); err != nil {
 		return err
 	}
+
+	// Each new seal pushes an old one out of the range in which all are kept.
 	return m.discardIfSuperseded(s.Number - RecentSealsKept)
 }
 
@@ -90,9 +92,10 @@ func (m *Machine) createSeal(res *Result) error {
 // A mirror that lags further has certificates for those that it misses.
 const RecentSealsKept = 4096
 
-// discardIfSuperseded deletes a seal and its certificate if the next seal is certified, and has the same federation
-// document and second of log time. The frequent seals that waiting clients trigger are thus thinned out to about one
-// per second.
+// discardIfSuperseded deletes a seal (unsigned checkpoint) and its certificate (the signatures of a quorum of regions)
+// if the next seal makes them redundant. That seal must have its own certificate, the same federation document, and a
+// time in the same second. The frequent seals that waiting clients trigger are thus thinned out to about one per
+// second.
 func (m *Machine) discardIfSuperseded(number int64) error {
 	if number < 0 {
 		return nil
@@ -130,8 +133,8 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 	return nil
 }
 
-// computeSeal updates the state commitment, and returns a seal of the current ledger and state. It does not store the
-// seal.
+// computeSeal brings the state hash up to date, and returns a seal: an unsigned checkpoint of the current ledger and
+// state. It does not store the seal.
 func (m *Machine) computeSeal() (*entry.Seal, error) {
 	state, err := m.updateCommitment()
 	if err != nil {
@@ -149,6 +152,7 @@ func (m *Machine) computeSeal() (*entry.Seal, error) {
 	}, nil
 }
 
+// putSeal stores a seal (unsigned checkpoint) as the latest one.
 func (m *Machine) putSeal(s *entry.Seal) error {
 	m.meta.Seals = s.Number + 1
 	return kv.Save(m.txn, sealKey(s.Number), s)
@@ -156,7 +160,7 @@ func (m *Machine) putSeal(s *entry.Seal) error {
 
 func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return loadSeal(m.txn, number) }
 
-// loadSeal returns the seal with a number, [ErrNotFound], or [merkle.ErrPruned].
+// loadSeal returns the seal (unsigned checkpoint) with a number, [ErrNotFound], or [merkle.ErrPruned].
 func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("checkpoint %d: %w", number, ErrNotFound)
@@ -166,8 +170,8 @@ func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	return s, translatePrunedError(g, number, err)
 }
 
-// loadNextSeal returns the first stored seal whose number is at least number, or [ErrNotFound]. Seal numbers can have
-// gaps.
+// loadNextSeal returns the first stored seal (unsigned checkpoint) whose number is at least number, or [ErrNotFound].
+// Seal numbers can have gaps, because redundant seals are discarded.
 func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	seal, err := loadSealByKey(g, sealKey(number))
 	if !errors.Is(err, ErrNotFound) {
@@ -181,7 +185,7 @@ func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	return loadSealByKey(g, sealKey(numbers[0]))
 }
 
-// listSealNumbers returns the numbers of up to countMax stored seals, starting at from.
+// listSealNumbers returns the numbers of up to countMax stored seals (unsigned checkpoints), starting at from.
 func listSealNumbers(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
 	err = g.Scan(sealKey(from), []byte{keySeal + 1}, func(key, _ []byte) error {
 		number, err := kv.ParseIndex(key[1:])
@@ -198,8 +202,9 @@ func loadSealByKey(g store.Getter, key []byte) (*entry.Seal, error) {
 	return kv.Get[entry.Seal](g, key, fmt.Sprintf("checkpoint %q", key))
 }
 
-// ApplySeal records a seal of the region on a replica that follows the ledger without Raft. The machine must have
-// applied exactly the entries that the seal covers. It returns [ErrDiverged] if it computes a different seal.
+// ApplySeal verifies and records a seal, the region's checkpoint of its ledger and state, on a replica that follows the
+// ledger without Raft. The machine must have applied exactly the entries that the seal covers. It returns [ErrDiverged]
+// if it computes a different seal.
 func (m *Machine) ApplySeal(s *entry.Seal) error {
 	if m.stopErr != nil {
 		return m.stopErr
@@ -232,8 +237,8 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 	return nil
 }
 
-// StateRoot returns the current state commitment, as a seal would record it. It commits the updated prefix tree, so
-// only the goroutine that applies commands may call it.
+// StateRoot returns the current hash of the whole state, as a checkpoint would record it. It commits the updated Merkle
+// tree of the state, so only the goroutine that applies commands may call it.
 func (m *Machine) StateRoot() ([32]byte, error) {
 	if m.stopErr != nil {
 		return [32]byte{}, m.stopErr

@@ -15,9 +15,10 @@ import (
 // certified. Proofs do not wait.
 const UncertifiedSealsMax = 4
 
-// ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
-// verified the certificate. The result is [attestation.RefusedSeal] if this replica does not have that seal. Call it
-// from the same goroutine as [Machine.ApplySeal].
+// ApplyCertificate records a certificate, a checkpoint of this ledger that a quorum of regions has signed, on a replica
+// that follows the ledger without Raft. The caller must have verified it. The result is [attestation.RefusedSeal] if
+// this replica has no matching seal, its own record of that checkpoint. Call it from the same goroutine as
+// [Machine.ApplySeal].
 func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	if m.stopErr != nil {
 		return nil, m.stopErr
@@ -31,6 +32,7 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 		return res, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
 	}
 
+	// Find the seal by its size, under any version of the federation document.
 	number, err := findSealNumber(m.txn, m.meta.Seals, 0, c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
@@ -47,8 +49,8 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	return res, nil
 }
 
-// isSealBacklogFull reports whether [UncertifiedSealsMax] seals are awaiting certificates under the active federation
-// document.
+// isSealBacklogFull reports whether [UncertifiedSealsMax] seals (the region's checkpoints) under the active federation
+// document are still awaiting their certificates, the signatures of a quorum of regions.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).CertifiedSealCount()
 	if err != nil || m.meta.Seals-certified < UncertifiedSealsMax {
@@ -59,12 +61,13 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 		return false, err
 	}
 
-	// Seals under an earlier document do not count. They will never get their own certificate, and the next one covers
-	// them.
+	// Seals under an earlier document do not count. They will never get their own certificate, and the next certificate
+	// covers them.
 	return oldest.Document == m.head.Document, nil
 }
 
-// CertifiedSize returns the number of entries that the latest certificate covers.
+// CertifiedSize returns the size of the ledger at the latest checkpoint that a quorum of regions has signed, or 0 if
+// there is none.
 func (v *View) CertifiedSize() (int64, error) {
 	certifiedCount, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certifiedCount == 0 {
@@ -77,7 +80,8 @@ func (v *View) CertifiedSize() (int64, error) {
 	return s.Size, nil
 }
 
-// LatestCertificate returns the latest certificate of the region's ledger and its seal, or a nil seal if there is none.
+// LatestCertificate returns the latest checkpoint of the ledger that a quorum of regions has signed: its values (the
+// seal), and the signed note (the certificate). The seal is nil if there is none.
 func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	certifiedCount, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certifiedCount == 0 {
@@ -88,11 +92,11 @@ func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	return seal, note, errors.Join(err1, err2)
 }
 
-// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its latest
-// certificate alone, as in a federation of one region.
+// AttestedSize returns the number of entries that other regions have replayed and cosigned. It is 0 if the region
+// signed its latest certified checkpoint alone, as in a federation of one region.
 func (v *View) AttestedSize() (int64, error) {
-	// Count the note's signature lines. The number of regions in the active document does not tell, because that
-	// document may be newer than the certificate.
+	// The certificate is a signed note, in which each signature line starts with a dash. Count those. The number of
+	// regions in the active federation document does not tell, because that document may be newer than the certificate.
 	seal, note, err := v.LatestCertificate()
 	signatures := bytes.Count(note, []byte("\n— "))
 	if err != nil || signatures < 2 {
@@ -101,8 +105,9 @@ func (v *View) AttestedSize() (int64, error) {
 	return seal.Size, nil
 }
 
-// Certificate returns the certificate of one of this region's seals, or [ErrNotFound] if the seal has none of its own.
-// A seal before [View.FirstSeal] gives [merkle.ErrPruned]. See also [View.CertificatesFrom].
+// Certificate returns the certificate of this region's seal (checkpoint) with a number: the note that a quorum of
+// regions has signed. The error is [ErrNotFound] if the seal has no certificate of its own, and [merkle.ErrPruned] if
+// it is before [View.FirstSeal]. See also [View.CertificatesFrom].
 func (v *View) Certificate(number int64) ([]byte, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, ErrNotFound)
@@ -120,7 +125,8 @@ type SealCertificate struct {
 	Note []byte
 }
 
-// CertificatesFrom lists the certificates in order, starting at the seal with a number. It returns at most countMax.
+// CertificatesFrom lists up to countMax checkpoints that a quorum of regions has signed, in order, starting at the
+// checkpoint (seal) with a number.
 func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
 	err = v.Attestation().Certificates(number, countMax, func(number int64, signed []byte) error {
 		seal, err := v.SealAt(number)

@@ -31,7 +31,9 @@ type sealedView struct {
 	activity func() (*activityMap, error) // loads the activity map and its tree, once
 }
 
-// add takes ownership of v, the view of the state at seal, and evicts views that are no longer needed.
+// add takes ownership of v, the view of the state at a checkpoint (seal), and evicts views that are no longer needed.
+// The views serve Merkle proofs of sessions, for which the activity map, the bitmap of each session's latest entry, is
+// loaded on first use.
 func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +55,8 @@ func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	return s.evictObsolete()
 }
 
-// setCertified sets the number of certified seals and drops views that are no longer needed.
+// setCertified records that a quorum of regions has certified the first count seals (checkpoints), and releases the
+// views of the state that are older than the last of them.
 func (s *sealedStates) setCertified(count int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +64,8 @@ func (s *sealedStates) setCertified(count int64) error {
 	return s.evictObsolete()
 }
 
-// evictObsolete releases the views before the latest certified seal. If there are still too many, it releases the
-// oldest uncertified ones. The caller must hold mu.
+// evictObsolete releases the views of the state from before the latest seal (checkpoint) that a quorum of regions has
+// certified. If there are still too many, it releases the oldest uncertified ones. The caller must hold mu.
 func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
 		obsolete := v.seal.Number < s.certifiedCount-1
@@ -73,6 +76,7 @@ func (s *sealedStates) evictObsolete() (err error) {
 	})
 
 	for len(s.views) > sealedViewsMax {
+		// Keep the view at the latest certified seal, which comes first if there is one.
 		oldest := 0
 		if s.views[0].seal.Number < s.certifiedCount {
 			oldest = 1
@@ -93,8 +97,8 @@ func (s *sealedStates) release(v *sealedView) error {
 	return v.view.Close()
 }
 
-// acquire returns a reference to the latest view whose seal matches, or [ErrNoSeal]. It calls match with mu held. The
-// caller must call done to release the view.
+// acquire returns a reference to the retained view of the state at the latest seal (checkpoint) that matches, or
+// [ErrNoSeal]. It calls match with mu held. The caller must call done to release the view.
 func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,22 +132,22 @@ func (s *sealedStates) close() error {
 	return err
 }
 
-// retainSealedState keeps a view of the current state, for proofs of sessions at seal. The seal must have just been
-// committed.
+// retainSealedState keeps a view of the current state, so that the state of a session at seal, a checkpoint, can be
+// proved after later commits. The seal must have just been committed.
 func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	v, err := m.View()
 	if err != nil {
 		return err
 	}
 
-	// On an idle node this view stays open indefinitely, and would keep pruning from freeing disk space. It needs only
-	// the records of unexpired sessions.
+	// On an idle node this view stays open indefinitely, so let pruning delete old records under it and free disk
+	// space. It needs only the records of unexpired sessions.
 	v.snap.AllowCuts()
 	return m.sealedStates.add(v, seal)
 }
 
-// publishCertified tells m.sealedStates about the certificate that was just committed, if there is one, so that it can
-// release older views.
+// publishCertified runs after a commit. If that commit recorded a new certificate (a checkpoint signed by a quorum of
+// regions), it releases the retained views of the state at older checkpoints.
 func (m *Machine) publishCertified() error {
 	if m.newlyCertified == 0 {
 		return nil
@@ -153,8 +157,8 @@ func (m *Machine) publishCertified() error {
 	return m.sealedStates.setCertified(count)
 }
 
-// restoreSealedState initializes m.sealedStates at startup. Views do not survive a restart, so it can retain the state
-// at the latest seal only if no entries were appended since.
+// restoreSealedState initializes m.sealedStates, the views of the state at recent seals (checkpoints), at startup.
+// Views do not survive a restart, so it can retain the state at the latest seal only if no entries were appended since.
 func (m *Machine) restoreSealedState() error {
 	certified, err := m.attestationView(m.st).CertifiedSealCount()
 	if err != nil {
@@ -180,20 +184,24 @@ func (m *Machine) restoreSealedState() error {
 var ErrNoSeal = errors.New("this node cannot prove a session yet because no checkpoint has been created or certified " +
 	"since it started; try again after the next checkpoint")
 
-// ProveSealed proves the state of a session at the latest seal. It returns [ErrNotFound] if there was no such session,
-// and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
+// ProveSealed returns a Merkle proof of a session's state at the latest seal (checkpoint). It returns [ErrNotFound] if
+// there was no such session, and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
 func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
 	return m.proveSession(sessionID, func(*entry.Seal) bool { return true })
 }
 
-// ProveCertified is [Machine.ProveSealed] at the latest certified seal, whose certificate [View.Certificate] returns.
+// ProveCertified is like [Machine.ProveSealed], but proves the session's state at the latest seal (checkpoint) that a
+// quorum of regions has signed. [View.Certificate] returns the signatures.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
 	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certifiedCount-1 })
 }
 
-// proveSession proves the state of a session at the latest seal that matches: it returns the session's record, and the
-// Merkle path from its bit in the activity map to the state commitment. It calls match with m.sealedStates.mu held.
+// proveSession proves the state of a session at the latest seal (checkpoint) that matches. It calls match with
+// m.sealedStates.mu held.
+//
+// The session's latest entry contains the hash of its record. To show that this entry is the latest, the proof has the
+// Merkle path of its bit in the activity map, a bitmap that marks the latest entry of each session.
 func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
 	sealed, done, err := m.sealedStates.acquire(match)
 	if err != nil {
@@ -221,6 +229,8 @@ func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (
 	proof.Chunk = activity.chunks[activity.chunkOf(proof.Index)].bits
 	proof.Path = activity.auditPath(proof.Index)
 	proof.Root = activity.root()
+
+	// The seal's state hash combines the root of the activity map with that of all other records.
 	if proof.Rest, err = prefixtree.Root(sealed.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
 	}

@@ -26,9 +26,9 @@ func (r SnapshotRecord) PermanentEntry() (text []byte, ok bool) {
 	return r.Value, bytes.HasPrefix(r.Key, statePermanentEntry.Key(""))
 }
 
-// WithCertifiedView calls read with the machine's latest certified seal and a view of the state at that seal, which it
-// must not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that
-// certificate.
+// WithCertifiedView calls read with the latest seal (checkpoint) that a quorum of regions has certified, and a view of
+// the state at that seal. read must not close that view. It returns [ErrNoSeal] if the machine no longer has that
+// state, or if v does not know that certificate.
 func (v *View) WithCertifiedView(read func(sealed *View, seal *entry.Seal) error) error {
 	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil {
@@ -43,7 +43,7 @@ func (v *View) WithCertifiedView(read func(sealed *View, seal *entry.Seal) error
 }
 
 // Export visits the records of a snapshot of the view, in the order that [BeginImport] needs: the state, the sessions
-// that have not expired, and the documents. A record is valid until visit returns.
+// that have not expired, and the federation documents. A record is valid until visit returns.
 func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) error {
 	asStored := func(key, value []byte) error { return visit(SnapshotRecord{key, value}) }
 	if err := kv.ScanTable(ctx, v.snap, kv.State, asStored); err != nil {
@@ -52,6 +52,8 @@ func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) err
 
 	if err := kv.ScanTable(ctx, v.snap, keySession, func(key, value []byte) error {
 		index, err := kv.ParseIndex(value)
+
+		// A session has expired if its latest entry is before the horizon.
 		if err != nil || index < v.Horizon() {
 			return err
 		}
@@ -98,8 +100,9 @@ type BatchSource interface {
 	Entries(from, to int64, bytesMax int) ([][]byte, error)
 }
 
-// ReadBatch responds to an untrusted [BatchRequest] with about bytesMax bytes. It returns [merkle.ErrPruned] if the
-// ledger no longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or the request is invalid.
+// ReadBatch returns the part of a ledger that a snapshot import requests next, in about bytesMax bytes, with a
+// consistency proof to the size in the untrusted request. It returns [merkle.ErrPruned] if the ledger no longer has
+// that part, and [merkle.ErrOutOfRange] if it does not have it yet or the request is invalid.
 func ReadBatch(source BatchSource, want BatchRequest, bytesMax int) (*Batch, error) {
 	size, err := source.Size()
 	if err != nil {
@@ -110,12 +113,15 @@ func ReadBatch(source BatchSource, want BatchRequest, bytesMax int) (*Batch, err
 	}
 
 	batch := &Batch{From: want.From}
+
+	// For its first batch, the import needs the right edge of the Merkle tree, which stands for all earlier entries.
 	if want.Edge {
 		if err := batch.readEdge(source, want.First); err != nil {
 			return nil, err
 		}
 	}
 
+	// Before the entry want.First, the import needs only leaf hashes.
 	if batch.From < want.First {
 		indexes := make([]int64, min(want.First-batch.From, BatchItemsMax, int64(max(bytesMax/tlog.HashSize, 1))))
 		for i := range indexes {
@@ -133,8 +139,9 @@ func ReadBatch(source BatchSource, want BatchRequest, bytesMax int) (*Batch, err
 	return batch, err
 }
 
-// readEdge chooses where an import starts, and sets b.Edge to the Merkle tree's right edge there. It moves b.From up to
-// the oldest hash that source has, caps it at first, and rounds it down to a tile boundary.
+// readEdge chooses the leaf at which a snapshot import starts, and sets b.Edge to the Merkle tree's right edge there.
+// It moves b.From up to the oldest hash that source has, caps it at first (the first entry that the import needs), and
+// rounds it down to a tile boundary.
 func (b *Batch) readEdge(source BatchSource, first int64) error {
 	oldest, err := source.FirstHash()
 	if err != nil {

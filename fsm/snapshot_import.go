@@ -78,9 +78,10 @@ func newImport(st store.Store) *Import {
 	return &Import{st: st, txn: kv.NewTx(st, st)}
 }
 
-// BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state
-// commitment in a certificate. The caller must have verified the certificate. Its seal gets the given number, which is
-// local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
+// BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state hash in
+// certificate, a checkpoint signed by a quorum of regions. The caller must have verified the certificate. The
+// checkpoint is stored as the seal with the number sealNumber, which is local to each replica. After an error, such as
+// [ErrSnapshot] or a [*VersionError], discard the store.
 func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
@@ -128,8 +129,8 @@ func BeginImport(
 	return imp, st.Sync()
 }
 
-// ResumeImport continues the import in a store, even one that has finished. It returns [ErrNoImport] if there is none
-// for the region.
+// ResumeImport continues the snapshot import in a store, even one that has finished. It returns [ErrNoImport] if there
+// is none for the region, or if it was interrupted before the snapshot's records were verified.
 func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 	imp := newImport(st)
 	if _, err := kv.Load(st, []byte{keyImport}, &imp.position); err != nil {
@@ -156,6 +157,7 @@ func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Sea
 
 // Progress returns how many entries the import has received, and how many it needs in all.
 func (imp *Import) Progress() (done, total int64) {
+	// Before its first entry, the import receives only leaf hashes, which do not count.
 	return max(imp.position.Leaves-imp.position.First, 0), imp.position.Seal.Size - imp.position.First
 }
 
@@ -195,8 +197,10 @@ func (l *stateLoader) addRecord(r SnapshotRecord) (err error) {
 	case r.Key[0] == kv.State:
 		err = l.addState(r)
 	case r.Key[0] == keyRecord:
+		// The record of a session.
 		err = l.addSession(r)
 	case documents.IsTextKey(r.Key):
+		// A federation document. It is accepted only if the state references it.
 		err = documents.ImportText(l.txn, r.Key, r.Value, l.missingDocs)
 	default:
 		err = errors.New("not covered by the checkpoint")
@@ -213,7 +217,7 @@ func (l *stateLoader) addRecord(r SnapshotRecord) (err error) {
 	return err
 }
 
-// flush commits the records so far, and returns the root of their prefix tree.
+// flush commits the snapshot's records so far, and returns the root of the prefix tree, the Merkle tree over them.
 func (l *stateLoader) flush() (root [32]byte, err error) {
 	if root, err = prefixtree.Update(l.txn.Txn, l.changes); err != nil {
 		return root, err
@@ -224,9 +228,10 @@ func (l *stateLoader) flush() (root [32]byte, err error) {
 	return root, l.commit(l.position)
 }
 
-// addState stores a record of the table [kv.State], and queues it for the prefix tree. These records must arrive in
-// ascending key order, and before all session records.
+// addState stores one of the snapshot's state records, and queues it for the prefix tree, the Merkle tree over them.
+// These records must arrive in ascending key order, and before all session records.
 func (l *stateLoader) addState(r SnapshotRecord) error {
+	// The first session record creates l.activity.
 	if l.activity != nil || bytes.Compare(l.lastKey, r.Key) >= 0 {
 		return errors.New("record is out of order")
 	}
@@ -238,6 +243,7 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 
 	switch {
 	case bytes.Equal(r.Key, stateHead.Key("")):
+		// The import needs the region's global values, such as the oldest entry that execution may read.
 		return kv.Unmarshal(r.Value, &l.head)
 	case bytes.HasPrefix(r.Key, statePermanentEntry.Key("")):
 		return l.indexDocumentEntry(r)
@@ -245,8 +251,9 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 	return nil
 }
 
-// indexDocumentEntry checks the permanent copy of an entry. If the entry references a federation document, it indexes
-// the reference and adds the document to l.missingDocs.
+// indexDocumentEntry checks a snapshot record that holds a copy of a ledger entry, which the state keeps so that it
+// survives pruning. If the entry references a federation document, it indexes the reference and adds the document to
+// l.missingDocs, which the snapshot must still supply.
 func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 	entry, err := entry.Parse(record.Value)
 	if err != nil {
@@ -263,31 +270,36 @@ func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 	return nil
 }
 
-// initActivityMap creates an empty activity map that covers the entries from the horizon to the seal, unless there is
-// one. That ends the state records.
+// initActivityMap creates an empty activity map, the bitmap that marks each session's latest entry, unless there is
+// one. It covers the entries from the horizon (the oldest that execution may read) to the snapshot's checkpoint. No
+// state record may follow.
 func (l *stateLoader) initActivityMap() error {
 	if l.activity != nil {
 		return nil
 	}
 
-	// The head record is not verified yet, so its horizon must not cause an unbounded allocation.
+	// The snapshot's records are not verified yet, so its horizon must not cause an unbounded allocation.
 	horizon := l.head.History.Horizon
 	if horizon < 0 || horizon >= l.position.Seal.Size || l.position.Seal.Size-horizon > importEntriesMax {
 		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.position.Seal.Size)
 	}
 
 	l.activity = &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
+
+	// Clearing the last bit grows the map to its full length, on which its root depends.
 	l.activity.set(l.position.Seal.Size-1, false)
 	return nil
 }
 
-// addSession sets the activity bit of a session's latest entry, and stores the session's record temporarily.
-// [Import.verifySessionRecord] checks the record when that entry arrives.
+// addSession stores a session's record from the snapshot temporarily, and marks the session's latest entry in the
+// activity map, a bitmap that the state hash covers. [Import.verifySessionRecord] checks the record when that entry
+// arrives.
 func (l *stateLoader) addSession(r SnapshotRecord) error {
 	if err := l.initActivityMap(); err != nil {
 		return err
 	}
 
+	// The key has the index of that entry. Before the horizon, the session would have expired.
 	index, err := kv.ParseIndex(r.Key[1:])
 	if err != nil || index < l.head.History.Horizon || index >= l.position.Seal.Size || l.activity.isActive(index) {
 		return errors.New("it is not the only record of an entry after the horizon")
@@ -298,8 +310,8 @@ func (l *stateLoader) addSession(r SnapshotRecord) error {
 	return nil
 }
 
-// verify checks that the loaded records reproduce the certified state commitment, and that no document is missing. It
-// then marks the import as verified, and sets where the ledger import starts.
+// verify checks that the snapshot's records reproduce the state hash in the certified checkpoint, and that no
+// federation document is missing. It then marks the import as verified, and sets where the ledger import starts.
 func (l *stateLoader) verify(cfg Config) error {
 	if err := l.initActivityMap(); err != nil {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
@@ -326,6 +338,8 @@ func (l *stateLoader) verify(cfg Config) error {
 		return err
 	}
 
+	// A replica needs entries from the horizon on, because execution may read them, and leaf hashes from the earlier
+	// hash horizon on, for consistency proofs.
 	next := l.position
 	next.Verified = true
 	next.First = roundDownToGroup(l.head.History.Horizon)
@@ -342,8 +356,9 @@ func (imp *Import) Next() (want BatchRequest, more bool) {
 	return next, pos.Leaves < pos.Seal.Size
 }
 
-// Add verifies an untrusted batch against the certified root, and stores it. It returns [ErrBatch] if the batch is
-// wrong, and [ErrSnapshot] if its entries show that a session's record in the snapshot was wrong.
+// Add verifies an untrusted batch of ledger entries or leaf hashes against the root in the snapshot's checkpoint, and
+// stores it. It returns [ErrBatch] if the batch is wrong, and [ErrSnapshot] if its entries show that a session's record
+// in the snapshot was wrong.
 func (imp *Import) Add(batch *Batch) error {
 	defer imp.txn.Reset()
 
@@ -372,8 +387,8 @@ func (imp *Import) Add(batch *Batch) error {
 	return imp.commit(next)
 }
 
-// isNextBatch reports whether a batch starts where the import left off, and has the right kind of items: hashes before
-// the first entry to import, and entries from there on.
+// isNextBatch reports whether a batch of the ledger starts where the snapshot import left off, and has the right kind
+// of items: hashes before the first entry to import, and entries from there on.
 func (imp *Import) isNextBatch(batch *Batch) bool {
 	pos := &imp.position
 	follows := batch.From == pos.Leaves
@@ -393,7 +408,7 @@ func (imp *Import) isNextBatch(batch *Batch) bool {
 }
 
 // appendLeaves appends a batch to the transaction, and verifies its consistency proof: the resulting ledger must be a
-// prefix of the certified one.
+// prefix of the one in the snapshot's checkpoint.
 func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	for _, leaf := range batch.Hashes {
 		if err := log.AppendLeaf(imp.txn.Txn, leaf); err != nil {
@@ -413,8 +428,8 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	return merkle.CheckConsistency(batch.Proof, imp.position.Seal.Size, imp.position.Seal.Root, log.Size(), root)
 }
 
-// openLog returns the ledger to which a batch is appended. For the first batch, it initializes the ledger from the
-// batch's edge, in the transaction.
+// openLog returns the ledger to which a batch is appended. For the first batch, it initializes the ledger in the
+// transaction from the batch's edge: the hashes on the Merkle tree's right edge, which stand for all earlier entries.
 func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
 	if imp.position.Begun {
 		return ledger.Open(imp.st)
@@ -424,6 +439,8 @@ func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
 	}
+
+	// The records that accompany each entry must start at the first imported entry too.
 	truncateRows(imp.txn, imp.position.First)
 	return log, nil
 }

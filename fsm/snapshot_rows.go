@@ -37,13 +37,16 @@ type sessionProgress struct {
 
 func encodeIndex(index int64) []byte { return kv.Numbered(0, index)[1:] }
 
-// scanEntry is the first pass over a certified entry. If the entry is a session step, it counts the step, and verifies
-// the session's record if it is the last one.
+// scanEntry is the first of a snapshot import's two passes over each ledger entry. If the entry is a session step, it
+// counts the step, and verifies the snapshot's record of the session if it is the last one. The second pass needs the
+// counts to number and link the steps.
 func (imp *Import) scanEntry(index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
 		return fmt.Errorf("import entry %d: %w", index, err)
 	}
+
+	// Only an accepted step has a head, the digest by which later steps reference it.
 	if entry.Envelope == nil || entry.Outcome.Head == "" {
 		return nil
 	}
@@ -75,6 +78,8 @@ func (imp *Import) scanEntry(index int64, data []byte) error {
 // latest entry. It returns [ErrSnapshot] if they differ, and otherwise indexes the session by its ID.
 func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress *sessionProgress) error {
 	record, err := imp.txn.Get(tempRecordKey(index))
+
+	// The snapshot has records only for the latest entry of each unexpired session.
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -89,7 +94,8 @@ func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress
 			ErrSnapshot, entry.Outcome.Session, index)
 	}
 
-	// The session began before the first imported entry, so derive the number of its first imported step.
+	// The session began before the first imported entry. Its record counts all its steps, so subtracting the imported
+	// ones gives the number of the first of those.
 	if !progress.Opened {
 		progress.Number = decoded.Session.Nodes - progress.Steps
 	}
@@ -97,8 +103,9 @@ func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress
 	return nil
 }
 
-// Finish derives the rows and indexes from the entries, and makes the store durable and ready for [Open]. After an
-// error or a crash, it continues where it was.
+// Finish completes a snapshot import once all entries have arrived. It derives the rows (entry summaries) and indexes,
+// which no checkpoint covers, and makes the store durable and ready for [Open]. After an error or a crash, it continues
+// where it was.
 func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 	defer imp.txn.Reset()
 
@@ -124,7 +131,8 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 	return imp.st.Sync()
 }
 
-// deriveNextBatch runs the second pass over the next batch of entries, and commits the result.
+// deriveNextBatch derives the rows (entry summaries) and indexes for the next batch of imported entries, and commits
+// them with the new position.
 func (imp *Import) deriveNextBatch() error {
 	next := imp.position
 	entries, err := ledger.View{Reader: imp.st}.Entries(next.Rows, next.Rows+groupEntries, importBytesMax)
@@ -140,8 +148,8 @@ func (imp *Import) deriveNextBatch() error {
 	return imp.commit(next)
 }
 
-// deriveRecords writes the records that execution would have written for an entry: its row, its session record, and its
-// index records.
+// deriveRecords writes the records that execution would have written for an imported entry: its row (a fixed-size
+// summary), its session record, and its index records.
 func (imp *Import) deriveRecords(index int64, data []byte) error {
 	e, err := entry.Parse(data)
 	if err != nil {
@@ -157,6 +165,8 @@ func (imp *Import) deriveRecords(index int64, data []byte) error {
 		if err := imp.linkRow(index, e, &r); err != nil {
 			return err
 		}
+
+		// The snapshot has a session record only if this is the session's latest entry. Other entries get an empty one.
 		if record, err = imp.txn.Get(tempRecordKey(index)); err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
@@ -167,7 +177,8 @@ func (imp *Import) deriveRecords(index int64, data []byte) error {
 	return nil
 }
 
-// linkRow fills in the node number and the links of a session step's row, and updates the step index, as
+// linkRow completes the row (stored summary) of an imported session step with the step's number, and its links to the
+// session's previous entry and to its parent. It also updates the sparse index of steps, as
 // [Machine.writeSessionChange] does during execution.
 func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err error) {
 	var progress sessionProgress
@@ -187,6 +198,8 @@ func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err erro
 		}
 	}
 
+	// If a later step other than the next one extends this step, [Import.scanEntry] has marked it. Save its index for
+	// that step.
 	parentKey := tempKey(tempParent, entry.Outcome.Head)
 	extendedLater, err := kv.Has(imp.txn, parentKey)
 	if err != nil {
@@ -201,8 +214,8 @@ func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err erro
 	return kv.Save(imp.txn, key, &progress)
 }
 
-// findParent returns the index of the entry that created head. Unless the first pass marked head, that is previous, the
-// session's previous entry.
+// findParent returns the index of the entry of the session step whose digest is head. That is previous, the session's
+// previous entry, unless [Import.scanEntry] has marked head as a parent that a branch, for example, returns to.
 func (imp *Import) findParent(head string, previous int64) (int64, error) {
 	stored, err := imp.txn.Get(tempKey(tempParent, head))
 	if errors.Is(err, ErrNotFound) {
@@ -214,8 +227,8 @@ func (imp *Import) findParent(head string, previous int64) (int64, error) {
 	return kv.ParseIndex(stored)
 }
 
-// deleteTempRecords deletes the temporary records of both passes in batches. The last batch stays uncommitted in
-// imp.txn.
+// deleteTempRecords deletes the import's temporary records in batches, but not its saved position. The last batch stays
+// uncommitted in imp.txn.
 func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	return imp.st.Scan([]byte{keyImport, 0}, []byte{keyImport + 1}, func(key, _ []byte) error {
 		imp.txn.Delete(key)
@@ -226,7 +239,8 @@ func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	})
 }
 
-// commitSeal makes the snapshot's seal the first and only one of the store, which finishes the import.
+// commitSeal stores the snapshot's checkpoint as the store's first and only seal, along with its certificate. That
+// finishes the import.
 func (imp *Import) commitSeal() error {
 	next := imp.position
 	next.Finished = true

@@ -29,7 +29,8 @@ type Verifications []Verification
 // verificationsMax is enough for the active keys and the previous ones.
 const verificationsMax = 2
 
-// VersionAt returns the latest version under which the state at a seal was verified, or 0.
+// VersionAt returns the latest version of the federation document under whose keys an imported state was verified, for
+// the checkpoint with a ledger size, or 0. A verification covers its own checkpoint and all later ones.
 func (list Verifications) VersionAt(size int64) (version int64) {
 	for _, verification := range list {
 		if verification.Size <= size {
@@ -39,7 +40,9 @@ func (list Verifications) VersionAt(size int64) (version int64) {
 	return version
 }
 
-// Verifications returns the verifications of a mirror. One that was replayed from entry 0 has [AnyVersion].
+// Verifications returns when the state of a mirror, this node's copy of another region's ledger, was verified against
+// signatures. That matters only if it was imported from a snapshot. One that was replayed from entry 0 relies on no
+// signatures, and has [AnyVersion].
 func (v *View) Verifications() (list Verifications, err error) {
 	_, err = v.snap.Get([]byte{keyImport})
 	if errors.Is(err, ErrNotFound) {
@@ -53,8 +56,10 @@ func (v *View) Verifications() (list Verifications, err error) {
 	return list, err
 }
 
-// VerifiedFrom returns the size from which a mirror's states are verified under the keys of a document. If ok is false,
-// use only self-verifying data from the mirror, such as a consistency proof.
+// VerifiedFrom returns the ledger size from which the state of a mirror (a copy of another region's ledger) can be
+// trusted under doc. A state that was imported from a snapshot rests on signatures, so it must be verified again after
+// each change of the regions' keys. If ok is false, use only self-verifying data from the mirror, such as a consistency
+// proof.
 func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err error) {
 	list, err := v.Verifications()
 	if err != nil {
@@ -62,6 +67,7 @@ func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err 
 	}
 
 	for _, verification := range list {
+		// KeysSince is the version of the federation document that introduced doc's keys.
 		if verification.Version >= doc.KeysSince() {
 			return verification.Size, true, nil
 		}
@@ -69,8 +75,9 @@ func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err 
 	return 0, false, nil
 }
 
-// RecordVerification adds a verification to an imported mirror, and syncs the store. The caller must have verified that
-// seal. Any goroutine may call it. Once the machine is closed, it returns [ErrNoState].
+// RecordVerification records that the caller has verified the state at a checkpoint against the signatures of other
+// regions, and syncs the store. It is for a copy of another region's ledger that was imported from a snapshot. Any
+// goroutine may call it. Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) RecordVerification(verification Verification) error {
 	_, err := m.commitBatch(func(v *View, txn *kv.Tx) (more bool, err error) {
 		list, err := v.Verifications()

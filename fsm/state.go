@@ -28,7 +28,8 @@ type headRecord struct {
 	History               horizonState
 }
 
-// latestTime returns the time of the latest entry.
+// latestTime returns the log time (the ledger's monotonic clock) and the leader's clock at the latest entry, along with
+// the horizon, the oldest entry that execution may read.
 func (h *headRecord) latestTime() module.Time {
 	return module.Time{
 		Log:           h.TimeMillis,

@@ -32,8 +32,9 @@ type activityChunk struct {
 	stale, unsaved bool
 }
 
-// loadActivityMap reads the stored chunks, which must be contiguous from the one that contains the horizon. The tree is
-// computed by the first call of [activityMap.root].
+// loadActivityMap reads the activity map, the bitmap that marks the latest entry of each session. Its stored chunks
+// must be contiguous from the one that contains horizon, the oldest entry that execution may read. The first call of
+// [activityMap.root] computes their Merkle tree.
 func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 	a := &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
@@ -41,6 +42,8 @@ func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 		if !bytes.Equal(key, kv.Numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
 			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, number)
 		}
+
+		// stale lists the chunks that are not hashed yet.
 		a.stale = append(a.stale, len(a.chunks))
 		a.chunks = append(a.chunks, activityChunk{bits: [entry.ChunkBytes]byte(value), stale: true})
 		return nil
@@ -52,7 +55,8 @@ func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 // stored.
 func (a *activityMap) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.firstChunk }
 
-// discardBefore clears all bits before the horizon, and deletes the chunks that lie entirely before it.
+// discardBefore expires the sessions whose latest entry is before the index horizon. It clears the bits of those
+// entries, and deletes the chunks of the bitmap that lie entirely before it.
 func (a *activityMap) discardBefore(txn *kv.Tx, horizon int64) {
 	if dropped := a.chunkOf(horizon); dropped > 0 {
 		// Dropping chunks renumbers the rest, so save them first, and then rebuild the tree.
@@ -73,7 +77,8 @@ func (a *activityMap) discardBefore(txn *kv.Tx, horizon int64) {
 	}
 }
 
-// set sets or clears the bit of an entry.
+// set sets or clears the bit that marks the entry at index as the latest one of its session. It grows the bitmap as
+// needed, even to clear a bit.
 func (a *activityMap) set(index int64, active bool) {
 	slot := a.chunkOf(index)
 	for len(a.chunks) <= slot {
@@ -95,7 +100,7 @@ func (a *activityMap) isActive(index int64) bool {
 	return slot >= 0 && slot < len(a.chunks) && entry.ChunkBit(&a.chunks[slot].bits, index)
 }
 
-// markChanged queues a chunk for rehashing and saving. If slot is len(a.chunks), it appends the chunk.
+// markChanged queues a chunk of the bitmap for rehashing and saving. If slot is len(a.chunks), it appends the chunk.
 func (a *activityMap) markChanged(slot int) {
 	if slot == len(a.chunks) {
 		a.chunks = append(a.chunks, activityChunk{})
@@ -111,7 +116,7 @@ func (a *activityMap) markChanged(slot int) {
 	}
 }
 
-// save adds the chunks that changed since the last call to the transaction.
+// save writes the chunks of the bitmap that changed since the last call to txn.
 func (a *activityMap) save(txn *kv.Tx) {
 	for _, slot := range a.unsaved {
 		c := &a.chunks[slot]
@@ -121,7 +126,8 @@ func (a *activityMap) save(txn *kv.Tx) {
 	a.unsaved = a.unsaved[:0]
 }
 
-// root returns the Merkle root over all chunks. It first rehashes the paths above the chunks that changed.
+// root returns the Merkle root over all chunks of the bitmap. It first rehashes the paths above the chunks that
+// changed, which a.stale lists.
 func (a *activityMap) root() merkle.Hash {
 	switch {
 	case len(a.chunks) == 0:
@@ -133,6 +139,8 @@ func (a *activityMap) root() merkle.Hash {
 	// Go up from the leaves, and compute only the nodes above a changed chunk.
 	slices.Sort(a.stale)
 	changed := a.stale
+
+	// Convert positions in a.chunks to leaf numbers. The chunks before firstChunk are all zero, and are not stored.
 	for i := range changed {
 		changed[i] += a.firstChunk
 	}
@@ -165,7 +173,7 @@ func (a *activityMap) root() merkle.Hash {
 	return a.hashes[len(a.hashes)-1][0]
 }
 
-// computeNode computes hash i of a tree level from its children, or from the chunk on level 0.
+// computeNode computes hash i on a level of the bitmap's Merkle tree from its children, or from the chunk on level 0.
 func (a *activityMap) computeNode(level, i int) merkle.Hash {
 	if level == 0 {
 		chunk := &a.chunks[i-a.firstChunk]
@@ -184,7 +192,8 @@ func (a *activityMap) computeNode(level, i int) merkle.Hash {
 // width returns the number of nodes on a level, including those that are not stored.
 func (a *activityMap) width(level int) int { return (a.firstChunk >> level) + len(a.hashes[level]) }
 
-// node returns a node of the tree. Nodes before the first stored chunk cover only zeros, so their hash is computed.
+// node returns hash i on a level of the bitmap's Merkle tree. The chunks before firstChunk are all zero and are not
+// stored, so a hash that covers only those is computed.
 func (a *activityMap) node(level, i int) merkle.Hash {
 	if slot := i - (a.firstChunk >> level); slot >= 0 {
 		return a.hashes[level][slot]
@@ -197,7 +206,8 @@ func (a *activityMap) node(level, i int) merkle.Hash {
 	return zeros
 }
 
-// auditPath returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
+// auditPath returns the RFC 6962 audit path of the bitmap's chunk that contains an entry's bit. Call root first: it
+// updates the tree.
 func (a *activityMap) auditPath(index int64) (path []merkle.Hash) {
 	i := int(index / entry.ChunkEntries)
 	for level := range len(a.hashes) - 1 {

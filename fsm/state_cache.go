@@ -38,7 +38,8 @@ func (c *recordCache) clear() {
 	c.tree = newGenerationalCache(cacheTreeRecordsMax, size)
 }
 
-// cacheFor returns the cache for a key's table, or nil if that table is not cached.
+// cacheFor returns the cache for a key's table, which its first byte selects, or nil if that table is not cached. Only
+// state records and the nodes of their Merkle tree are.
 func (c *recordCache) cacheFor(key []byte) *generationalCache[[]byte] {
 	switch key[0] {
 	case kv.State:
@@ -49,7 +50,7 @@ func (c *recordCache) cacheFor(key []byte) *generationalCache[[]byte] {
 	return nil
 }
 
-// Get implements [store.Getter].
+// Get implements [store.Getter]. It reads through the cache, and returns a copy that the caller may change.
 func (c *recordCache) Get(key []byte) (value []byte, err error) {
 	g := c.cacheFor(key)
 	if g == nil {
@@ -93,7 +94,8 @@ func newGenerationalCache[V any](recordsMax int, size func(V) int) generationalC
 	return generationalCache[V]{recordsMax: recordsMax, size: size, young: map[string]V{}, old: map[string]V{}}
 }
 
-// get returns a value, and promotes it to the young generation. The caller must not change the value.
+// get returns a value. If only the old generation has it, it is promoted to the young one, so that it survives the next
+// eviction. The caller must not change the value.
 func (c *generationalCache[V]) get(key []byte) (value V, ok bool) {
 	value, ok = c.young[string(key)]
 	if ok {
@@ -106,8 +108,8 @@ func (c *generationalCache[V]) get(key []byte) (value V, ok bool) {
 	return value, ok
 }
 
-// put stores a value, and first rotates the generations if the young one is full. The caller must not change the value
-// afterward.
+// put stores a value in the young generation. If that is full, it first becomes the old generation, whose values are
+// evicted. The caller must not change the value afterward.
 func (c *generationalCache[V]) put(key []byte, value V) {
 	if len(c.young) >= c.recordsMax || c.youngBytes >= cacheBytesMax {
 		clear(c.old)
@@ -122,6 +124,7 @@ func (c *generationalCache[V]) put(key []byte, value V) {
 	c.young[string(key)] = value
 }
 
+// remove removes a key from both generations of the cache.
 func (c *generationalCache[V]) remove(key []byte) {
 	delete(c.old, string(key))
 	if previous, ok := c.young[string(key)]; ok {

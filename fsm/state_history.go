@@ -29,14 +29,15 @@ func sessionKey(id string) []byte {
 	return append(append(make([]byte, 0, 1+len(id)), keySession), id...)
 }
 
-// stepKey returns the key of the step index for a session's node number, rounded down to [stepIndexInterval].
+// stepKey returns the key in the step index, which locates every [stepIndexInterval]th step of a session, for the step
+// number rounded down to that interval.
 func stepKey(id string, number uint64) []byte {
 	b := append(append(make([]byte, 0, 1+len(id)+1+8), keyStep), id...)
 	return binary.BigEndian.AppendUint64(append(b, 0), number/stepIndexInterval)
 }
 
 // loadSession reads a session and the index of the latest entry that changed it. rec is nil if there is no such
-// session, or if it has expired.
+// session, or if it has expired because that entry is before horizon, the oldest entry that execution may read.
 func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
@@ -92,8 +93,8 @@ type sessionChange struct {
 	stepNumber uint64 // of the new node, from 0
 }
 
-// stageSessionChange encodes the session's new record into eval.change, and adds the new head, state and record hash to
-// the outcome. Nothing is written until the entry is appended.
+// stageSessionChange encodes the session's new record into eval.change, and adds the new step's digest (its head), the
+// session's state and the record's hash to the proof's outcome. Nothing is written until the entry is appended.
 func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
 	m.recordBuf = rec.appendTo(m.recordBuf[:0])
 	last := rec.Session.Last
@@ -107,12 +108,13 @@ func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
 	}
 }
 
-// writeSessionChange writes the session record of the entry at index, updates the activity map, the indexes and the
-// cache, and fills in the links of the entry's row r. change is nil if the entry changed no session.
+// writeSessionChange writes the session record of the entry at index, and updates the indexes and the cache. It fills
+// in the links to earlier steps in r, the entry's stored summary. change is nil if the entry changed no session.
 func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row) {
+	// The activity map marks the latest entry of each session. The bit of the previous one is cleared below.
 	m.activity.set(index, change != nil)
 	if change == nil {
-		// The records form a [store.Series], which must not have gaps.
+		// The records form an append-only [store.Series], which must not have gaps, so write an empty one.
 		m.txn.Set(kv.Numbered(keyRecord, index), nil)
 		return
 	}
@@ -133,15 +135,17 @@ func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row)
 	}
 }
 
-// nodeOf reconstructs the session node that an entry created. Nodes are not stored, so it parses the entry's proof
-// again.
+// nodeOf reconstructs the node that an entry added to its session's graph of steps. Nodes are not stored, so it parses
+// the entry's proof again.
 func nodeOf(recorded *entry.Entry) (*session.Node, error) {
 	if recorded.Envelope == nil || recorded.Outcome.Head == "" {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, recorded.Index)
 	}
 
+	// The step was accepted, so parsing must not reject it for requesting a market resource.
+	const hasMarket = true
 	var a parsedAction
-	if err := a.read(recorded.Envelope, recorded.Region, true); err != nil {
+	if err := a.read(recorded.Envelope, recorded.Region, hasMarket); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", recorded.Index, err)
 	}
 
@@ -163,6 +167,8 @@ func nodeOf(recorded *entry.Entry) (*session.Node, error) {
 	} else {
 		from, _ = session.ParseState(recorded.Outcome.From) // the machine wrote it
 	}
+
+	// Via lists the session states that a transition passed through on the way to its target.
 	if n.Type == session.Standard {
 		n.Via, _ = from.PathTo(state, n.Previous) // the step was accepted, so it has a path
 	}
@@ -184,11 +190,12 @@ const (
 	rollbackMergeCost = 16  // steps that a merge counts as, because its parents must be read from the entry
 )
 
-// findAncestorState returns the state of the node that a rollback targets. It denies the rollback unless that node is
-// an ancestor of the tip, within the horizon and the session's last [rollbackStepsMax] steps.
+// findAncestorState returns the session's state at the earlier step that a rollback targets. It denies the rollback
+// unless that step is an ancestor of the one that the rollback extends, has not expired, and is among the session's
+// last [rollbackStepsMax] steps.
 //
-// It walks all steps of the session backward. A step is an ancestor if it is the tip, or the parent of an ancestor that
-// was already visited.
+// A session can have branches, so it walks all its steps backward. A step is an ancestor if the rollback extends it, or
+// if it is the parent of an ancestor that was already visited.
 func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	rollback := &eval.act.step
 	noAncestor := module.Deny(pci.RejectInvariantFailed, session.ReasonNoAncestor)
@@ -196,7 +203,8 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 		return 0, noAncestor
 	}
 
-	// A row links to one parent by its entry index. The other parents of a merge are known only by their heads.
+	// An entry's row (its stored summary) links to one parent by entry index. The other parents of a merge are known
+	// only by their heads, the digests of their proofs.
 	parents := map[int64]bool{eval.parentIndex: true}
 	mergeParents := map[shortHead]bool{}
 	er := m.entryReader()
@@ -233,8 +241,9 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	return 0, noAncestor
 }
 
-// visitAncestor returns the entry at index if it created the node wanted, and otherwise nil. If the entry is another
-// merge, it adds that node's parents to mergeParents. r is the entry's row, which usually saves reading the entry.
+// visitAncestor returns the entry at index if it is the session step whose head (proof digest) is wanted, and otherwise
+// nil. If the entry is another step that merges branches, it adds its parents to mergeParents. r is the entry's stored
+// summary, which usually saves reading the entry.
 func (er entryReader) visitAncestor(
 	index int64, r *row, wanted session.Hash, mergeParents map[shortHead]bool,
 ) (*entry.Entry, error) {
@@ -255,7 +264,7 @@ func (er entryReader) visitAncestor(
 	return nil, err
 }
 
-// addMergeParents adds the heads of all parents of the node that merge created to mergeParents.
+// addMergeParents adds the heads (proof digests) of all session steps that the entry merge combines to mergeParents.
 func addMergeParents(mergeParents map[shortHead]bool, merge *entry.Entry) error {
 	n, err := nodeOf(merge)
 	if err != nil {
@@ -275,7 +284,8 @@ type SessionState struct {
 	Budget outcome.Budget
 }
 
-// toSessionState returns the public form of a session, with its NTU decoded and its budget under con.
+// toSessionState returns the public form of a session, with its call budget under the policy con, and its NTU (the
+// running summary of its results) decoded.
 func (r *sessionRecord) toSessionState(con *constitution.Constitution) (*SessionState, error) {
 	s := &SessionState{Session: r.Session, Failed: r.Failed, Budget: r.budget(con)}
 	if len(r.Unit) > 0 {
@@ -299,7 +309,8 @@ func (v *View) Session(id string) (*SessionState, error) {
 	return r.toSessionState(v.constitution())
 }
 
-// lookupSession returns a session's record and the index of its latest entry, or [ErrNotFound].
+// lookupSession returns a session's record and the index of its latest entry, or [ErrNotFound]. A session whose latest
+// entry is before the horizon has expired, and is not found.
 func (v *View) lookupSession(id string) (*sessionRecord, int64, error) {
 	r, index, err := loadSession(v.snap, id, v.Horizon())
 	if err == nil && r == nil {
@@ -326,6 +337,8 @@ func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 		if len(sessions) >= min(countMax, PageMax) {
 			return store.ErrStopScan
 		}
+
+		// Skip a session that has expired because its latest entry is before the horizon.
 		if index, err := kv.ParseIndex(value); err != nil || index < v.Horizon() {
 			return err
 		}
@@ -348,8 +361,8 @@ type Step struct {
 	Index  int64 // of the entry that created it
 }
 
-// History lists a session's nodes, beginning with number from. It returns at most min(countMax, [PageMax]) items. If
-// the first ones are pruned, it begins later: see [Step.Number].
+// History lists a session's steps (the nodes of its graph), beginning with number from. It returns at most
+// min(countMax, [PageMax]) items. If the first ones are pruned, it begins later: see [Step.Number].
 func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	rec, index, err := v.lookupSession(id)
 	if err != nil {
@@ -372,7 +385,8 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 		return nil, nil
 	}
 
-	// Rows link only backward. So begin at the first indexed node after the page, or else at the latest node.
+	// Steps link only backward, and only every stepIndexInterval-th is indexed. So begin at the first indexed step
+	// after the page, or else at the latest step.
 	if number := uint64(last/stepIndexInterval+1) * stepIndexInterval; number < rec.Session.Nodes { //nolint:gosec // never negative
 		b, err := v.snap.Get(stepKey(id, number))
 		if err == nil {
@@ -386,11 +400,12 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	return er.walkBack(id, index, from, last)
 }
 
-// oldestStep returns the number of a session's first node that is not pruned. index is the session's latest entry, and
-// nodes is its number of nodes.
+// oldestStep returns the number of a session's first step that is not pruned. index is the session's latest entry, and
+// nodes is its number of steps.
 func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, error) {
-	// Start at the first indexed node that is not pruned, which saves most of the walk back. The scan ends at the
-	// session's length, because later keys are left over from an expired session with the same ID.
+	// Every stepIndexInterval-th step is indexed. Start at the first of those that is not pruned, which saves most of
+	// the walk back. The scan ends at the session's length, because later keys are left over from an expired session
+	// with the same ID.
 	err := er.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepIndexInterval), func(_, value []byte) error {
 		indexed, err := kv.ParseIndex(value)
 		if err != nil || indexed < er.firstReadable {
@@ -403,7 +418,8 @@ func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, e
 		return 0, err
 	}
 
-	// State sync sets a link before the horizon to 0, as in a session's first row.
+	// Follow the links in the entries' rows (stored summaries). A link of 0 ends the walk: it marks a session's first
+	// step, or one whose predecessor a snapshot import lacked.
 	for {
 		r, err := readRow(er, index)
 		if err != nil || r.previous < max(er.firstReadable, 1) {
@@ -416,8 +432,8 @@ func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, e
 	}
 }
 
-// walkBack follows a session's rows back from the entry at index. It returns the nodes with the numbers from to last,
-// oldest first.
+// walkBack returns a session's steps with the numbers from to last, oldest first. It starts at the entry at index, and
+// follows the link to the session's previous entry in each row (an entry's stored summary).
 func (er entryReader) walkBack(id string, index, from, last int64) ([]Step, error) {
 	steps := make([]Step, last-from+1)
 	for {
@@ -458,7 +474,8 @@ func (er entryReader) readStep(number, index int64) (st Step, err error) {
 	return Step{Number: number, Hash: e.Envelope.Digest(), Node: n, Index: index}, nil
 }
 
-// checkSession compares a session's record with the entry that changed the session last.
+// checkSession verifies that the entry at index is the latest one of a session: it must contain the hash of the
+// session's record, and the activity map, the bitmap of each session's latest entry, must mark it.
 func (m *Machine) checkSession(er entryReader, id []byte, index int64) error {
 	e, err := er.readEntry(index)
 	if err != nil {

@@ -75,7 +75,8 @@ type proofKey struct {
 	fingerprint uint64
 }
 
-// matches reports whether a row has the key's fingerprint. The entry must still be compared in full.
+// matches reports whether r, the stored summary of an entry, has the key's fingerprint (8 bytes of a hash). The entry
+// must still be compared in full.
 func (k proofKey) matches(r *row) bool {
 	if k.kind == byDigest {
 		return r.isProof && k.fingerprint == r.digest
@@ -92,7 +93,8 @@ func newProofIndex() *proofIndex {
 // roundDownToGroup rounds a ledger size down to a multiple of [groupEntries].
 func roundDownToGroup(size int64) int64 { return size - size%groupEntries }
 
-// locateGroup returns the [filterBlock] that contains a group, the length of that block's slices, and the group's
+// locateGroup locates the Bloom filter of a group, a run of [groupEntries] consecutive ledger entries. It returns the
+// number of the [filterBlock] that holds the filter, that block's width in words of 64 groups each, and the group's
 // number within the block.
 func locateGroup(group int64) (block int, words, inBlock int64) {
 	// The first block holds only 64 groups, so that a small ledger takes little memory.
@@ -103,7 +105,8 @@ func locateGroup(group int64) (block int, words, inBlock int64) {
 	return int(1 + group/(64*sliceWords)), sliceWords, group % (64 * sliceWords)
 }
 
-// hash returns the filter bits of a key, by double hashing, and its tag.
+// hash returns the Bloom filter bits of a key, by double hashing, and its tag: one byte that narrows a filter's match
+// down to single entries.
 func (x *proofIndex) hash(key proofKey) (positions [filterHashes]int64, tag byte) {
 	h := maphash.Comparable(x.seed, key)
 	position := uint32(h) //nolint:gosec // its lower half
@@ -115,22 +118,26 @@ func (x *proofIndex) hash(key proofKey) (positions [filterHashes]int64, tag byte
 	return positions, byte(h) //nolint:gosec // its last byte
 }
 
-// extend reads rows from r and indexes them, up to the last full group of a ledger with size entries.
+// extend indexes the entries that the index lacks, from their rows (stored summaries) in r. It stops at the last full
+// group of [groupEntries] in a ledger with size entries.
 func (x *proofIndex) extend(r store.Reader, size int64) error {
 	return scanRows(r, x.size.Load(), roundDownToGroup(size), x.addRow)
 }
 
-// discardBefore frees the blocks that lie entirely before the entry first, which must begin a group. An empty index
-// then starts at first.
+// discardBefore frees the blocks of Bloom filters that cover only entries before first, which must be a multiple of
+// [groupEntries]. An empty index then starts at first.
 func (x *proofIndex) discardBefore(first int64) {
 	block, _, _ := locateGroup(first / groupEntries)
 	blocks := *x.blocks.Load()
 	kept := blocks[min(block, len(blocks)):]
+
+	// Freed blocks become nil, so that the others keep their positions. Lookups may be reading the old list.
 	x.blocks.Store(new(append(make([]*filterBlock, block), kept...)))
 	x.size.Store(max(x.size.Load(), first))
 }
 
-// loadProofIndex indexes the rows that the store has and the index lacks.
+// loadProofIndex brings the in-memory index, which finds a proof's entry by digest or envelope ID, up to date with the
+// store. It skips pruned entries.
 func (m *Machine) loadProofIndex() error {
 	first, err := ledger.View{Reader: m.st}.First()
 	if err != nil {
@@ -141,7 +148,8 @@ func (m *Machine) loadProofIndex() error {
 	return m.proofIndex.extend(m.st, m.log.Size())
 }
 
-// addRow indexes the next entry. Lookups see it once its group is full.
+// addRow indexes the next entry, given its row (stored summary). Each group of [groupEntries] entries shares a Bloom
+// filter, and lookups see the entry once its group is full.
 func (x *proofIndex) addRow(index int64, r *row) {
 	blocks := *x.blocks.Load()
 	if block, words, _ := locateGroup(index / groupEntries); block == len(blocks) {
@@ -164,7 +172,8 @@ func (x *proofIndex) addRow(index int64, r *row) {
 	}
 }
 
-// addKey adds a key of the entry at index to the Bloom filter of the current group, and stores its tag.
+// addKey adds a key of the entry at index to the Bloom filter of the current group of entries. It also stores the key's
+// tag, one byte of its hash that tells the entries of a group apart.
 func (x *proofIndex) addKey(index int64, key proofKey) {
 	block, _, group := locateGroup(index / groupEntries)
 	b := (*x.blocks.Load())[block]
@@ -175,8 +184,9 @@ func (x *proofIndex) addKey(index int64, key proofKey) {
 	b.tagsOf(group, key.kind)[index%groupEntries] = tag
 }
 
-// storeFilter moves the filter of a full group into its block. Writing the slices in order is much faster than writing
-// them for each key, at random.
+// storeFilter moves the Bloom filter of a full group of entries from x.filter into its block. A block stores many
+// filters transposed: slice i has bit i of each. Writing the slices in order, once per group, is much faster than
+// writing them at random for each key.
 func (x *proofIndex) storeFilter(group int64) {
 	block, _, group := locateGroup(group)
 	b := (*x.blocks.Load())[block]
@@ -194,8 +204,9 @@ func (b *filterBlock) tagsOf(group int64, kind keyKind) []byte {
 	return b.tags[(group*int64(keyKinds)+int64(kind))*groupEntries:][:groupEntries]
 }
 
-// candidates yields the entries below size that may have a key, latest first. size is a multiple of groupEntries, and
-// at most x.size.
+// candidates yields the indexes of the entries below size that may have a key, according to their Bloom filters, latest
+// first. Each filter covers a group of [groupEntries] entries, and each block holds many filters. size is a multiple of
+// groupEntries, and at most x.size.
 func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		positions, tag := x.hash(key)
@@ -216,13 +227,15 @@ func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	}
 }
 
-// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, latest
-// first, as offsets from the block's first entry.
+// candidates searches the block's Bloom filters, one for each group of entries, up to lastGroup. positions are the
+// key's filter bits, and tag is a byte of its hash that is stored for each entry. It returns the entries whose filter
+// and tag match, latest first, as offsets from the block's first entry.
 func (b *filterBlock) candidates(
 	positions *[filterHashes]int64, lastGroup int64, kind keyKind, tag byte,
 ) (offsets []int64) {
 	for word := lastGroup / 64; word >= 0; word-- {
-		matches := ^uint64(0) // a bit for each of 64 groups
+		// The filters are transposed, so one word has the same filter bit of 64 groups.
+		matches := ^uint64(0)
 		for _, position := range positions {
 			matches &= b.slices[position*b.sliceWords+word].Load()
 		}
@@ -256,8 +269,9 @@ func (er entryReader) find(key proofKey, confirm func(*entry.Entry) bool) (*entr
 	return er.findWithTail(tail, key, confirm)
 }
 
-// unindexedRows returns the rows that are not indexed. It reads the store only if a commit has replaced the rows in
-// memory, or has not published them yet.
+// unindexedRows returns the rows (stored summaries) of the latest entries, which are not in a Bloom filter yet and must
+// be searched one by one. It uses the machine's in-memory copy, and reads the store only if that copy is older or newer
+// than this reader's state.
 func (er entryReader) unindexedRows() (tailRows, error) {
 	first := min(er.proofIndex.size.Load(), roundDownToGroup(er.size))
 	count := er.size - first
@@ -272,7 +286,8 @@ func (er entryReader) unindexedRows() (tailRows, error) {
 	return tailRows{first, rows}, err
 }
 
-// findWithTail is [entryReader.find], given the unindexed rows. It searches those first, because they are the latest.
+// findWithTail returns the latest entry that matches key and that confirm accepts, or [ErrNotFound]. tail has the
+// summaries of the latest entries, which the index does not cover yet, so it searches those first.
 func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for i := range slices.Backward(tail.rows) {
 		index := tail.first + int64(i)
@@ -287,8 +302,9 @@ func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*en
 	return er.findIndexed(tail.first, key, confirm)
 }
 
-// findIndexed is [entryReader.find] for the first size entries, which must be indexed. It narrows the candidates by
-// Bloom filter, then by row, and only then reads an entry.
+// findIndexed returns the latest of the first size entries that matches key and that confirm accepts, or [ErrNotFound].
+// Those entries must be indexed. It narrows the candidates by Bloom filter, then by each entry's row (stored summary),
+// and only then reads an entry.
 func (er entryReader) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for index := range er.proofIndex.candidates(key, size) {
 		if index < er.firstReadable {
@@ -316,7 +332,8 @@ func (m *Machine) findEntryByDigest(digest [32]byte) (*entry.Entry, error) {
 	return m.entryReader().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
 }
 
-// indexRecentRows moves the full groups in m.recentRows to the proof index. All its rows must be committed.
+// indexRecentRows moves the rows (summaries) of the latest entries from m.recentRows to the proof index, which takes
+// only full groups of [groupEntries]. All rows in m.recentRows must be committed.
 func (m *Machine) indexRecentRows() {
 	from := m.proofIndex.size.Load()
 	full := m.recentRows[:roundDownToGroup(m.log.Size())-from]
@@ -329,12 +346,14 @@ func (m *Machine) indexRecentRows() {
 	m.publishRecentRows()
 }
 
-// publishRecentRows makes m.recentRows visible to views. All its rows must be committed.
+// publishRecentRows lets views search the summaries of the latest entries, which the proof index does not cover yet.
+// All of them must be committed.
 func (m *Machine) publishRecentRows() {
 	m.proofIndex.tail.Store(&tailRows{first: m.proofIndex.size.Load(), rows: m.recentRows})
 }
 
-// loadRecentRows reads the rows of the entries that are not indexed.
+// loadRecentRows loads the rows (stored summaries) of the latest entries, which the proof index does not cover yet, and
+// makes them visible to views.
 func (m *Machine) loadRecentRows() error {
 	defer m.publishRecentRows()
 	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) {

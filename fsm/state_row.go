@@ -58,7 +58,8 @@ func toShortHead(h session.Hash) shortHead { return shortHead{fingerprint(h[:]),
 // head returns the head of the node that the entry created.
 func (r *row) head() shortHead { return shortHead{r.digest, r.digestSuffix} }
 
-// rowOf returns the row of an entry without previous, number and parent, which depend on earlier entries.
+// rowOf returns the row of an entry, a fixed-size summary that lookups read instead of the entry. It leaves out
+// previous, stepNumber and parent, which depend on earlier entries.
 func rowOf(e *entry.Entry) (r row) {
 	r.timeMillis = e.TimeMillis
 	if e.Envelope == nil {
@@ -70,6 +71,8 @@ func rowOf(e *entry.Entry) (r row) {
 	r.digest = fingerprint(digest[:])
 	r.nonce = hashedFingerprint(e.Envelope.Nonce[:])
 	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
+
+	// Only an accepted session step has a head. Steps are identified by 16 bytes of their digest, so keep 8 more.
 	if e.Outcome.Head != "" {
 		r.isStep = true
 		r.isMerge = e.Envelope.Payload.Action == action.SessionMerge
@@ -78,7 +81,7 @@ func rowOf(e *entry.Entry) (r row) {
 	return r
 }
 
-// appendTo appends the row's encoding, which is [rowBytes] long.
+// appendTo appends the encoding of the entry summary r, which is [rowBytes] long.
 func (r *row) appendTo(b []byte) []byte {
 	flags := uint32(0)
 	if r.isProof {
@@ -102,7 +105,7 @@ func (r *row) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, flags)
 }
 
-// parseRow decodes the result of [row.appendTo].
+// parseRow decodes the fixed-size summary of a ledger entry that [row.appendTo] has encoded.
 func parseRow(b []byte) (r row, err error) {
 	if len(b) != rowBytes {
 		return r, fmt.Errorf("%w: row is %d bytes, want %d", ErrDiverged, len(b), rowBytes)
@@ -125,6 +128,7 @@ func parseRow(b []byte) (r row, err error) {
 	}, nil
 }
 
+// readRow returns the row of the ledger entry at index: a fixed-size summary that is cheaper to read than the entry.
 func readRow(g store.Getter, index int64) (row, error) {
 	b, err := g.Get(kv.Numbered(keyRow, index))
 	if err != nil {
@@ -146,6 +150,7 @@ func (m *Machine) entryReader() entryReader {
 	return entryReader{m.txn, m.log.Size(), m.st, m.proofIndex, m.head.History.Horizon}
 }
 
+// entryReader returns a reader for the view's entries and their summaries, from the first one that is not pruned.
 func (v *View) entryReader() (entryReader, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
@@ -155,7 +160,8 @@ func (v *View) entryReader() (entryReader, error) {
 	return entryReader{v.snap, size, v.snap, v.proofIndex, first}, err
 }
 
-// scanRows visits the rows from ≤ index < to that are not pruned.
+// scanRows visits the rows (stored summaries) of the entries from ≤ index < to that are not pruned. A row is valid only
+// during its visit.
 func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) error {
 	var next row
 	return r.Scan(kv.Numbered(keyRow, from), kv.Numbered(keyRow, max(from, to)), func(key, value []byte) error {

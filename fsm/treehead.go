@@ -13,15 +13,16 @@ import (
 // ErrOtherRoot means that a ledger contradicts a [checkpoint.TreeHead].
 var ErrOtherRoot = errors.New("the ledger has a different root")
 
-// Contains returns nil only if the ledger provably begins with head. Otherwise the error matches [ErrOtherRoot],
-// [merkle.ErrPruned] if the hashes are deleted, or [merkle.ErrOutOfRange] if the ledger is shorter; see [IsUnproven].
-// Any other error is a storage failure.
+// Contains returns nil only if the ledger provably begins with head, a size and Merkle root. Otherwise the error
+// matches [ErrOtherRoot], [merkle.ErrPruned] if the hashes are deleted, or [merkle.ErrOutOfRange] if the ledger is
+// shorter; see [IsUnproven]. Any other error is a storage failure.
 func (v *View) Contains(head checkpoint.TreeHead) error {
 	if head.Size == 0 {
 		return nil
 	}
 
-	// Another region chooses the size, so it must not make the caller wait for the archive.
+	// Use only local hashes. Another region chooses the size, and must not be able to make the caller wait for a read
+	// of pruned hashes from the backup.
 	root, err := v.Ledger().Local().Root(head.Size)
 	if err != nil {
 		return err
@@ -33,8 +34,8 @@ func (v *View) Contains(head checkpoint.TreeHead) error {
 	return nil
 }
 
-// ProveConsistent returns the RFC 6962 consistency proof from the smaller of two tree heads to the larger. The ledger
-// must contain both. The errors are those of [View.Contains].
+// ProveConsistent returns the RFC 6962 consistency proof from the smaller of two tree heads (sizes with their roots) to
+// the larger. The ledger must contain both. The errors are those of [View.Contains].
 func (v *View) ProveConsistent(a, b checkpoint.TreeHead) (tlog.TreeProof, error) {
 	if err := v.Contains(a); err != nil {
 		return nil, err

@@ -7,8 +7,9 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// setVerdict completes the outcome of an evaluated proof with the fields that all readers display: the call's verdict
-// and added effects, and the earlier call that the proof ends.
+// setVerdict completes the outcome of an evaluated proof with the fields that all readers of the ledger display: a
+// call's verdict (allowed, held, denied or recorded), the effects that the region found beyond the declared ones, and
+// the earlier call that the proof ends.
 func (m *Machine) setVerdict(eval *evaluation) {
 	out := &eval.out
 	if eval.endsRunningCall() {
@@ -18,7 +19,7 @@ func (m *Machine) setVerdict(eval *evaluation) {
 	isTransition := eval.act.name == action.SessionTransition
 	isToolCall := isTransition && (eval.act.isCall() || eval.act.call.IsDescribed())
 
-	// A memory is a call only if a rule matches it.
+	// Storing a memory counts as a call only if a rule matches it, even one in audit mode (Trials).
 	isRuledMemory := eval.act.name == action.MemoryStore && (out.Ruling != nil || len(out.Trials) > 0)
 	if !isToolCall && !isRuledMemory {
 		return
@@ -26,14 +27,15 @@ func (m *Machine) setVerdict(eval *evaluation) {
 
 	out.Verdict = verdictOf(out.Code == pci.Success, out.Reason, eval.act.isCall() || isRuledMemory)
 
-	// FATE adds the effects of the calls that it scores. Without this, a sender could keep a payment out of a search
-	// by effect if it only recorded the call, or had an earlier gate deny it.
+	// The FATE gate adds the effects of the calls that it scores, but it has not seen this one. Without this, a sender
+	// could keep a payment out of a search by effect if it only recorded the call, or had an earlier check deny it.
 	if isToolCall && out.Fate == nil {
 		out.Added = eval.act.call.Evidence(m.policy.effective, eval.analysis).Added()
 	}
 }
 
-// verdictOf returns the verdict of a call. isEvaluated is false for a step that only records one.
+// verdictOf returns the verdict of a tool call. reason is that of its denial. isEvaluated is false for a step that only
+// records a call, without asking for permission to run it.
 func verdictOf(isAccepted bool, reason string, isEvaluated bool) outcome.Verdict {
 	switch {
 	case isAccepted && isEvaluated:
@@ -47,8 +49,8 @@ func verdictOf(isAccepted bool, reason string, isEvaluated bool) outcome.Verdict
 	}
 }
 
-// endsRunningCall reports whether the proof is an accepted step that has consumed a tip in the state computing. A
-// branch leaves its tip in place.
+// endsRunningCall reports whether the proof is an accepted step that follows a running tool call, that is, a step in
+// the state computing. A branch does not end the call, because the session can still continue from it.
 func (eval *evaluation) endsRunningCall() bool {
 	consumesTip := eval.out.Code == pci.Success && eval.act.name != action.SessionBranch
 	return consumesTip && eval.parentState == session.Computing.String()

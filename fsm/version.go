@@ -22,7 +22,7 @@ type StateVersion struct {
 // keep every released version, because replaying a ledger from its first entry needs them all.
 func KnownStateVersions() []StateVersion { return []StateVersion{{Number: LatestStateVersion}} }
 
-// checkActionSupported rejects an action that this version has retired.
+// checkActionSupported rejects an action that this version of the state machine's rules has retired.
 func (v *StateVersion) checkActionSupported(name string) error {
 	if slices.Contains(v.Retired, name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not supported by state version %d",
@@ -57,8 +57,8 @@ func (e *VersionError) Error() string {
 // Is reports whether target is [ErrStop].
 func (e *VersionError) Is(target error) bool { return target == ErrStop }
 
-// findStateVersion returns the version with a number, or a [*VersionError]. program is a release that knows it, or
-// empty.
+// findStateVersion returns the version of the state machine's rules with a number, or a [*VersionError] if this binary
+// does not support it. program is a release that does, for the error message, or empty.
 func (c *Config) findStateVersion(version int64, program string) (*StateVersion, error) {
 	for i := range c.StateVersions {
 		if c.StateVersions[i].Number == version {
@@ -80,9 +80,9 @@ type raiseVersionCommand struct {
 	Program string   // release that proposes it
 }
 
-// EncodeRaiseVersion returns the command that activates the next state version. The caller must have checked that the
-// region's voters support it, because any that do not will stop. program is the caller's release, which such nodes tell
-// their operators to install.
+// EncodeRaiseVersion returns the command that activates the next version of the state machine's rules. The caller must
+// have checked that the region's voters support it, because any that do not will stop. program is the caller's release,
+// which such nodes tell their operators to install.
 func EncodeRaiseVersion(stampMillis, version int64, program string) []byte {
 	return encodeCommand(command{
 		Kind:        kindRaiseVersion,
@@ -91,7 +91,8 @@ func EncodeRaiseVersion(stampMillis, version int64, program string) []byte {
 	})
 }
 
-// applyRaiseVersion applies the command of [EncodeRaiseVersion]. A repeated command changes nothing.
+// applyRaiseVersion applies the command that activates the next version of the state machine's rules. It ignores a
+// command before genesis or for any other version, so a repeated command changes nothing.
 func (m *Machine) applyRaiseVersion(payload []byte) error {
 	var c raiseVersionCommand
 	if err := kv.Unmarshal(payload, &c); err != nil {
@@ -103,8 +104,9 @@ func (m *Machine) applyRaiseVersion(payload []byte) error {
 	return m.raiseVersion(c.Version, action.Clip(c.Program), m.head.nextTime(m.leaderClock).Log)
 }
 
-// raiseVersion appends the entry that activates a state version. The entry itself still follows the old version's
-// rules. It returns a [*VersionError] if this binary does not support the new version.
+// raiseVersion appends the entry that activates a version of the state machine's rules. program is a release that
+// supports it. The entry itself still follows the old version's rules. It returns a [*VersionError] if this binary does
+// not support the new version.
 func (m *Machine) raiseVersion(version int64, program string, logTime int64) error {
 	next, err := m.cfg.findStateVersion(version, program)
 	if err != nil {
@@ -121,7 +123,7 @@ func (m *Machine) raiseVersion(version int64, program string, logTime int64) err
 	return nil
 }
 
-// replayVersion replays an entry that raised the state version, which must be by exactly one.
+// replayVersion replays an entry that raised the version of the state machine's rules, which must be by exactly one.
 func (m *Machine) replayVersion(e *entry.Entry) error {
 	if m.doc == nil || e.Outcome.StateVersion != m.head.StateVersion+1 {
 		return fmt.Errorf("%w: state version %d follows version %d",

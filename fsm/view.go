@@ -43,6 +43,7 @@ type View struct {
 
 // View opens a view of the current state. Any goroutine may call it.
 func (m *Machine) View() (*View, error) {
+	// Every view needs two records, which the machine caches after each commit. The cache is nil during a commit.
 	cached := m.lastCommit.Load()
 	v, err := m.newView().Reopen(m.st)
 	if err != nil {
@@ -67,11 +68,14 @@ type committedRecords struct {
 	head headRecord
 }
 
-// Viewer returns a function that opens a view of a store that holds the machine's current state. The function still
-// works after the machine has changed or was closed. Any goroutine may call both.
+// Viewer captures what a view needs from the machine's memory now, and returns a function that opens a view from that
+// and a store. The store must have the content that the machine's store has now. The function does not use the machine,
+// which may have moved on or been closed, so the simulator can read copies of earlier states. Any goroutine may call
+// Viewer and its result.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 	template := m.newView()
 	return func(st store.Store) (*View, error) {
+		// Reopen copies the template, and gives the copy a snapshot of st.
 		v, err := template.Reopen(st)
 		if err != nil {
 			return nil, err
@@ -80,7 +84,7 @@ func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 	}
 }
 
-// newView returns a view without a store.
+// newView returns a view with the machine's in-memory values, but without a store. [View.Reopen] makes it usable.
 func (m *Machine) newView() View {
 	return View{
 		archive:      m.cfg.Archive,
@@ -93,7 +97,8 @@ func (m *Machine) newView() View {
 	}
 }
 
-// loadRecords reads the [committedRecords] from the view's snapshot. After an error, the view is closed.
+// loadRecords reads the two records that every view needs from its snapshot: the replica's counters, and the head
+// record with the region's global values. After an error, the view is closed.
 func (v *View) loadRecords() (*View, error) {
 	_, err := kv.Load(v.snap, []byte{keyMeta}, &v.meta)
 	if err := errors.Join(v.loadHead(), err); err != nil {
@@ -102,8 +107,8 @@ func (v *View) loadRecords() (*View, error) {
 	return v, nil
 }
 
-// Reopen opens another view of the same state, without decoding anything. The store must have the content that it
-// had for v, which may be closed.
+// Reopen returns a copy of v that reads from a new snapshot of st, without decoding anything. The store must have the
+// content that it had for v, which may be closed.
 func (v View) Reopen(st store.Store) (*View, error) {
 	snap, err := st.Snapshot()
 	if err != nil {
@@ -121,7 +126,8 @@ type cachedHead struct {
 	head   headRecord
 }
 
-// saveHead writes the head record to m.txn, and caches it so that views need not decode it.
+// saveHead writes the head record, which holds the region's global values, to m.txn, and caches it so that views need
+// not decode it.
 func (m *Machine) saveHead() error {
 	record, err := kv.Marshal(&m.head)
 	if err != nil {
@@ -132,7 +138,8 @@ func (m *Machine) saveHead() error {
 	return nil
 }
 
-// loadHead reads the head record from the view's snapshot. It skips decoding if the bytes equal the cached ones.
+// loadHead reads the head record, which holds the region's global values, from the view's snapshot. It skips decoding
+// if the bytes equal the cached ones.
 func (v *View) loadHead() error {
 	key := stateHead.Key("")
 	record, err := v.snap.Get(key)
@@ -161,7 +168,8 @@ func (v *View) Close() error {
 // OnClose registers a function that Close calls, so that a caller can keep the store open until then.
 func (v *View) OnClose(done func()) { v.onClose = done }
 
-// moduleSnapshot returns the context of a module's queries.
+// moduleSnapshot returns what a module of the state machine, such as approvals, needs to query this view: the state,
+// its time, and the active federation document and policy.
 func (v *View) moduleSnapshot() module.Snapshot {
 	snapshot := module.Snapshot{State: v.snap, Latest: v.head.latestTime(), Entry: v.Entry}
 	if v.doc != nil {
@@ -208,6 +216,7 @@ func (v *View) AheadMillis() int64 { return v.head.AheadMillis }
 
 // Document returns the active federation document, or [ErrNotFound] before genesis. The caller must not change it.
 func (v *View) Document() (*federation.Document, error) {
+	// The cached document is the machine's, which may already belong to another commit than this view.
 	if v.doc != nil && v.doc.digest == v.head.DocumentDigest {
 		return v.doc.doc, nil
 	}
@@ -221,7 +230,7 @@ func (v *View) Document() (*federation.Document, error) {
 // DocumentAt returns the document under which the entry at an index was evaluated. See [documents.View.At].
 func (v *View) DocumentAt(index int64) (*federation.Document, error) { return v.Documents().At(index) }
 
-// constitution returns the active constitution, or nil before genesis.
+// constitution returns the active constitution (the federation's policy), or nil before genesis.
 func (v *View) constitution() *constitution.Constitution {
 	if v.doc == nil {
 		return nil
@@ -251,13 +260,14 @@ func (v *View) EntryOf(digest [32]byte) (*entry.Entry, error) {
 	return e, nil
 }
 
-// HasProofs reports for each proof whether it has an entry.
+// HasProofs reports for each proof whether it has a ledger entry.
 func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 	er, err := v.entryReader()
 	if err != nil {
 		return nil, err
 	}
 
+	// The index does not cover the latest entries. Load their summaries once for all proofs.
 	tail, err := er.unindexedRows()
 	if err != nil {
 		return nil, err
@@ -316,15 +326,15 @@ func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
 
-// WithheldAt returns the withheld seal with a number. A seal is withheld if too many others are awaiting certificates,
-// or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the latest [WithheldKept]
-// are kept; for others, the error is [ErrNotFound].
+// WithheldAt returns the withheld seal with a number. A seal (unsigned checkpoint) is withheld from signing if too many
+// others are awaiting certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare
+// it. Only the latest [WithheldKept] are kept; for others, the error is [ErrNotFound].
 func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 	return loadSealByKey(v.snap, withheldKey(number))
 }
 
-// SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
-// It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
+// SealFrom returns the number of the first seal (unsigned checkpoint) that covers at least size entries, or else the
+// number of seals. It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
 	return v.SealFromDocument(0, size)
 }
@@ -334,14 +344,17 @@ func (v *View) SealFromDocument(document, size int64) (int64, error) {
 	return findSealNumber(v.snap, v.meta.Seals, document, size)
 }
 
-// SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers that can use a later seal
-// instead, and never returns [merkle.ErrPruned].
+// SealCovering returns the number of the first stored seal (unsigned checkpoint) that covers at least size entries, or
+// else the number of seals. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can
+// use a later seal instead of a deleted one.
 func (v *View) SealCovering(size int64) (int64, error) {
 	number, _, err := searchSeals(v.snap, v.meta.Seals, 0, size)
 	return number, err
 }
 
-// findSealNumber is [searchSeals], but returns [merkle.ErrPruned] if the result is not certain.
+// findSealNumber returns the number of the first seal (unsigned checkpoint) with at least the given federation document
+// version and ledger size, or sealCount if there is none. It returns [merkle.ErrPruned] if an earlier seal that was
+// deleted may also have matched.
 func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, sealCount, document, size)
 	if err == nil && !certain {
@@ -350,9 +363,9 @@ func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, err
 	return number, err
 }
 
-// searchSeals binary-searches for the first stored seal with at least the given document version and size. It returns
-// that seal's number, or sealCount if there is none. certain is false if an earlier seal that was pruned or discarded
-// may also have matched.
+// searchSeals binary-searches for the first stored seal (unsigned checkpoint) with at least the given federation
+// document version and ledger size. It returns that seal's number, or sealCount if there is none. certain is false if
+// an earlier seal that was pruned or discarded may also have matched.
 func searchSeals(g store.Reader, sealCount, document, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.Seal
 	from := sort.Search(int(sealCount), func(i int) bool {

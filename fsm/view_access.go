@@ -27,9 +27,10 @@ func (v *View) Revocations() int64 { return v.head.Access.Revocations }
 // ErrInvitationBusy means that an invitation has reached [grant.JoinsPerHour]. The join can succeed a second later.
 var ErrInvitationBusy = errors.New("the invitation is rate limited")
 
-// CheckJoin does a dry run of an access.join proof at nowMillis, so that a node can keep a join that would fail out of
-// Raft's log. It returns the invitee's key, and whether it has already joined. A denial is [ErrInvitationBusy], or a
-// [*pci.Reject] whose Detail is a message for the user. The caller must verify the proof's signature.
+// CheckJoin does a dry run of an access.join proof, which redeems an invitation, at nowMillis, so that a node can keep
+// a join that would fail out of Raft's log. It returns the invitee's key, and whether it has already joined. A denial
+// is [ErrInvitationBusy], or a [*pci.Reject] whose Detail is a message for the user. The caller must verify the proof's
+// signature.
 func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, joined bool, err error) {
 	if env.Payload.Action != action.AccessJoin {
 		return invitee, false, pci.Rejectf(pci.RejectSchema, "payload.action must be %s", action.AccessJoin)
@@ -41,7 +42,8 @@ func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, 
 	}
 
 	var act parsedAction
-	if err := act.read(env, v.region, false); err != nil {
+	const hasMarket = false // it makes no difference to a join
+	if err := act.read(env, v.region, hasMarket); err != nil {
 		return invitee, false, err
 	}
 

@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Bundle returns the bundle of an entry under the certificate of a seal, which must cover the entry.
+// Bundle returns what an offline verifier needs for the entry at index: the entry, its inclusion proof in the
+// checkpoint seal, and the signatures of a quorum of regions on that checkpoint. The seal must cover the entry.
 func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error) {
 	c, err := v.AnchorChain(seal)
 	if err != nil {
@@ -18,7 +19,11 @@ func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error
 	return c.Bundle(entry), err
 }
 
-// AnchorChain returns the anchor chain of a root federation: the seal's certificate with its documents, and no anchors.
+// AnchorChain returns what lets an offline verifier trust a checkpoint (seal) of this ledger: the signatures of a
+// quorum of regions, and the federation documents that lead to their keys.
+//
+// In a tree of federations, such a chain continues with anchors: the entries in which each parent has recorded a
+// child's checkpoint. This chain starts and ends in the same ledger, so it has none.
 func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err error) {
 	c = new(certificate.AnchorChain)
 	c.Certificate, err = v.Certificate(seal.Number)
@@ -28,8 +33,10 @@ func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err er
 	return c, err
 }
 
-// listBundleDocuments returns the chain of federation documents up to version, oldest first, for a bundle. If they
-// exceed [certificate.DocumentsBytesMax], it omits the oldest ones. It returns nil if the ledger adopted none.
+// listBundleDocuments returns the federation documents up to version, oldest first, each with the signatures that made
+// it active (its adoption). With these, an offline verifier can get from the document that it trusts to the current
+// keys. If they exceed [certificate.DocumentsBytesMax], it omits the oldest ones. It returns nil if the ledger still
+// has its first document.
 func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err error) {
 	size := 0
 	add := func(a *entry.Adoption) bool {
@@ -41,7 +48,7 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 		return true
 	}
 
-	// The adoptions come latest first.
+	// The adoptions come latest first, until the callback returns false.
 	err = view.Documents().Adoptions(func(a *entry.Adoption) bool {
 		if a.Version > version {
 			return true

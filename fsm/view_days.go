@@ -2,8 +2,8 @@ package fsm
 
 import "github.com/bizra/bizra/fsm/internal/module"
 
-// DayStarts returns the first entry of each day of log time that has a proof, the latest day first. It ends after
-// countMax days, or at the first entry that this replica has.
+// DayStarts returns the first entry of each day that has a proof, the latest day first, for deciding what to prune. It
+// ends after countMax days, or at the first entry that this replica has.
 func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 	first, err := v.Ledger().First()
 	if err != nil {
@@ -14,6 +14,7 @@ func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 		return nil, err
 	}
 
+	// Walk backward over the rows, the entries' stored summaries. From each day's last proof, jump to its first entry.
 	for end > first && len(starts) < countMax {
 		end--
 		last, err := readRow(v.snap, end)
@@ -33,8 +34,8 @@ func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 	return starts, nil
 }
 
-// firstRowSince binary-searches the rows in [low, high) for the first whose log time is at least millis. It returns
-// high if there is none.
+// firstRowSince binary-searches the entries in [low, high), by their rows (stored summaries), for the first whose time
+// is at least millis. Entry times never decrease. It returns high if there is none.
 func (v *View) firstRowSince(millis, low, high int64) (int64, error) {
 	for low < high {
 		middle := low + (high-low)/2

@@ -45,6 +45,9 @@ func (v *View) Market() (*computemarket.Status, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Computing the status takes a pass over all license holders, so use the cached one if it is of the same ledger
+	// size.
 	if v.market != nil && v.market.size == size {
 		return &v.market.status, nil
 	}
@@ -56,8 +59,8 @@ func (v *View) Market() (*computemarket.Status, error) {
 	return v.Trading().Status(*rules)
 }
 
-// Epochs lists the settlements of the market before the given epoch, latest first. It returns at most min(countMax,
-// [PageMax]) items.
+// Epochs lists the settlements of the compute market's epochs (accounting periods) before the given one, latest first.
+// It returns at most min(countMax, [PageMax]) items.
 func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	last, err := v.Trading().LastEpoch()
 	if err != nil {
@@ -95,7 +98,8 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	return all, nil
 }
 
-// loadEpoch returns the settlement in the entry that a record of the epoch index ([keyEpoch]) points to.
+// loadEpoch returns the settlement of a market epoch (accounting period). record is a value of the epoch index
+// ([keyEpoch]): the index of the ledger entry with that settlement.
 func (v *View) loadEpoch(record []byte) (*outcome.Epoch, error) {
 	if len(record) != 8 {
 		return nil, fmt.Errorf("epoch record has an invalid size of %d bytes", len(record))
@@ -116,8 +120,8 @@ func (v *View) loadEpoch(record []byte) (*outcome.Epoch, error) {
 	return s, nil
 }
 
-// checkEpoch verifies that a record of the epoch index points to the entry that settled that epoch, and returns the
-// epoch's number.
+// checkEpoch verifies that a record of the index of market epochs (accounting periods) points to the entry that settled
+// that epoch, and returns the epoch's number.
 func (v *View) checkEpoch(key, record []byte) (number int64, err error) {
 	s, err := v.loadEpoch(record)
 	if err != nil {

@@ -21,7 +21,7 @@ func WithView(state ViewOpener, read func(*View) error) (err error) {
 		return err
 	}
 
-	// A store with an open view cannot be closed, and a mirror must close its store after a panic.
+	// Close the view even if read panics. The caller may recover and close the store, which fails while a view is open.
 	defer func() { err = errors.Join(err, v.Close()) }()
 	return read(v)
 }
@@ -35,7 +35,7 @@ func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err e
 	return value, err
 }
 
-// LastSeal returns the latest seal, or nil if there is none.
+// LastSeal returns the latest seal (unsigned checkpoint), or nil if there is none.
 func (v *View) LastSeal() (*entry.Seal, error) {
 	if v.Seals() == 0 {
 		return nil, nil //nolint:nilnil // a ledger without a seal is normal

@@ -13,10 +13,12 @@ import (
 // endSearchMax is the number of entries after a call that [View.EndOf] scans if the rows are inconclusive.
 const endSearchMax = 1 << 14
 
-// EndOf returns the entry that ends a call by consuming its tip; see [entry.Entry.Ends]. It returns [ErrNotFound] if it
-// finds none. That does not prove that there is none, because the search is bounded in an archive and in a session with
-// many branches.
+// EndOf returns the entry that ends a tool call: the later step of its session that replaces it, and usually reports
+// its result; see [entry.Entry.Ends]. It returns [ErrNotFound] if it finds none. That does not prove that there is
+// none, because the search is bounded among pruned entries and in a session with many branches.
 func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
+	// Try the rows first, the entries' stored summaries, which link the steps of a session. If they are pruned or
+	// inconclusive, scan the entries themselves.
 	end, certain, err := v.findEndInRows(call)
 	lacksRows := errors.Is(err, ErrNotFound) || errors.Is(err, merkle.ErrPruned)
 	if lacksRows || (err == nil && !certain) {
@@ -32,9 +34,9 @@ func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
 	return end, nil
 }
 
-// findEndInRows searches the rows of the session's next steps, at most [stepIndexInterval], for the entry that ends a
-// call. Rows link only backward, so it starts after the call and walks back to it. certain is true if it found the
-// entry, or has seen all later steps.
+// findEndInRows searches the session's next steps, at most [stepIndexInterval], for the entry that ends a tool call by
+// replacing its step. It follows the links in their rows (stored summaries). These point only backward, so it starts
+// after the call and walks back to it. certain is true if it found the entry, or has seen all later steps.
 func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool, err error) {
 	id := call.Outcome.Session
 	latest, err := v.LastEntryOf(id)
@@ -54,6 +56,7 @@ func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool,
 			return nil, false, err
 		}
 
+		// A row has only one parent, so any merge may also extend the call.
 		if step.parent == call.Index || step.isMerge {
 			candidate, err := v.Entry(index)
 			if err != nil || candidate.Ends(call) {
@@ -65,8 +68,8 @@ func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool,
 	return nil, index == call.Index && start == latest, nil
 }
 
-// indexedStepAfter returns the entry of a session's first node in the step index after the entry at index. If there is
-// none, it returns latest, the session's latest entry.
+// indexedStepAfter returns the entry of the first indexed step of a session after the entry at index. Only every
+// [stepIndexInterval]th step is indexed. If there is none, it returns latest, the session's latest entry.
 func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 	step, err := readRow(v.snap, index)
 	if err != nil {
@@ -89,8 +92,8 @@ func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 	return kv.ParseIndex(value)
 }
 
-// findEndInEntries scans up to [endSearchMax] entries after a call, which may be in the archive, for the one that ends
-// it. It returns nil if there is none.
+// findEndInEntries scans up to [endSearchMax] entries after a tool call for the session step that ends it. It reads
+// pruned entries from the backup. It returns nil if there is none.
 func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error) {
 	size, err := v.Ledger().Size()
 	from := call.Index + 1
@@ -101,7 +104,7 @@ func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error)
 	var parseErr error
 	head := []byte(call.Outcome.Head)
 	err = v.Ledger().VisitEntries(from, min(size, from+endSearchMax), func(text []byte) bool {
-		// The entry must reference the call's head, so skip parsing those that do not contain it.
+		// That step references the call by its head (proof digest), so skip parsing the entries that do not contain it.
 		if !bytes.Contains(text, head) {
 			return true
 		}
