@@ -238,7 +238,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	// After the first failed write, h marks the store as failed, and fs lets no further write reach the disk.
 	h := &healthMonitor{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
 	fs := &freezingFS{FS: opts.FS, dir: dir, health: h}
-	s := &Store{
+	st := &Store{
 		lock:              lock,
 		fs:                opts.FS,
 		health:            h,
@@ -251,21 +251,21 @@ func Open(dir string, opts Options) (*Store, error) {
 	}
 
 	// The tidier compresses and deletes old files in the background.
-	s.tidier = newTidier(s.series, &opts, &s.extents)
+	st.tidier = newTidier(st.series, &opts, &st.extents)
 
 	// Append-only records (series) are kept in files beside Pebble, which counts them. Sync those files before Pebble
 	// writes a table. Otherwise, after a crash, Pebble could count records that the files have lost (decision 0023).
-	fs.beforeCreate = s.series.sync
+	fs.beforeCreate = st.series.sync
 	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }
 	}
 
 	popts := pebbleOptions(opts, fs, h)
 	popts.Lock = lock
-	if err := s.openLocked(dir, popts); err != nil {
-		return nil, fmt.Errorf("opening store %s: %w", dir, errors.Join(err, s.series.close(), lock.Close()))
+	if err := st.openLocked(dir, popts); err != nil {
+		return nil, fmt.Errorf("opening store %s: %w", dir, errors.Join(err, st.series.close(), lock.Close()))
 	}
-	return s, nil
+	return st, nil
 }
 
 // openLocked checks the directory's format, opens Pebble and finds the files of the append-only series. The caller must
