@@ -22,14 +22,14 @@ const cachedAgentsMax = 4 << 10
 // Nearly every proof changes its agent's [conduct], so these records stay in a write-back cache, and [Accounts.Flush]
 // writes them once per commit.
 type Accounts struct {
-	selfRegistered *Usage
+	selfRegisteredUsage *Usage
 
-	conducts map[string]*cachedConduct // by agent ID
-	dirty    []*cachedConduct
+	conductCache map[string]*cachedConduct // by agent ID
+	dirty        []*cachedConduct
 
-	// reputations caches violation histories by account, including empty ones. Most accounts have no record, and
+	// reputationCache caches violation histories by account, including empty ones. Most accounts have no record, and
 	// looking up a missing key in the store is slow.
-	reputations map[string]*reputation.History
+	reputationCache map[string]*reputation.History
 }
 
 type cachedConduct struct {
@@ -42,16 +42,16 @@ type cachedConduct struct {
 // part of the machine's head record, so the caller saves it.
 func New(selfRegistered *Usage) *Accounts {
 	return &Accounts{
-		selfRegistered: selfRegistered,
-		conducts:       map[string]*cachedConduct{},
-		reputations:    map[string]*reputation.History{},
+		selfRegisteredUsage: selfRegistered,
+		conductCache:        map[string]*cachedConduct{},
+		reputationCache:     map[string]*reputation.History{},
 	}
 }
 
 // loadCachedConduct returns the cached [conduct] of an agent, and loads it on a cache miss. Call [Accounts.markDirty]
 // after changing it.
 func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct, error) {
-	if cached := a.conducts[id]; cached != nil {
+	if cached := a.conductCache[id]; cached != nil {
 		return cached, nil
 	}
 
@@ -60,20 +60,20 @@ func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct
 	if err := loadConduct(ex.Outer, id, &loaded.conduct); err != nil {
 		return nil, err
 	}
-	a.conducts[loaded.agentID] = loaded
+	a.conductCache[loaded.agentID] = loaded
 	return loaded, nil
 }
 
 // loadCachedReputation returns the cached violation history of an account, and loads it on a cache miss. A caller that
 // changes it must also save it.
 func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reputation.History, error) {
-	if cached := a.reputations[account]; cached != nil {
+	if cached := a.reputationCache[account]; cached != nil {
 		return cached, nil
 	}
 
 	violations, err := loadReputation(ex.Outer, account)
 	if err == nil {
-		a.reputations[account] = violations
+		a.reputationCache[account] = violations
 	}
 	return violations, err
 }
@@ -101,14 +101,14 @@ func (a *Accounts) Flush(outer *kv.Tx) error {
 
 // Trim flushes and empties the cache if it is full. That invalidates each [AgentState], so call it between proofs.
 func (a *Accounts) Trim(outer *kv.Tx) error {
-	if len(a.conducts) < cachedAgentsMax {
+	if len(a.conductCache) < cachedAgentsMax {
 		return nil
 	}
 	if err := a.Flush(outer); err != nil {
 		return err
 	}
 
-	clear(a.conducts)
-	clear(a.reputations)
+	clear(a.conductCache)
+	clear(a.reputationCache)
 	return nil
 }

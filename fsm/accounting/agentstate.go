@@ -57,7 +57,7 @@ func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentStat
 	}
 
 	state.status = state.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
-	state.quota, err = loadQuota(ex.Outer, agent, &state.conduct.conduct, a.selfRegistered)
+	state.quota, err = loadQuota(ex.Outer, agent, &state.conduct.conduct, a.selfRegisteredUsage)
 	return state, err
 }
 
@@ -125,7 +125,7 @@ func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 
 // Reset applies agent.reset, which restores the reputation of an agent and its instances.
 func (a *Accounts) Reset(ex *module.Exec, agent *registry.Agent) {
-	delete(a.reputations, agent.Account())
+	delete(a.reputationCache, agent.Account())
 	ex.Tx.Delete(stateReputation.Key(agent.Account()))
 	ex.Tx.Delete(stateRuleDenials.Key(agent.Account()))
 }

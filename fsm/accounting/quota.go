@@ -101,7 +101,9 @@ type quota struct {
 // has accepted it, and a person must be able to act when the agents have used up theirs.
 func sharesInvitationQuota(a *registry.Agent) bool { return a.Admitted != nil && !a.Approver }
 
-func usageKey(a *registry.Admitted) []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
+func invitationUsageKey(a *registry.Admitted) []byte {
+	return stateGrantUsage.Key(string(a.Invitation[:]))
+}
 
 // loadQuota returns the quota that applies to an agent: the one shared by all self-registered agents, that of its
 // invitation, or its own.
@@ -113,7 +115,7 @@ func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegi
 		return quota{*selfRegistered, ReasonSharedQuota}, nil
 	case sharesInvitationQuota(agent):
 		var used Usage
-		_, err := kv.Load(state, usageKey(agent.Admitted), &used)
+		_, err := kv.Load(state, invitationUsageKey(agent.Admitted), &used)
 		return quota{used, reasonInvitationQuota}, err
 	default:
 		return quota{own.Used, reasonQuota}, nil
@@ -131,7 +133,7 @@ func (s *AgentState) ExhaustedUntil(ex *module.Exec) (untilMillis int64, reason 
 func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, registered bool) error {
 	agent := state.agent
 	if agent.SelfRegistered {
-		a.selfRegistered.add(ex.Now.Log, sizeBytes)
+		a.selfRegisteredUsage.add(ex.Now.Log, sizeBytes)
 	}
 	if registered {
 		state.conduct.Used.add(ex.Now.Log, sizeBytes)
@@ -142,7 +144,7 @@ func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, r
 	}
 
 	state.quota.used.add(ex.Now.Log, sizeBytes)
-	return kv.Save(ex.Outer, usageKey(agent.Admitted), &state.quota.used)
+	return kv.Save(ex.Outer, invitationUsageKey(agent.Admitted), &state.quota.used)
 }
 
 // IsQuotaReason reports whether a reason is that of [AgentState.ExhaustedUntil].

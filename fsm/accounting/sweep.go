@@ -41,7 +41,7 @@ func sweepDenialCounts(ex *module.Exec, key string) error {
 
 // sweepReputation deletes an account's violation history once its reputation is fully restored.
 func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
-	delete(a.reputations, account)
+	delete(a.reputationCache, account)
 	return kv.DeleteIf(ex.Outer, stateReputation.Key(account), func(violations *reputation.History) bool {
 		return violations.Restored(ex.Now.Minute())
 	})
@@ -70,7 +70,7 @@ func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 		return nil
 	}
 
-	delete(a.conducts, id)
+	delete(a.conductCache, id)
 	ex.Outer.Delete(stateConduct.Key(id))
 	ex.Outer.Delete(stateAgentSpending.Key(id))
 	return nil

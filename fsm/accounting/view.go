@@ -15,15 +15,15 @@ import (
 
 // View reads the accounts in one state. Any goroutine may use it.
 type View struct {
-	state          store.Reader
-	latest         module.Time
-	doc            *federation.Document // nil before genesis
-	selfRegistered Usage
+	state               store.Reader
+	latest              module.Time
+	doc                 *federation.Document // nil before genesis
+	selfRegisteredUsage Usage
 }
 
 // NewView returns a view of the accounts in a state. selfRegistered is as in [New].
 func NewView(at module.Snapshot, selfRegistered Usage) View {
-	return View{state: at.State, latest: at.Latest, doc: at.Doc, selfRegistered: selfRegistered}
+	return View{state: at.State, latest: at.Latest, doc: at.Doc, selfRegisteredUsage: selfRegistered}
 }
 
 // Conduct returns an agent's proof counts, reputation and quotas, or [store.ErrNotFound]. Reputation recovers over time
@@ -43,7 +43,7 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
-	q, err := loadQuota(v.state, agent, &own, &v.selfRegistered)
+	q, err := loadQuota(v.state, agent, &own, &v.selfRegisteredUsage)
 	if err != nil {
 		return nil, err
 	}
