@@ -19,18 +19,18 @@ type Anchor struct {
 	TimeMillis int64 // log time of that entry
 }
 
-// regionLedger is the state's record of one region of a child. It stays when the region leaves the child.
-type regionLedger struct {
+// regionRecord is the state's record of one region of a child. It stays when the region leaves the child.
+type regionRecord struct {
 	_           struct{} `cbor:",toarray"`
 	Last        Anchor
-	UntilMillis int64 // see [regionLedger.charge]
+	UntilMillis int64 // see [regionRecord.charge]
 }
 
 // ApplyAnchor applies child.anchor. It accepts a certificate of the sender's own ledger if it extends the last anchor
 // and is signed by a quorum of the child.
 func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
-	last := &from.ledger.Last
-	signers := from.record.signerDocument()
+	last := &from.regionRecord.Last
+	signers := from.child.signerDocument()
 	next, err := checkpoint.ParseUnverified(act.Certificate)
 	switch {
 	case err != nil:
@@ -40,7 +40,7 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	// A new generation has a new origin line, and need not extend the earlier anchors.
 	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
-	case next.Document != from.record.Document || next.DocumentDigest != from.record.DocumentDigest:
+	case next.Document != from.child.Document || next.DocumentDigest != from.child.DocumentDigest:
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorDocument)
 	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotNewer)

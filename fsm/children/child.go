@@ -130,7 +130,7 @@ func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) 
 // Adopt applies child.adopt. It verifies that the adoption leads from the child's stored federation document to the
 // next one, and then stores that.
 func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.ChildAction) error {
-	child := from.record
+	child := from.child
 	a := &act.Adoption
 
 	// Anyone can send this proof with an unlisted key, so check a signature before the costly parsing of documents.
@@ -204,8 +204,8 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 		at, known := slices.BinarySearch(child.Regions, r.Name)
 		if !known && len(child.Regions) < RegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)
-			unanchored := &regionLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}
-			if err := kv.Save(ex.Tx, ledgerKey(child.Name, r.Name), unanchored); err != nil {
+			unanchored := &regionRecord{Last: Anchor{Origin: doc.Origin(r.Name)}}
+			if err := kv.Save(ex.Tx, regionRecordKey(child.Name, r.Name), unanchored); err != nil {
 				return err
 			}
 		}

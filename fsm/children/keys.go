@@ -9,6 +9,6 @@ const (
 	stateChildLedger   kv.Prefix = "child-ledger/"   // ‖ name ‖ "/" ‖ region
 )
 
-func ledgerKey(child, region string) []byte {
+func regionRecordKey(child, region string) []byte {
 	return stateChildLedger.Key(child + "/" + region)
 }

@@ -28,9 +28,9 @@ const (
 type Sender struct {
 	Agent registry.Agent
 
-	record *childRecord
-	region string
-	ledger regionLedger
+	child        *childRecord
+	region       string
+	regionRecord regionRecord
 
 	// Unlisted is true if the proof's key is not the one in the parent's copy of the child's document. See
 	// [FindSender].
@@ -62,7 +62,7 @@ func FindSender(
 		return nil, err
 	}
 
-	from := &Sender{Agent: agent, record: child, region: region, Unlisted: agent.PublicKey != key}
+	from := &Sender{Agent: agent, child: child, region: region, Unlisted: agent.PublicKey != key}
 	adopts := env.Payload.Action == action.ChildAdopt
 
 	// If the only region of a child gets new keys, nobody has the key that is listed here. Any key may therefore submit
@@ -84,18 +84,18 @@ func FindSender(
 		return nil, module.Deny(pci.RejectInvariantFailed, reasonAdoptions)
 	}
 
-	_, err = kv.Load(ex.Outer, ledgerKey(child.Name, region), &from.ledger)
+	_, err = kv.Load(ex.Outer, regionRecordKey(child.Name, region), &from.regionRecord)
 	return from, err
 }
 
 // UntilMillis returns the log time before which the sender's share allows no further proof.
-func (s *Sender) UntilMillis() int64 { return s.ledger.UntilMillis }
+func (s *Sender) UntilMillis() int64 { return s.regionRecord.UntilMillis }
 
 // Charge counts the entry of an action against the sender's share, and saves its region's record in
 // [module.Exec.Outer].
 func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 	signatures := 1
-	regions := len(s.record.Keys)
+	regions := len(s.child.Keys)
 	switch actionName {
 	case action.ChildAnchor:
 		signatures += federation.Quorum(regions)
@@ -103,17 +103,17 @@ func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 		signatures += adoptionSignatures
 	}
 
-	s.ledger.charge(ex.Now.Log, bytes, int64(signatures), int64(regions))
-	return kv.Save(ex.Outer, ledgerKey(s.record.Name, s.region), &s.ledger)
+	s.regionRecord.charge(ex.Now.Log, bytes, int64(signatures), int64(regions))
+	return kv.Save(ex.Outer, regionRecordKey(s.child.Name, s.region), &s.regionRecord)
 }
 
 // charge is a token bucket. It advances UntilMillis by the time in which one region's share, 1/regions of the child's
 // limits, earns back the cost of a proof. A region can accumulate up to one minute of credit. From UntilMillis on, it
 // may send one proof of any cost, and then waits accordingly.
-func (l *regionLedger) charge(logTime, bytes, signatures, regions int64) {
+func (r *regionRecord) charge(logTime, bytes, signatures, regions int64) {
 	cost := max(
 		bytes*regions*module.MinuteMillis/BytesPerMinute,
 		signatures*regions*module.MinuteMillis/SignaturesPerMinute,
 	)
-	l.UntilMillis = max(l.UntilMillis, logTime-module.MinuteMillis) + cost + 1 // rounds up
+	r.UntilMillis = max(r.UntilMillis, logTime-module.MinuteMillis) + cost + 1 // rounds up
 }

@@ -63,11 +63,11 @@ func (v View) describeChild(r *childRecord) (Child, error) {
 	}
 
 	for _, region := range r.Regions {
-		l, err := kv.Get[regionLedger](v.state, ledgerKey(r.Name, region), "child region")
+		stored, err := kv.Get[regionRecord](v.state, regionRecordKey(r.Name, region), "child region")
 		if err != nil {
 			return c, err
 		}
-		c.Regions = append(c.Regions, Region{region, l.Last})
+		c.Regions = append(c.Regions, Region{region, stored.Last})
 	}
 
 	return c, nil
