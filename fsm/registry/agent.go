@@ -146,11 +146,11 @@ func (a *Agent) bindToGrant(g *grant.Grant) {
 
 // Agent returns an agent as it was before the current proof, or the zero agent if there is none.
 func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err error) {
-	if cached := r.agents[id]; cached != nil && cached.generation == r.generation {
+	if cached := r.agents[id]; cached != nil && cached.cacheVersion == r.cacheVersion {
 		return cached.agent, true, nil
 	}
 
-	loaded := &cachedAgent{generation: r.generation}
+	loaded := &cachedAgent{cacheVersion: r.cacheVersion}
 	found, err = kv.Load(ex.Outer, stateAgent.Key(id), &loaded.agent)
 	if err != nil || !found {
 		return Agent{}, false, err
@@ -303,14 +303,14 @@ func (r *Registry) SelfRegister(ex *module.Exec, from *Sender) error {
 
 // putAgent stores an agent and reserves its key.
 func (r *Registry) putAgent(ex *module.Exec, agent *Agent) error {
-	ex.Tx.Set(stateKey.Key(string(agent.PublicKey[:])), []byte(agent.ID))
+	ex.Tx.Set(stateAgentByKey.Key(string(agent.PublicKey[:])), []byte(agent.ID))
 	return r.PutUnreserved(ex, agent)
 }
 
 // PutUnreserved stores an agent without checking or reserving its key. That is for the agents of a child federation,
 // whose document can list any key.
 func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
-	r.generation++
+	r.cacheVersion++
 	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
 }
 

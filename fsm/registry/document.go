@@ -39,9 +39,9 @@ func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []
 	return nil
 }
 
-// awaitDocument indexes the pending grant of a new operator or region by its operator key or log key, so that a
+// indexPendingGrant indexes the pending grant of a new operator or region by its operator key or log key, so that a
 // document that lists this key can activate it. It ignores other grants.
-func awaitDocument(ex *module.Exec, g *grant.Grant) error {
+func indexPendingGrant(ex *module.Exec, g *grant.Grant) error {
 	key, waits := g.Keys[grant.LogKey]
 	if !waits {
 		key, waits = g.Keys[grant.OperatorKey]
@@ -49,18 +49,18 @@ func awaitDocument(ex *module.Exec, g *grant.Grant) error {
 	if !waits {
 		return nil
 	}
-	return kv.Save(ex.Tx, stateAwaited.Key(string(key[:])), g.Key)
+	return kv.Save(ex.Tx, statePendingGrant.Key(string(key[:])), g.Key)
 }
 
-// findAwaitingGrant returns the pending grant that [awaitDocument] indexed under a key.
-func findAwaitingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
-	var holder federation.Key
-	found, err = kv.Load(ex.Tx, stateAwaited.Key(string(listed[:])), &holder)
+// findPendingGrant returns the pending grant that [indexPendingGrant] indexed under a key.
+func findPendingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
+	var grantedKey federation.Key
+	found, err = kv.Load(ex.Tx, statePendingGrant.Key(string(listed[:])), &grantedKey)
 	if err != nil || !found {
 		return nil, false, err
 	}
 
-	g, _, err := loadGrant(ex.Tx, holder)
+	g, _, err := loadGrant(ex.Tx, grantedKey)
 	return g, g.State == grant.Pending, err
 }
 
@@ -68,7 +68,7 @@ func findAwaitingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, 
 func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document) error {
 	previous, _ := before.Region(ex.Region.Name)
 	for _, operator := range ex.Region.Operators {
-		login, found, err := findAwaitingGrant(ex, operator)
+		login, found, err := findPendingGrant(ex, operator)
 		if err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 func (r *Registry) acceptRegions(ex *module.Exec) error {
 	for i := range ex.Doc.Regions {
 		region := &ex.Doc.Regions[i]
-		request, found, err := findAwaitingGrant(ex, region.LogKey)
+		request, found, err := findPendingGrant(ex, region.LogKey)
 		if err != nil {
 			return err
 		}

@@ -212,9 +212,9 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 // addHolder stores the grant of an invitee, and registers its agent and its approver if it has them.
 func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	// A key that already belongs to an agent can only be rejoining.
-	id, err := ex.Tx.Get(stateKey.Key(string(holder.Key[:])))
+	id, err := ex.Tx.Get(stateAgentByKey.Key(string(holder.Key[:])))
 	if err == nil {
-		return r.readmitAgent(ex, holder, string(id))
+		return r.rejoinAgent(ex, holder, string(id))
 	}
 	if !errors.Is(err, store.ErrNotFound) {
 		return err
@@ -227,7 +227,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 		return err
 	}
 	if !holder.Role.HasAgents() {
-		return awaitDocument(ex, holder)
+		return indexPendingGrant(ex, holder)
 	}
 	if err := r.admitAgent(ex, holder, newAgentForGrant(holder, holder.Name, holder.Key)); err != nil {
 		return err
@@ -239,8 +239,8 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	return nil
 }
 
-// readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its ID, so it can finish its sessions.
-func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string) error {
+// rejoinAgent gives a new grant to an agent whose lease has lapsed. It keeps its ID, so it can finish its sessions.
+func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) error {
 	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
 	case err != nil:

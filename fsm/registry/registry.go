@@ -21,16 +21,16 @@ type Registry struct {
 	summary      *Summary
 	onAccountEnd func(ex *module.Exec, account string) error
 
-	agents     map[string]*cachedAgent // cache by ID, because every proof reads its agent
-	generation int                     // incremented by each change of an agent, to invalidate the cache
+	agents       map[string]*cachedAgent // cache by ID, because every proof reads its agent
+	cacheVersion int                     // incremented by each change of an agent, to invalidate the cache
 
 	documentKeys       map[[32]byte]struct{} // all keys in documentKeysSource
 	documentKeysSource *federation.Document
 }
 
 type cachedAgent struct {
-	agent      Agent
-	generation int // of the registry when the agent was read
+	agent        Agent
+	cacheVersion int // of the registry when the agent was read
 }
 
 // Summary has counters that track changes to the region's grants. It is part of the machine's head record, so the
@@ -82,7 +82,7 @@ func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
-	for _, used := range []kv.Prefix{stateKey, stateFormerVoter, stateFormerOperator} {
+	for _, used := range []kv.Prefix{stateAgentByKey, stateFormerVoter, stateFormerOperator} {
 		taken, err := kv.Has(ex.Tx, used.Key(string(key[:])))
 		if err != nil {
 			return err

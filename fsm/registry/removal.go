@@ -131,7 +131,7 @@ func loadPredecessors(state store.Getter, operator federation.Key) (predecessors
 // writes only one [formerOperator] record for the operator and each of its predecessors.
 func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error {
 	// Any cached agent may depend on this operator.
-	r.generation++
+	r.cacheVersion++
 	r.summary.Version++
 	r.summary.Revocations++
 	r.summary.HasFormerOperators = true

@@ -90,7 +90,7 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
-	registeredAs, err := ex.Outer.Get(stateKey.Key(string(key[:])))
+	registeredAs, err := ex.Outer.Get(stateAgentByKey.Key(string(key[:])))
 	if err == nil {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
 			"agent %.80q is not registered in region %q, but its public key is registered to agent %.80q: "+

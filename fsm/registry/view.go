@@ -66,7 +66,7 @@ func (v View) AccountEnded(agent *Agent) (bool, error) {
 
 // AgentByKey returns the agent to which a public key belongs, or [store.ErrNotFound].
 func (v View) AgentByKey(key [32]byte) (*Agent, error) {
-	id, err := v.state.Get(stateKey.Key(string(key[:])))
+	id, err := v.state.Get(stateAgentByKey.Key(string(key[:])))
 	if err != nil {
 		return nil, fmt.Errorf("agent of key %x: %w", key[:], err)
 	}
