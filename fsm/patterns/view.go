@@ -42,8 +42,8 @@ func (v View) Reported(child, region string) (ids []string, err error) {
 // candidate is an offered pattern with the number of children that report it.
 type candidate struct {
 	offeredPattern
-	children int64
-	turn     int // its best rank among the patterns of one child
+	childCount int64
+	bestRank   int // its best rank among the patterns of one child
 }
 
 // List returns the region's ranked list: the patterns that the most children report, and then those of its own agents.
@@ -53,8 +53,8 @@ func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern,
 	all, err := v.listCandidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
 		return cmp.Or(
-			cmp.Compare(b.children+remoteCounts[b.ID], a.children+remoteCounts[a.ID]),
-			cmp.Compare(a.turn, b.turn),
+			cmp.Compare(b.childCount+remoteCounts[b.ID], a.childCount+remoteCounts[a.ID]),
+			cmp.Compare(a.bestRank, b.bestRank),
 			cmp.Compare(b.Index, a.Index),
 		)
 	})
@@ -72,7 +72,7 @@ func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern,
 		}
 
 		for _, x := range sent {
-			x.Children = c.children
+			x.Children = c.childCount
 			if pattern.ID(x.Name, x.Statement) == c.ID {
 				list = append(list, x)
 			}
@@ -109,7 +109,7 @@ func (v View) listCandidates() (all []*candidate, err error) {
 	type report struct{ child, patternID string }
 	counted := map[report]bool{}
 	byID := map[string]*candidate{}
-	turns := map[string]int{} // by child: how many of its patterns were counted
+	nextRank := map[string]int{} // by child: how many of its patterns were counted
 
 	// Each region of a child has its own offer. Interleave them, so that every first pattern comes before any second
 	// one.
@@ -128,16 +128,16 @@ func (v View) listCandidates() (all []*candidate, err error) {
 
 			c := byID[item.ID]
 			if c == nil {
-				c = &candidate{offeredPattern: item, turn: turns[o.Child]}
+				c = &candidate{offeredPattern: item, bestRank: nextRank[o.Child]}
 				byID[item.ID] = c
 				all = append(all, c)
 			}
 			if o.Child != "" {
-				c.children++
+				c.childCount++
 			}
 
-			c.turn = min(c.turn, turns[o.Child])
-			turns[o.Child]++
+			c.bestRank = min(c.bestRank, nextRank[o.Child])
+			nextRank[o.Child]++
 		}
 	}
 
