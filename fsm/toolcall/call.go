@@ -53,10 +53,10 @@ type Call struct {
 	ApprovalRules []*effect.Rule // the rules that require approval
 	Forbidden     bool           // a rule without a limit denies the call
 
-	hasInput        bool
-	decisiveCleared []string // IDs in cleared that kept an enforced rule from applying
-	targets         effect.Targets
-	cleared         []string // IDs of the conditions that were false, sorted
+	hasInput           bool
+	decisiveConditions []string // IDs in cleared that kept an enforced rule from applying
+	targets            effect.Targets
+	falseConditions    []string // IDs of the conditions that were false, sorted
 }
 
 // Approval is data.approval, the approval that a call claims to have.
@@ -77,7 +77,7 @@ type Serial struct {
 func (c *Call) ReadMemory(data *pci.Object, stored *memory.Store) {
 	c.Effects = memory.Effects(stored.Scope)
 	c.Tool = effect.MemoryTool
-	c.cleared = readCleared(data)
+	c.falseConditions = readCleared(data)
 	c.Approval = readClaimedApproval(data)
 	c.Request = new(ReadID(data, "text", stored.Call()))
 }
@@ -103,7 +103,7 @@ func (c *Call) Read(data *pci.Object) {
 
 	c.Effects = effect.ReadList(data)
 	c.targets = effect.ReadTargets(data, c.Effects)
-	c.cleared = readCleared(data)
+	c.falseConditions = readCleared(data)
 	c.Amounts = readAmounts(data)
 	c.Approval = readClaimedApproval(data)
 	c.readRequest(data)

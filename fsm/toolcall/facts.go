@@ -48,7 +48,7 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 	facts.RuleAsks = verdict == effect.Ask
 
 	// A rule that was skipped because of a condition that the leader did not confirm rests only on the sender's claim.
-	facts.ConditionClaimed = slices.ContainsFunc(c.decisiveCleared, func(id string) bool {
+	facts.ConditionClaimed = slices.ContainsFunc(c.decisiveConditions, func(id string) bool {
 		return known.Analysis == nil || !slices.Contains(known.Analysis.Cleared, id)
 	})
 
@@ -190,12 +190,12 @@ func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
 // mergeConditionResults replaces the sender's result with the leader's for each rule condition that the leader
 // evaluated. The others need the agent's context or history, so they remain the sender's claim.
 func (c *Call) mergeConditionResults(analysis *outcome.Analysis) {
-	isHeld := func(id string) bool {
+	isNotFalse := func(id string) bool {
 		_, held := slices.BinarySearch(analysis.Held, id)
 		return held
 	}
 
-	c.cleared = append(c.cleared, analysis.Cleared...)
-	c.cleared = slices.DeleteFunc(c.cleared, isHeld)
-	slices.Sort(c.cleared)
+	c.falseConditions = append(c.falseConditions, analysis.Cleared...)
+	c.falseConditions = slices.DeleteFunc(c.falseConditions, isNotFalse)
+	slices.Sort(c.falseConditions)
 }

@@ -26,9 +26,9 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	exceeded := map[string]*outcome.Excess{}
 	call := c.toEffectCall(who)
 	call.Clears = func(rule *effect.Rule) bool {
-		_, found := slices.BinarySearch(c.cleared, rule.When.ID)
+		_, found := slices.BinarySearch(c.falseConditions, rule.When.ID)
 		if found && !rule.Trial {
-			c.decisiveCleared = append(c.decisiveCleared, rule.When.ID)
+			c.decisiveConditions = append(c.decisiveConditions, rule.When.ID)
 		}
 		return found
 	}
