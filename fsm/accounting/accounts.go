@@ -38,8 +38,8 @@ type cachedConduct struct {
 	dirty   bool // changed since the last flush
 }
 
-// New returns accounts with an empty cache. selfRegistered is the usage that all self-registered agents share. It is
-// part of the machine's head record, so the caller saves it.
+// New returns accounts with an empty cache. selfRegistered is the quota usage that all self-registered agents share. It
+// is part of the machine's own record, so the caller saves it.
 func New(selfRegistered *Usage) *Accounts {
 	return &Accounts{
 		selfRegisteredUsage: selfRegistered,
@@ -48,8 +48,9 @@ func New(selfRegistered *Usage) *Accounts {
 	}
 }
 
-// loadCachedConduct returns the cached [conduct] of an agent, and loads it on a cache miss. Call [Accounts.markDirty]
-// after changing it.
+// loadCachedConduct returns an agent's [conduct], its proof counts and quota usage, and loads it on a cache miss. It
+// reads [module.Exec.Outer], the parent transaction, to which the cache is flushed. Call [Accounts.markDirty] after
+// changing the result.
 func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct, error) {
 	if cached := a.conductCache[id]; cached != nil {
 		return cached, nil
@@ -64,8 +65,8 @@ func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct
 	return loaded, nil
 }
 
-// loadCachedReputation returns the cached violation history of an account, and loads it on a cache miss. A caller that
-// changes it must also save it.
+// loadCachedReputation returns the cached violation history of an account (an agent and its instances), and loads it on
+// a cache miss. A caller that changes it must also save it.
 func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reputation.History, error) {
 	if cached := a.reputationCache[account]; cached != nil {
 		return cached, nil
@@ -78,6 +79,7 @@ func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reput
 	return violations, err
 }
 
+// markDirty queues a changed record for the next [Accounts.Flush].
 func (a *Accounts) markDirty(cached *cachedConduct) {
 	if !cached.dirty {
 		cached.dirty = true
@@ -85,7 +87,8 @@ func (a *Accounts) markDirty(cached *cachedConduct) {
 	}
 }
 
-// Flush writes the changed [conduct] records to outer, the outermost transaction.
+// Flush writes the changed [conduct] records, agents' proof counts and quota usage, from the write-back cache to outer,
+// the outermost transaction.
 func (a *Accounts) Flush(outer *kv.Tx) error {
 	for i, cached := range a.dirty {
 		if err := kv.Save(outer, stateConduct.Key(cached.agentID), &cached.conduct); err != nil {
@@ -99,7 +102,8 @@ func (a *Accounts) Flush(outer *kv.Tx) error {
 	return nil
 }
 
-// Trim flushes and empties the cache if it is full. That invalidates each [AgentState], so call it between proofs.
+// Trim flushes and empties the caches if they are full. Each loaded [AgentState] points into them and becomes invalid,
+// so call it between proofs.
 func (a *Accounts) Trim(outer *kv.Tx) error {
 	if len(a.conductCache) < cachedAgentsMax {
 		return nil

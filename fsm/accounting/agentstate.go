@@ -22,7 +22,8 @@ type conduct struct {
 	Used     Usage // of the agent's quota
 }
 
-// loadConduct reads an agent's [conduct]. It leaves into unchanged if the agent has no record.
+// loadConduct reads an agent's [conduct], its proof counts and quota usage. It leaves into unchanged if the agent has
+// no record.
 func loadConduct(state store.Getter, id string, into *conduct) error {
 	if _, err := kv.Load(state, stateConduct.Key(id), into); err != nil {
 		return fmt.Errorf("read reputation of agent %q: %w", id, err)
@@ -30,7 +31,8 @@ func loadConduct(state store.Getter, id string, into *conduct) error {
 	return nil
 }
 
-// loadReputation reads an account's violation history. An account without a record has a clean one.
+// loadReputation reads the violation history of an account, which is an agent and its instances. An account without a
+// record has a clean one.
 func loadReputation(state store.Getter, account string) (*reputation.History, error) {
 	violations := reputation.Clean()
 	_, err := kv.Load(state, stateReputation.Key(account), &violations)
@@ -46,7 +48,8 @@ type AgentState struct {
 	quota      quota // before this proof
 }
 
-// Load returns the state of the agent that sent the current proof.
+// Load returns the proof counts ([conduct]), reputation and quota usage of the agent that sent the current proof. The
+// reputation belongs to the agent's account, which all its instances share.
 func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentState, err error) {
 	state.agent = agent
 	if state.conduct, err = a.loadCachedConduct(ex, agent.ID); err != nil {
@@ -57,6 +60,8 @@ func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentStat
 	}
 
 	state.status = state.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
+
+	// Usage is charged in the parent transaction, because denied proofs count too.
 	state.quota, err = loadQuota(ex.Outer, agent, &state.conduct.conduct, a.selfRegisteredUsage)
 	return state, err
 }
@@ -72,11 +77,13 @@ func (s *AgentState) Status(now module.Time) *outcome.AgentStatus {
 // CanLoseReputation reports whether another violation would still lower the agent's reputation. Only the first
 // [reputation.BurstMax] violations of a minute do.
 func (s *AgentState) CanLoseReputation(now module.Time) bool {
+	// QuietFrom is the minute after the latest violation.
 	firstInMinute := s.violations.QuietFrom <= now.Minute()
 	return firstInMinute || s.violations.InMinute < reputation.BurstMax
 }
 
-// newAgentStatus converts a reputation to the form in which receipts show it, with times by the leader's clock.
+// newAgentStatus converts a reputation to the form in which receipts show it. The time at which an open circuit breaker
+// closes is converted from log time, the ledger's monotonic clock, to the leader's clock.
 func newAgentStatus(agent *registry.Agent, current reputation.Status, now module.Time) *outcome.AgentStatus {
 	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: current.Reputation}
 	if current.Open {
@@ -86,7 +93,7 @@ func newAgentStatus(agent *registry.Agent, current reputation.Status, now module
 	return status
 }
 
-// CountProof counts a proof that gets an entry as accepted or denied.
+// CountProof increments the agent's count of accepted or denied proofs. Call it for a proof that gets a ledger entry.
 func (a *Accounts) CountProof(state *AgentState, accepted bool) {
 	if accepted {
 		state.conduct.Accepted++
@@ -96,8 +103,8 @@ func (a *Accounts) CountProof(state *AgentState, accepted bool) {
 	a.markDirty(state.conduct)
 }
 
-// Penalize records a violation, which lowers the agent's reputation. It writes to [module.Exec.Outer], so it survives a
-// denial.
+// Penalize records a violation, which lowers the agent's reputation and may open its circuit breaker. It writes to
+// [module.Exec.Outer], which a denial of the proof does not roll back.
 func (s *AgentState) Penalize(ex *module.Exec) error {
 	breaker := ex.Doc.Constitution.Breaker
 	s.violations.Penalize(ex.Now.Minute(), breaker)
@@ -111,7 +118,9 @@ func frequentDenialThresholds() reputation.Breaker {
 	return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6}
 }
 
-// NoteRuleDenial records a denial that costs no reputation, for [View.FrequentlyDenied]. No gate reads that record.
+// NoteRuleDenial records that a rule denied a call of an agent with many instances. That costs no reputation, or one
+// user could open the circuit breaker for all. The denials go into a separate history that only [View.FrequentlyDenied]
+// reads. It writes to [module.Exec.Outer], which the denial does not roll back.
 func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 	key := stateRuleDenials.Key(s.agent.Account())
 	denied := reputation.Clean()
@@ -123,7 +132,8 @@ func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 	return kv.Save(ex.Outer, key, &denied)
 }
 
-// Reset applies agent.reset, which restores the reputation of an agent and its instances.
+// Reset applies agent.reset, which restores the reputation of an agent and its instances, by deleting the histories
+// that they share.
 func (a *Accounts) Reset(ex *module.Exec, agent *registry.Agent) {
 	delete(a.reputationCache, agent.Account())
 	ex.Tx.Delete(stateReputation.Key(agent.Account()))

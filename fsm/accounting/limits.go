@@ -21,8 +21,9 @@ type limitUsage struct {
 	Used        int64 // in millionths
 }
 
-// CountCall adds a call to the agent's usage of a rule's limit. It returns nil if the call fits, and otherwise how it
-// exceeds the limit. It writes to [module.Exec.Tx], so a denied step is not counted.
+// CountCall adds a call to the agent's usage of a rule's limit, rule.Above, which caps the number of calls or the sum
+// of one argument per period. It returns nil if the call fits, and otherwise how it exceeds the limit. It writes to
+// [module.Exec.Tx], so the count is rolled back if the proof is denied.
 func CountCall(
 	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, rule *effect.Rule,
 ) (*outcome.Excess, error) {
@@ -33,7 +34,8 @@ func CountCall(
 		return nil, err
 	}
 
-	// Start from zero in a new period, or if the rule now measures something else.
+	// Start from zero in a new period of log time, the ledger's monotonic clock, or if the rule now measures something
+	// else.
 	start, end := limit.Per.Bounds(ex.Now.Log)
 	if usage.StartMillis != start || usage.Per != limit.Per || usage.Sum != limit.Sum {
 		usage = limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
@@ -58,8 +60,9 @@ type denialCounts struct {
 	Mismatches int64 // denials that happen to honest agents too, with a limit of their own
 }
 
-// CountDenial counts a denial against a key's limit for this minute. If the limit was already reached, it counts
-// nothing and returns true. Benign denials, which honest agents also get, have a separate limit.
+// CountDenial rate limits the denied proofs of a public key, because each takes a ledger entry. If this minute's limit
+// was already reached, it counts nothing and returns true. Benign denials, which honest agents also get, have a
+// separate limit. It writes to [module.Exec.Outer], which the denial does not roll back.
 func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err error) {
 	var counts denialCounts
 	recordKey := stateDenialCounts.Key(string(key[:]))

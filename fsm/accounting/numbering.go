@@ -36,8 +36,9 @@ func gapKey(since outcome.Time, id string) []byte {
 	return stateGap.Key(since.String() + id)
 }
 
-// CountSerial records the sequence number of an agent's call that gets an entry, and updates the gaps of its machine.
-// It writes to [module.Exec.Outer], so it survives a denial.
+// CountSerial records the sequence number that an agent's machine gave to a call, and updates that machine's gaps:
+// ranges of missing numbers, which reveal records that were deleted before they were sent. It writes to
+// [module.Exec.Outer], which a denial of the proof does not roll back.
 func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error {
 	id := numberingID(agentID, serial.Machine)
 	key := stateNumbering.Key(id)
@@ -55,6 +56,7 @@ func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error 
 	indexedAt := latestGapTime(&numbering)
 	addSerial(&numbering, serial, outcome.Time(ex.Now.Clock))
 
+	// Update the index by time of the latest gap, which [View.ReportedGaps] scans.
 	if latest := latestGapTime(&numbering); latest != indexedAt {
 		if indexedAt != 0 {
 			ex.Outer.Delete(gapKey(indexedAt, id))
@@ -75,8 +77,9 @@ type numberingSummary struct {
 	Gaps                             cbor.RawMessage
 }
 
-// makeRoomForMachine reports whether a new machine of the agent can be tracked. If the agent already has [MachinesMax],
-// it evicts the one that has been silent longest. If that machine returns, its earlier records are reported as missing.
+// makeRoomForMachine reports whether the sequence numbers of another machine of the agent can be tracked. If the agent
+// already has [MachinesMax], it evicts the one that has been silent longest. If that machine returns, its earlier
+// records are reported as missing. It writes to [module.Exec.Outer], which a denial does not roll back.
 func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
@@ -103,8 +106,8 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 		return false, err
 	}
 
-	// The agent chooses its machine IDs, so it could invent new ones to push out a gap that is still to be reported.
-	// Ignore new machines until the gap is old enough.
+	// The agent chooses its machine IDs, so it could invent new ones to push out a gap, the evidence of missing
+	// records, that is still to be reported. Ignore new machines until the gap is old enough.
 	gapTime := latestGapTime(numbering)
 	if gapTime != 0 && ex.Now.Clock-int64(gapTime) <= GapReportedMillis {
 		return false, nil
@@ -115,7 +118,7 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 	return true, nil
 }
 
-// latestGapTime returns when the latest gap was noticed, or 0 if there is none.
+// latestGapTime returns when the latest gap in a machine's sequence numbers was noticed, or 0 if there is none.
 func latestGapTime(n *outcome.Numbering) outcome.Time {
 	if len(n.Gaps) == 0 {
 		return 0
@@ -123,8 +126,9 @@ func latestGapTime(n *outcome.Numbering) outcome.Time {
 	return n.Gaps[len(n.Gaps)-1].Since
 }
 
-// addSerial updates a machine's numbering for a record that arrives at now. A skipped number opens a gap, and a late
-// one shrinks or closes its gap.
+// addSerial updates the sequence numbers seen from a machine, for a record that arrives at now. A skipped number opens
+// a gap, and a late one shrinks or closes its gap. A series is one run of the machine's counter, and numbering.Former
+// is the series before the current one, whose records may still arrive late.
 func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
 	numbering.HeardAt = now
 
@@ -165,7 +169,8 @@ func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome
 	}
 }
 
-// removeFromGaps removes a number from the gap that contains it, if any. That may split the gap or close it.
+// removeFromGaps removes a sequence number that arrived late from the gap, a range of missing numbers, that contains
+// it, if any. That may split the gap or close it.
 func removeFromGaps(gaps []outcome.RecordGap, serial toolcall.Serial) []outcome.RecordGap {
 	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
 		return gap.Series == serial.Series && gap.First <= serial.Number && serial.Number <= gap.Last

@@ -35,7 +35,7 @@ type Usage struct {
 	DayBytes     int64
 }
 
-// at returns the usage at a log time. Counts of a past minute or day are zero.
+// at returns the usage as of logTime, in Unix milliseconds. Counts of a past minute or day are zero.
 func (u Usage) at(logTime int64) Usage {
 	minute := logTime / module.MinuteMillis
 	if minute == u.Minute {
@@ -58,8 +58,8 @@ func (u *Usage) add(logTime, size int64) {
 	u.DayBytes += size
 }
 
-// exhaustedUntil returns the log time at which an exhausted quota resets, or 0 if neither the day's nor the minute's is
-// exhausted.
+// exhaustedUntil returns when an exhausted quota resets, or 0 if neither the day's nor the minute's is exhausted. Times
+// are log time, the ledger's monotonic clock, in Unix milliseconds.
 func (u Usage) exhaustedUntil(logTime int64, limits *constitution.Limits) int64 {
 	u = u.at(logTime)
 	switch {
@@ -105,8 +105,8 @@ func invitationUsageKey(a *registry.Admitted) []byte {
 	return stateGrantUsage.Key(string(a.Invitation[:]))
 }
 
-// loadQuota returns the quota that applies to an agent: the one shared by all self-registered agents, that of its
-// invitation, or its own.
+// loadQuota returns the quota that applies to an agent: the one shared by all self-registered agents, the one shared by
+// all agents that joined with its invitation, or its own.
 func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegistered *Usage) (quota, error) {
 	switch {
 	// Self-registered agents share a quota, and so do those of one invitation. Otherwise a client could get more by
@@ -122,13 +122,14 @@ func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegi
 	}
 }
 
-// ExhaustedUntil returns the log time at which the agent's quota resets, and the reason with which to deny its proofs
-// until then. untilMillis is 0 if the quota is not exhausted.
+// ExhaustedUntil returns when the agent's quota resets, in log time (the ledger's monotonic clock), and the reason with
+// which to deny its proofs until then. untilMillis is 0 if the quota is not exhausted.
 func (s *AgentState) ExhaustedUntil(ex *module.Exec) (untilMillis int64, reason string) {
 	return s.quota.used.exhaustedUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
-// Charge counts the size of an agent's entry against its quota. registered is false if the agent's self-registration
+// Charge counts an agent's ledger entry against its own usage, and against the quota that it shares with all
+// self-registered agents or with those of its invitation, if any. registered is false if the agent's self-registration
 // was denied. Only the shared quota is charged then.
 func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, registered bool) error {
 	agent := state.agent
@@ -143,6 +144,7 @@ func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, r
 		return nil
 	}
 
+	// The entry of a denied proof counts too, so write to the parent transaction, which a denial does not roll back.
 	state.quota.used.add(ex.Now.Log, sizeBytes)
 	return kv.Save(ex.Outer, invitationUsageKey(agent.Admitted), &state.quota.used)
 }

@@ -51,7 +51,8 @@ type SessionSpending struct {
 	budget.Amount
 }
 
-// AddSpent adds data.spent of an accepted transition to the totals of the agent and its owner.
+// AddSpent adds the tokens and cost of a model call, data.spent of an accepted proof, to the daily total of the agent's
+// owner, and to the agent's own totals for the day and the session.
 func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent budget.Amount) error {
 	if spent == (budget.Amount{}) {
 		return nil
@@ -74,6 +75,7 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 	})
 	ofOwner.Days[0].Amount = ofOwner.Days[0].Plus(spent)
 
+	// The agent's total is its part of one owner's total for one day, so it restarts if either changes.
 	if ofAgent.Payer != ofOwner.Owner || ofAgent.Day.StartMillis != today.StartMillis {
 		ofAgent.Payer = ofOwner.Owner
 		ofAgent.Day = today
@@ -81,7 +83,7 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 
 	ofAgent.Day.Amount = ofAgent.Day.Plus(spent)
 
-	// The turns of a conversation share one sum: see [SessionSpending].
+	// The sessions of one conversation have IDs that match up to the first dot, and share one total.
 	id, _, _ := strings.Cut(sessionID, ".")
 	hasID := func(s SessionSpending) bool { return s.ID == id }
 	ofAgent.Sessions = moveToFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)

@@ -12,7 +12,8 @@ import (
 // are reported as missing, so this is longer than any holiday.
 const numberingRetentionMillis = 366 * module.DayMillis
 
-// Sweepers returns the sweepers that delete this package's obsolete records. Call [Accounts.Flush] before they run.
+// Sweepers returns the garbage collectors of this package's records, one for each key prefix. They read the store and
+// not the cache, so call [Accounts.Flush] before they run.
 func (a *Accounts) Sweepers() []module.Sweeper {
 	return []module.Sweeper{
 		{Prefix: stateConduct, Sweep: a.sweepConduct},
@@ -24,7 +25,8 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 	}
 }
 
-// sweepLimitUsage deletes the usage of a rule's limit if its period ended before the horizon.
+// sweepLimitUsage deletes the counter of a rule's limit if its period ended before the horizon, the ledger's retention
+// cutoff. Like all sweepers, it writes to [module.Exec.Outer], because it is not part of any proof's changes.
 func sweepLimitUsage(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.Outer, stateLimitUsage.Key(id), func(usage *limitUsage) bool {
 		_, end := usage.Per.Bounds(usage.StartMillis)
@@ -32,14 +34,16 @@ func sweepLimitUsage(ex *module.Exec, id string) error {
 	})
 }
 
-// sweepDenialCounts deletes a key's denial counts if they are from before the horizon.
+// sweepDenialCounts deletes a public key's per-minute denial counts if they are from before the horizon, the ledger's
+// retention cutoff. Like all sweepers, it writes to [module.Exec.Outer], because it is not part of any proof's changes.
 func sweepDenialCounts(ex *module.Exec, key string) error {
 	return kv.DeleteIf(ex.Outer, stateDenialCounts.Key(key), func(counts *denialCounts) bool {
 		return counts.Minute < ex.Now.HorizonMillis/module.MinuteMillis
 	})
 }
 
-// sweepReputation deletes an account's violation history once its reputation is fully restored.
+// sweepReputation deletes the violation history of an account (an agent and its instances) once its reputation is fully
+// restored. Like all sweepers, it writes to [module.Exec.Outer], because it is not part of any proof's changes.
 func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
 	delete(a.reputationCache, account)
 	return kv.DeleteIf(ex.Outer, stateReputation.Key(account), func(violations *reputation.History) bool {
@@ -47,15 +51,18 @@ func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
 	})
 }
 
-// sweepRuleDenials deletes an account's history of rule denials once it has fully decayed.
+// sweepRuleDenials deletes the history of rule denials of an account (an agent and its instances) once it has fully
+// decayed. Like all sweepers, it writes to [module.Exec.Outer], because it is not part of any proof's changes.
 func sweepRuleDenials(ex *module.Exec, account string) error {
 	return kv.DeleteIf(ex.Outer, stateRuleDenials.Key(account), func(denied *reputation.History) bool {
 		return denied.Restored(ex.Now.Minute())
 	})
 }
 
-// sweepConduct deletes the [conduct] and the spending totals of an instance that has ended, and has sent nothing since
-// the horizon. The agent stays in the registry, because memories and old calls reference it.
+// sweepConduct deletes the proof counts ([conduct]) and spending totals of an instance, such as a pod, that has lost
+// its access and has sent nothing since the horizon, the ledger's retention cutoff. The agent stays in the registry,
+// because memories and old calls reference it. Like all sweepers, it writes to [module.Exec.Outer], because it is not
+// part of any proof's changes.
 func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	ended, err := isEndedInstance(ex, id)
 	if err != nil || !ended {
@@ -76,8 +83,10 @@ func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	return nil
 }
 
-// sweepNumbering deletes a machine's sequence numbers if it has been silent since the horizon. Unless its agent is an
-// instance that has ended, the machine gets [numberingRetentionMillis] longer.
+// sweepNumbering deletes the sequence numbers seen from an agent's machine if it has been silent since the horizon, the
+// ledger's retention cutoff. A machine that may still return gets [numberingRetentionMillis] longer, because its
+// earlier records would then be reported as missing. Like all sweepers, it writes to [module.Exec.Outer], because it is
+// not part of any proof's changes.
 func sweepNumbering(ex *module.Exec, id string) error {
 	key := stateNumbering.Key(id)
 	numbering, err := kv.Get[outcome.Numbering](ex.Outer, key, "numbering")
@@ -89,7 +98,8 @@ func sweepNumbering(ex *module.Exec, id string) error {
 		return err
 	}
 
-	// HeardAt is by the leader's clock, and log time may be far ahead of that.
+	// HeardAt is by the leader's clock, but the horizon is in log time, which is monotonic and may be far ahead of that
+	// clock. Subtract the difference.
 	cutoff := ex.Now.HorizonMillis - (ex.Now.Log - ex.Now.Clock)
 	if !ended {
 		cutoff -= numberingRetentionMillis
@@ -101,7 +111,8 @@ func sweepNumbering(ex *module.Exec, id string) error {
 	return nil
 }
 
-// isEndedInstance reports whether an agent is an instance that was revoked, or whose grant has expired.
+// isEndedInstance reports whether an agent is an instance (one of several running copies, such as a pod) that was
+// revoked, or whose access has expired.
 func isEndedInstance(ex *module.Exec, id string) (bool, error) {
 	agent, _, err := registry.LoadAgent(ex.Outer, id)
 	return agent.IsInstance() && !agent.ActiveAt(ex.Now.Clock), err

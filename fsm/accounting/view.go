@@ -60,11 +60,12 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	limits := &v.doc.Constitution.Limits
 	result.Until = outcome.Time(q.used.exhaustedUntil(v.latest.Log, limits))
 	result.Quotas = q.used.toQuotas(v.latest.Log, limits)
-	result.Quotas.Shared = q.reason != reasonQuota
+	result.Quotas.Shared = q.reason != reasonQuota // only the agent's own quota has this reason
 	return result, nil
 }
 
-// timeAt returns the log time for a clock reading, but never a time before the latest entry.
+// timeAt returns the time that an entry would get if the leader's clock showed nowMillis, but never a time before the
+// latest entry.
 func (v View) timeAt(nowMillis int64) module.Time {
 	return v.latest.Next(max(nowMillis, v.latest.Clock))
 }
@@ -84,8 +85,9 @@ func (v View) FrequentlyDenied(nowMillis int64) (names []string, err error) {
 	return v.listOpenBreakers(stateRuleDenials, frequentDenialThresholds(), nowMillis)
 }
 
-// listOpenBreakers returns the names of the accounts for which breaker is open, given their violation histories under
-// the prefix histories.
+// listOpenBreakers returns the names of the agents whose circuit breaker is open at nowMillis, given the thresholds in
+// breaker and the violation histories under the key prefix histories. The instances of an agent share one history and
+// one name.
 func (v View) listOpenBreakers(
 	histories kv.Prefix, breaker reputation.Breaker, nowMillis int64,
 ) (names []string, err error) {
@@ -105,20 +107,20 @@ func (v View) listOpenBreakers(
 	return names, err
 }
 
-// Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
-// min(countMax, [kv.PageMax]) items.
+// Spending lists the daily model spending of the owners whose names come after the given one, sorted by name. It
+// returns at most min(countMax, [kv.PageMax]) items.
 func (v View) Spending(after string, countMax int) ([]OwnerSpending, error) {
 	return kv.List[OwnerSpending](v.state, stateOwnerSpending, stateOwnerSpending.After(after), countMax)
 }
 
-// OwnerSpending returns the sums of an owner. They are empty if it has spent nothing.
+// OwnerSpending returns the daily model spending of all agents of an owner. It is empty if they have spent nothing.
 func (v View) OwnerSpending(owner string) (OwnerSpending, error) {
 	s := OwnerSpending{Owner: owner}
 	_, err := kv.Load(v.state, stateOwnerSpending.Key(owner), &s)
 	return s, err
 }
 
-// AgentSpending returns the sums of an agent. They are empty if it has spent nothing.
+// AgentSpending returns an agent's model spending, by day and by session. It is empty if the agent has spent nothing.
 func (v View) AgentSpending(id string) (s AgentSpending, err error) {
 	_, err = kv.Load(v.state, stateAgentSpending.Key(id), &s)
 	return s, err
@@ -131,9 +133,11 @@ func (v View) Numberings(agentID string, countMax int) ([]outcome.Numbering, err
 	return kv.List[outcome.Numbering](v.state, prefix, prefix.Key(""), countMax)
 }
 
-// ReportedGaps returns at most countMax numberings, with only their gaps whose age is between [GapGraceMillis] and
-// [GapReportedMillis]. It reads at most [kv.PageMax] numberings, those with the oldest such gaps first.
+// ReportedGaps returns at most countMax machines with gaps in their calls' sequence numbers, which reveal missing
+// records. It includes only gaps older than [GapGraceMillis], because late records close most, and not older than
+// [GapReportedMillis]. It reads at most [kv.PageMax] machines, those with the oldest such gaps first.
 func (v View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering, error) {
+	// The index is sorted by the time of each machine's latest gap.
 	var ids []string
 	_, upper := stateGap.Range()
 	err := v.state.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
