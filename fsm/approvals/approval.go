@@ -63,7 +63,8 @@ func (as *accountApprovals) find(call [32]byte) *approval {
 	return nil
 }
 
-// countActiveStanding returns the number of active standing approvals.
+// countActiveStanding returns the number of standing approvals, which cover a rule instead of one call, that have not
+// been ended.
 func (as *accountApprovals) countActiveStanding() (n int) {
 	for i := range as.List {
 		if as.List[i].isActiveStanding() {
@@ -73,11 +74,13 @@ func (as *accountApprovals) countActiveStanding() (n int) {
 	return n
 }
 
-// add appends an approval, replacing any earlier one for the same call. It evicts others as described at
-// [PerAccountMax].
+// add appends an approval, replacing any earlier one for the same call. To keep at most [PerAccountMax] evictable ones,
+// it drops the oldest that is spent or expired, or else the oldest evictable one.
 func (as *accountApprovals) add(added approval, now module.Time) {
 	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == added.Call })
 
+	// A usable approval is never evicted if it is standing (covers a whole rule) or responds to a request. Those have
+	// their own limits.
 	isUnusable := func(o approval) bool { return o.Spent != 0 || o.isExpired(now) }
 	isEvictable := func(o approval) bool { return isUnusable(o) || (!o.isStanding() && o.Request == 0) }
 	count := 0
@@ -102,11 +105,11 @@ func (a *approval) isStanding() bool { return a.UntilMillis == 0 }
 
 func (a *approval) isActiveStanding() bool { return a.isStanding() && a.Spent == 0 }
 
-// isExpired reports whether the approval has expired, by the leader's clock or by log time. A standing approval never
-// expires.
+// isExpired reports whether the approval has expired, by the leader's clock or by log time, the ledger's monotonic
+// clock. A standing approval, which covers a rule instead of one call, never expires.
 func (a *approval) isExpired(now module.Time) bool {
-	// Log time never decreases, so checking it too keeps an operator from extending an approval by setting the clock
-	// back.
+	// Checking log time too keeps an operator from extending an approval by setting the clock back. AheadMillis is how
+	// far log time was ahead of the clock when the approval was granted.
 	return !a.isStanding() && (a.UntilMillis <= now.Clock || a.UntilMillis+a.AheadMillis <= now.Log)
 }
 
@@ -117,17 +120,20 @@ func (a *approval) isRetryOf(old *approval) bool {
 		return false
 	}
 
+	// Effects and Binding are digests of what the call does and of its input. Request is 0 if the approval references
+	// none.
 	sameCall := old.Effects == a.Effects && old.Binding == a.Binding
 	sameTerms := sameCall && old.UntilMillis == a.UntilMillis && old.Once == a.Once
 	sameRequest := a.Request == 0 || a.Request == old.Request
 
-	// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
+	// A standing approval, which covers a whole rule, has no expiry that tells two of them apart. So a new one renews
+	// one that was ended.
 	renews := old.isStanding() && old.Spent != 0
 	return sameTerms && sameRequest && !renews
 }
 
-// digestOfEffects hashes a list of effects. Equal sets have equal digests, because [effect.ReadList] accepts effects
-// only in sorted order.
+// digestOfEffects hashes a call's effects, which describe what it does. Equal sets have equal digests, because
+// [effect.ReadList] accepts effects only in sorted order.
 func digestOfEffects(effects []effect.Effect) [32]byte {
 	var b []byte
 	for i := range effects {

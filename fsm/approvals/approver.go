@@ -21,11 +21,12 @@ func (r approverRequirements) needsTeam() bool {
 	return slices.ContainsFunc(r, func(by string) bool { return by != effect.ByOwner })
 }
 
-// checkMayApprove denies a signer who may not approve the calls of agent. If required is empty, operators and approvers
-// with the agent's owner may. Otherwise the signer must be an approver who satisfies every requirement.
+// checkMayApprove denies a signer who may not approve the calls of agent. required has what the rules demand of the
+// approver: the same owner as the agent, or a team. If it is empty, operators and approvers with the agent's owner may
+// approve. Otherwise the signer must be an approver who satisfies every requirement.
 func checkMayApprove(signer *registry.Sender, agent *registry.Agent, required approverRequirements) error {
 	switch {
-	// A revoked instance's requests remain, because its other instances share them.
+	// The requests of a revoked instance (one running copy of an agent) remain, because the other instances share them.
 	case agent.RevokedMillis != 0 && !agent.IsInstance():
 		return module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentRevoked)
 	case signer.Operator && len(required) > 0:
@@ -65,8 +66,8 @@ func readerOf(ex *module.Exec) reader {
 	return reader{state: ex.Tx, region: ex.Region, rules: ex.Policy.Rules}
 }
 
-// isSignerAuthorized reports whether the key that signed an approval could still grant it now, for a call that the
-// named rules hold. An approval is void once this is false for its own rules.
+// isSignerAuthorized reports whether the key that signed an approval could still grant it now, for a call that requires
+// approval under the named rules. An approval is void once this is false for its own rules.
 func (r reader) isSignerAuthorized(granted *approval, agent *registry.Agent, rules []string) (bool, error) {
 	signer, err := r.loadSigner(granted)
 	return err == nil && r.mayStillGrant(signer, granted, agent, rules), err
@@ -87,20 +88,20 @@ func (r reader) loadSigner(granted *approval) (_ *registry.Sender, err error) {
 func (r reader) mayStillGrant(signer *registry.Sender, granted *approval, agent *registry.Agent, rules []string) bool {
 	active := signer.Operator && r.region.IsOperator(granted.ApproverKey)
 	if !signer.Operator {
-		// Revoking the approver voids the approval. The approval has its own expiry, so check the approver at a fixed
-		// time that ignores the clock.
+		// Revoking the approver voids the approval. The approval has its own expiry, so ignore the clock: at the
+		// constant EndedMillis, only an approver whose access was revoked or deleted is inactive.
 		active = signer.Agent.PublicKey == granted.ApproverKey && signer.Agent.ActiveAt(registry.EndedMillis)
 	}
 
-	// An approval on behalf of a team must be single-use, and the rule may have required a team only since it was
-	// granted.
+	// An approval on behalf of a team must be single-use. Check that again, because the rule may have begun to require
+	// a team after the approval was granted.
 	required := r.requirementsOf(rules)
 	isReusableTeamApproval := required.needsTeam() && !granted.Once
 	return active && !isReusableTeamApproval && checkMayApprove(signer, agent, required) == nil
 }
 
-// requirementsOf returns who must approve a call that the named rules hold, according to their active definitions.
-// Rules in audit mode do not count.
+// requirementsOf returns who must approve a call under the named rules: their By values (the agent's owner or a team),
+// sorted and distinct. Rules in audit mode (Trial) are not enforced, and do not count.
 func (r reader) requirementsOf(names []string) (required approverRequirements) {
 	for i := range r.rules {
 		rule := &r.rules[i]
@@ -112,7 +113,8 @@ func (r reader) requirementsOf(names []string) (required approverRequirements) {
 	return slices.Compact(required)
 }
 
-// loadAll returns all stored approvals of an agent, including those that are spent, expired or void.
+// loadAll returns all stored approvals of an agent, including those that are spent or expired, or whose signer is no
+// longer authorized.
 func (r reader) loadAll(agent *registry.Agent) (*accountApprovals, error) {
 	stored := &accountApprovals{}
 	_, err := kv.Load(r.state, approvalsKey(agent), stored)

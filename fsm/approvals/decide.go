@@ -33,6 +33,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 		return
 	}
 
+	// A standing approval covers every call under one rule, so it has no effects and no expiry.
 	if data.Has("rule") {
 		a.rule = data.Text("rule", constitution.NameBytesMax)
 		return
@@ -47,6 +48,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 	p.UntilMillis = data.Int("until")
 	p.Once = data.Bool("once")
 
+	// The binding is a digest of the call's input. It ties the approval to that input.
 	if data.Has("binding") && !pci.DecodeHex(p.Binding[:], data.Text("binding", 64)) {
 		data.Failf("data.binding must be 64 lowercase hexadecimal digits")
 	}
@@ -67,15 +69,16 @@ func loadDecidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState,
 	return &agent, &state, err
 }
 
-// Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call. If
-// the call has a request, it sets out.Ends to that request's entry.
+// Grant applies approval.grant, which records a person's approval of an agent's call. It denies a sender that may not
+// approve the call. If the agent has requested the approval, it marks that request as approved, and sets out.Ends to
+// the index of the request's entry.
 func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
 		return err
 	}
 
-	// A rejection or an expiry is final for a day, so no approver can override it.
+	// A request that was rejected or has expired stays denied for a day, and no approver can override that.
 	if err := call.checkNotDenied(pci.RejectInvariantFailed); err != nil {
 		return err
 	}
@@ -88,7 +91,8 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 	granted.ApproverKey = env.Sender.PublicKey
 	granted.ApprovedBy = from.Agent.Owner
 
-	// Drop void approvals, so that those signed with a stolen key do not keep the list full.
+	// Drop the approvals whose signers are no longer authorized, so that those signed with a stolen key do not keep the
+	// list full.
 	stored, err := readerOf(ex).loadAuthorized(agent)
 	if err != nil || granted.isRetryOf(stored.find(granted.Call)) {
 		return err
@@ -106,6 +110,7 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 		}
 	}
 
+	// Standing approvals, which cover a whole rule, are never evicted, so deny one too many.
 	stored.add(*granted, ex.Now)
 	if stored.countActiveStanding() > StandingMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonApprovalsFull)
@@ -114,12 +119,12 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 }
 
 // newApproval returns the record that approval.grant would add, without its signer. It denies an expiry that is out of
-// range, and a standing approval for a rule that allows none.
+// range, and a standing approval, which covers every call under one rule, if that rule allows none.
 func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, error) {
 	granted := act.approval
 	granted.Rules = call.Rules
 	if name := act.rule; name != "" {
-		// A standing approval references a rule, and does not expire.
+		// A standing approval does not expire. It stores the rule's digest, so it stops applying if the rule changes.
 		rules := ex.Policy.Rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
 		if i < 0 || rules[i].NeedsApprovalEachTime() {
@@ -131,12 +136,16 @@ func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, erro
 		return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}
 
+	// Store how far log time, the ledger's monotonic clock, is ahead, so that the approval expires on time even if the
+	// leader's clock is set back.
 	granted.AheadMillis = ex.Now.Log - ex.Now.Clock
 	granted.Granted = ex.Index
 	return &granted, nil
 }
 
-// checkGrant denies an approval that its signer may not give, or that does not match the call's request.
+// checkGrant denies an approval that its signer may not give, or that does not match the call's approval request: its
+// entry index, and the digests of the call's effects and input (Binding). A call without a request (requestGone) can be
+// approved in advance.
 func checkGrant(
 	ex *module.Exec, signer *registry.Sender, granted *approval, agent *registry.Agent, call *callState,
 ) error {
@@ -150,7 +159,8 @@ func checkGrant(
 	}
 
 	// The agent can replace its request while a person reviews it. Only the request's entry index identifies the
-	// amounts that the person saw, so it is mandatory if a rule specifies the approver.
+	// amounts that the person saw, so it is mandatory if a rule specifies the approver. A request to store a memory is
+	// exempt, because its call ID covers all of it.
 	lacksRequestIndex := granted.Request == 0 && len(required) > 0 && !call.Memory
 	switch {
 	case required.needsTeam() && !granted.Once:
@@ -163,8 +173,9 @@ func checkGrant(
 	return nil
 }
 
-// End applies approval.end, which ends the approval of a call, if it has one. If the call has an open request, End
-// rejects it, or only withdraws it if the sender is the agent itself. It then sets out.Ends to that request's entry.
+// End applies approval.end, which ends the approval of a call, if it has one. If the call has a pending or approved
+// request, End rejects it, or only withdraws it if the sender is the agent itself. It then sets out.Ends to the index
+// of that request's entry.
 func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
@@ -177,7 +188,8 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
-	// Operators and the owner's approvers can reject any call, even one that only a team can approve.
+	// Operators and the owner's approvers, who pass the check without requirements (nil), can reject any call, even one
+	// that only a team can approve.
 	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
 	if !withdraws && checkMayApprove(from, agent, nil) != nil {
 		if err := checkMayApprove(from, agent, readerOf(ex).requirementsOf(call.Rules)); err != nil {
@@ -198,13 +210,13 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 	}
 
 	call.Rejected = ex.Index
-	call.DeadlineMillis = ex.Now.Log
+	call.DeadlineMillis = ex.Now.Log // the day starts now
 	call.ApprovedMillis = 0
 	return kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request)
 }
 
-// markSpent marks the approval of a call as spent, if it has one. It stays in the list, so that a retry of its grant
-// does not renew it.
+// markSpent marks the approval of a call as spent by the current entry, if it has one. It stays in the list, so that a
+// retry of approval.grant does not renew it.
 func markSpent(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
 	stored, err := readerOf(ex).loadAll(agent)
 	if err != nil {

@@ -69,8 +69,8 @@ type request struct {
 	Rejected       int64 // index of the entry that rejected it; 0 if none did
 }
 
-// requestPrefix returns the key prefix of an account's requests. The account is hashed to keep pagination cursors
-// short.
+// requestPrefix returns the key prefix of the approval requests of an account, which is an agent and its instances. The
+// account is hashed to keep pagination cursors short.
 func requestPrefix(account string) kv.Prefix {
 	sum := sha256.Sum256([]byte(account))
 	return stateRequest.Sub(hex.EncodeToString(sum[:]) + "-")
@@ -80,7 +80,9 @@ func requestKey(agent *registry.Agent, call [32]byte) []byte {
 	return requestPrefix(agent.Account()).Key(hex.EncodeToString(call[:]))
 }
 
-// stateAt returns the state of the request at a time. It does not check that an approval is still valid; see
+// stateAt returns the state of an approval request at a time. A rejected or expired request stays so for a day, and is
+// then gone, which lets the call request approval again. An approval ends by the leader's clock, and the deadline is in
+// log time, the ledger's monotonic clock. It does not check that an approval is still valid; see
 // [reader.loadCallState].
 func (r *request) stateAt(now module.Time) outcome.RequestState {
 	switch {
@@ -93,7 +95,7 @@ func (r *request) stateAt(now module.Time) outcome.RequestState {
 	case now.Log >= r.DeadlineMillis:
 		return outcome.RequestExpired
 	case r.Entry < now.Horizon:
-		// Approvers may no longer be able to read the call, so it must request approval again.
+		// Entries before the horizon may be pruned, so approvers may no longer be able to read the call.
 		return requestGone
 	}
 	return outcome.RequestPending
@@ -122,8 +124,9 @@ func (c *callState) checkNotDenied(code pci.Code) error {
 	}
 }
 
-// loadCallState returns a call's request and its state at now, taking into account whether its approval is still valid.
-// It returns the zero value if there is no request, or if it is gone.
+// loadCallState returns a call's approval request and its state at now, taking into account whether its approval is
+// still valid. It returns the zero value if there is no request, or if it is gone: its approval has expired, or a day
+// has passed since it was denied.
 func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.Time) (callState, error) {
 	var loaded callState
 	found, err := kv.Load(r.state, requestKey(agent, call), &loaded.request)
@@ -143,6 +146,7 @@ func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.T
 		}
 	}
 
+	// Compute the state again, because the approval may just have been dropped.
 	loaded.state = loaded.stateAt(now)
 	if loaded.state == requestGone {
 		return callState{}, nil
@@ -150,7 +154,8 @@ func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.T
 	return loaded, nil
 }
 
-// loadApprovalFor returns the approval that was granted for a request, or nil if it is missing or void.
+// loadApprovalFor returns the approval that was granted for a request, or nil if it is missing or its signer is no
+// longer authorized.
 func (r reader) loadApprovalFor(req *request, agent *registry.Agent) (*approval, error) {
 	stored, err := r.loadAll(agent)
 	if err != nil {
@@ -189,12 +194,15 @@ type NewRequest struct {
 	obsoleteKeys [][]byte // keys of the account's requests that are gone
 }
 
-// RequireApproval denies a call that requires approval, so the error is never nil. If the call creates a new request or
-// replaces an earlier one, Ask also returns it, for [SaveRequest].
+// RequireApproval denies a call that requires approval, so the error is never nil. If the call creates a new approval
+// request or replaces an earlier one, it also returns that request. The caller stores it with [SaveRequest], because
+// the denial rolls back the transaction.
 func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	call := attempt.Call
 	denial := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
-	if call.Request == nil || attempt.Sender.SelfRegistering { // the denial undoes the registration
+
+	// Store no request if the proof makes none, or if the denial undoes the sender's self-registration.
+	if call.Request == nil || attempt.Sender.SelfRegistering {
 		return nil, denial
 	}
 
@@ -203,7 +211,7 @@ func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err 
 		return nil, err
 	}
 
-	// Without a ruling, only a rule on the agent's machine requires approval.
+	// The ruling is the region's rule decision. It is nil if only a rule on the agent's machine requires approval.
 	if attempt.Outcome.Ruling == nil {
 		attempt.Outcome.Ruling = &outcome.RuleDecision{Verdict: effect.Ask}
 	}
@@ -237,8 +245,8 @@ func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err 
 		}
 		added = &NewRequest{request: next, obsoleteKeys: obsoleteKeys}
 	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || hasNewRules:
-		// An approval of the earlier request would not cover this call, so replace the request. That must not extend
-		// its deadline.
+		// The call's terms (tool, effects, amounts), input (Binding) or rules have changed, so an approval of the
+		// earlier request would not cover it. Replace the request, without extending its deadline.
 		if earlier.state == outcome.RequestPending {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
@@ -253,7 +261,8 @@ func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err 
 	return added, denial
 }
 
-// SaveRequest stores the request of a denied proof. Call it once it is certain that the proof gets an entry.
+// SaveRequest stores the approval request that [RequireApproval] returned, and deletes the agent's obsolete ones. Call
+// it after the denial was rolled back, once it is certain that the proof gets a ledger entry.
 func SaveRequest(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
 	for _, key := range added.obsoleteKeys {
 		ex.Tx.Delete(key)
@@ -278,8 +287,9 @@ func (c *requestCount) add(state outcome.RequestState) {
 	}
 }
 
-// checkRequestLimits denies a new request if the agent or the conversation, which may be "", has too many. It also
-// returns the keys of the agent's requests that are gone, for the caller to delete.
+// checkRequestLimits denies a new approval request if the agent or the conversation, which may be "", has too many. The
+// limit per conversation keeps one user from using up that of an agent that serves many. It also returns the keys of
+// the agent's requests that are gone (no longer pending, approved or denied), for the caller to delete.
 func checkRequestLimits(
 	ex *module.Exec, agent *registry.Agent, conversation string,
 ) (obsoleteKeys [][]byte, err error) {
@@ -312,8 +322,8 @@ func checkRequestLimits(
 	return obsoleteKeys, err
 }
 
-// ForgetAccount deletes the requests and approvals of an account. Its name can be reused, and the next agent with that
-// name must not inherit them.
+// ForgetAccount deletes the requests and approvals of an account, which is an agent and its instances, after it was
+// revoked. Its name can be reused, and the next agent with that name must not inherit them.
 func ForgetAccount(ex *module.Exec, account string) error {
 	keys := [][]byte{stateApproval.Key(account)}
 	lower, upper := requestPrefix(account).Range()
@@ -328,10 +338,12 @@ func ForgetAccount(ex *module.Exec, account string) error {
 	return err
 }
 
-// Sweeper returns the sweeper of the requests that are gone.
+// Sweeper returns the garbage collector of approval requests; see [sweepRequest].
 func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
 
-// sweepRequest deletes a request that is gone, once its entry is before the horizon.
+// sweepRequest deletes an approval request that is no longer pending, approved or denied, once its entry is before the
+// horizon, the ledger's retention cutoff. Like all sweepers, it writes to [module.Exec.Outer], because it is not part
+// of any proof's changes.
 func sweepRequest(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(req *request) bool {
 		return req.Entry < ex.Now.Horizon && req.stateAt(ex.Now) == requestGone

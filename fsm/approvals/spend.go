@@ -27,8 +27,9 @@ type Attempt struct {
 
 func (attempt *Attempt) action() string { return attempt.Proof.Payload.Action }
 
-// binding returns [attachment.Binding] of a call whose input the region received, and otherwise zero. An approval must
-// have the same value, so a private call's approval cannot be used for a disclosed one.
+// binding returns the digest that ties an approval to the call's input ([attachment.Binding]), or zero if the region
+// did not receive that input. An approval must have the same value, so one that was given for a private input cannot be
+// used for a disclosed one.
 func (attempt *Attempt) binding() [32]byte {
 	if !attempt.Call.InputReceived(attempt.Analysis) {
 		return [32]byte{}
@@ -36,8 +37,8 @@ func (attempt *Attempt) binding() [32]byte {
 	return attachment.Binding(attempt.Proof.Payload.Data)
 }
 
-// termsDigest hashes what an approver sees of a request besides its attachment: the action, tool, effects, resource and
-// amounts. An approval is valid only for the same terms.
+// termsDigest hashes what an approver sees of a request besides its off-ledger text: the action, tool, effects,
+// resource and amounts. An approval is valid only for the same terms.
 func termsDigest(call *toolcall.Call, actionName string) [32]byte {
 	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, call.Tool, digestOfEffects(call.Effects))
 	text = fmt.Appendf(text, "%d %d\n", call.Needs.Kind, call.Needs.Quantity)
@@ -47,8 +48,9 @@ func termsDigest(call *toolcall.Call, actionName string) [32]byte {
 	return sha256.Sum256(text)
 }
 
-// Spend uses the approval that a transition or a memory references, and records it in the ruling. A single-use
-// approval, or any that a memory uses, is then marked as spent. It denies the proof if the approval cannot be used.
+// Spend uses the approval that a tool call or a memory.store references, and records it in the outcome's rule decision
+// (Ruling). It denies the proof if the approval cannot be used. A single-use approval, or any that a memory uses, is
+// then marked as spent, and its request is deleted.
 func Spend(ex *module.Exec, attempt *Attempt) error {
 	agent := &attempt.Sender.Agent
 	used, err := readerOf(ex).findUsable(attempt, ex.Now)
@@ -56,6 +58,7 @@ func Spend(ex *module.Exec, attempt *Attempt) error {
 		return err
 	}
 
+	// A standing approval covers every call under one rule, instead of one call.
 	kind := outcome.ApprovalSigned
 	if used.isStanding() {
 		kind = outcome.ApprovalStanding
@@ -69,8 +72,9 @@ func Spend(ex *module.Exec, attempt *Attempt) error {
 	return markSpent(ex, agent, used.Call)
 }
 
-// findUsable returns the approval that an attempt references. It returns a [*pci.Reject] if that approval is unknown,
-// spent, expired or void, or does not cover the attempt.
+// findUsable returns the approval that an attempted call references. It returns a [*pci.Reject] if the call's request
+// was rejected or timed out, or if the approval is unknown, spent or expired, has a signer who is no longer authorized,
+// or does not cover the call.
 func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error) {
 	agent := &attempt.Sender.Agent
 	state, err := r.loadCallState(agent, attempt.Call.Approval.Call, now)
@@ -106,8 +110,9 @@ func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error)
 	return granted, nil
 }
 
-// covers reports whether the approval applies to the attempt's call or memory. state is the request of the call ID that
-// the attempt references.
+// covers reports whether the approval applies to an attempted tool call or memory.store. state is the approval request
+// of the call ID that the attempt references. Unless the approval is standing (for a whole rule), the digests of the
+// call's effects and input (Binding) must match, and so must the terms of its request: the action, tool and amounts.
 func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	call := attempt.Call
 	isMemory := attempt.action() == action.MemoryStore
@@ -119,23 +124,24 @@ func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	case a.Effects != digestOfEffects(call.Effects), a.Binding != attempt.binding():
 		return false
 	case a.Request != 0:
-		// A transition may request approval on behalf of a memory. The agent's machine needs that if only its own rules
-		// require approval, or to withhold the text.
+		// A memory's approval may have been requested by a tool call (a transition) on its behalf. The agent's machine
+		// does that if only its own rules require approval, or to withhold the text.
 		sameTerms := state.Terms == termsDigest(call, attempt.action()) ||
 			state.Terms == termsDigest(call, action.SessionTransition)
 		return a.Request == state.Entry && sameTerms
 	}
 
-	// The approval was given in advance. It then has no deadline, and binds a private call only by its effects, so it
-	// does not satisfy a rule with by or within. A memory is exempt, because its call ID binds all of it.
+	// The approval was given in advance, without a request. It then has no deadline, and binds a private call only by
+	// its effects, so it does not satisfy a rule that specifies the approver (By) or a timeout. A memory is exempt,
+	// because its call ID covers all of it.
 	needsRequest := slices.ContainsFunc(call.ApprovalRules, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
 	return isMemory || !needsRequest
 }
 
-// rulingWithApproval adds the approval that a call has used to its ruling, and returns the ruling. If no rule matched,
-// ruling is nil, and a new one is created.
+// rulingWithApproval adds the approval that a call has used to its ruling, the rule decision that the ledger records,
+// and returns that. If no rule matched, ruling is nil, and a new one is created.
 func rulingWithApproval(
 	call *toolcall.Call, ruling *outcome.RuleDecision, kind string, used *approval,
 ) *outcome.RuleDecision {

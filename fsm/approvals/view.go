@@ -68,10 +68,13 @@ func (v View) List(agentID string) ([]Approval, error) {
 			Call: granted.Call, AgentID: agentID, Approver: granted.Approver, UntilMillis: granted.UntilMillis,
 			Once: granted.Once, Granted: granted.Granted, Spent: granted.Spent,
 		}
+
+		// A standing approval covers one rule instead of one call.
 		if granted.isStanding() {
 			item.Rule = granted.Rules[0]
 		}
 
+		// The state has only a digest of the effects, so read them from the entry, unless that is pruned.
 		e, err := v.readProofEntry(granted.Granted)
 		if err == nil {
 			item.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
@@ -113,7 +116,8 @@ type Request struct {
 	ReasonText [32]byte // or else the digest of its attachment; zero without a reason
 }
 
-// Request returns the request of a call of an agent or its instances at a time, or [store.ErrNotFound].
+// Request returns the approval request of a call of an agent or its instances, as of the clock time nowMillis. It
+// returns [store.ErrNotFound] if there is none, or if it is no longer pending, approved or denied.
 func (v View) Request(agentID string, call [32]byte, nowMillis int64) (*Request, error) {
 	agent, err := registry.NewView(v.state).Agent(agentID)
 	if err != nil {
@@ -149,8 +153,8 @@ type RequestFilter struct {
 // requestScanMax bounds the work for one page of requests, in records.
 const requestScanMax = 4096
 
-// Requests lists at most countMax requests with their states at nowMillis. next is [RequestFilter.After] for the next
-// page, and "" on the last. A page can be empty although more follow.
+// Requests lists at most countMax approval requests with their states at nowMillis. next is [RequestFilter.After] for
+// the next page, and "" on the last. A page can be empty although more follow.
 func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
 	now := v.latest.Next(nowMillis)
 	prefix, upper := stateRequest.Range()
@@ -182,7 +186,8 @@ func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pag
 	return page, next, err
 }
 
-// selectRequest reports whether a stored request matches filter, and returns its current state. It reads no ledger
+// selectRequest reports whether a stored approval request matches filter, and returns its current state. It skips
+// requests that are gone (no longer pending, approved or denied), and those of revoked agents. It reads no ledger
 // entry.
 func (v View) selectRequest(stored *request, filter *RequestFilter, now module.Time) (callState, bool, error) {
 	if stored.stateAt(now) == requestGone || !strings.HasPrefix(hex.EncodeToString(stored.Call[:]), filter.Call) {
@@ -194,8 +199,8 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 		return callState{}, false, err
 	}
 
-	// Removing an operator does not rewrite the agents that it revokes, so their requests are still in the state
-	// (decision 0041).
+	// Removing an operator revokes the agents that it admitted without visiting them, so their requests are still in
+	// the state (decision 0041).
 	if ended, err := registry.NewView(v.state).AccountEnded(agent); err != nil || ended {
 		return callState{}, false, err
 	}
@@ -210,12 +215,14 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 		}
 	}
 
+	// If the request turns out to be gone, the state is zero, and its Entry differs.
 	state, err := v.loadCallState(agent, stored.Call, now)
 	inState := filter.State == "" || filter.State == state.state
 	return state, state.Entry == stored.Entry && inState, err
 }
 
-// MayApprove reports whether a key could approve a call of agent that the named rules hold.
+// MayApprove reports whether a key could approve a call of agent that requires approval under the named rules. Only
+// operators and active approvers can.
 func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
 	signer := registry.Sender{Operator: v.region.IsOperator(key)}
 	if !signer.Operator {
@@ -233,6 +240,7 @@ func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, no
 
 // MayDecide is like [View.MayApprove], but also true for a key that could only reject the call; see [End].
 func (v View) MayDecide(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
+	// Whoever could approve the call if no rule specified an approver (nil) may always reject it.
 	if mayReject, err := v.MayApprove(key, agent, nil, nowMillis); err != nil || mayReject {
 		return mayReject, err
 	}
@@ -246,7 +254,8 @@ func (v View) LatestRequest() (index int64, err error) {
 	return index, err
 }
 
-// describeRequest returns the public form of a request, completed from its ledger entries and the active rules.
+// describeRequest returns the public form of an approval request, completed from its ledger entries and the active
+// rules. It converts deadlines from log time, the ledger's monotonic clock, to the leader's clock.
 func (v View) describeRequest(call *callState, now module.Time) (*Request, error) {
 	agent, err := registry.NewView(v.state).Agent(call.Agent)
 	if err != nil {
@@ -259,8 +268,8 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 		By: v.requirementsOf(call.Rules), Conversation: call.Conversation,
 	}
 
-	// The request's entry may be pruned if the call was already decided. That of a pending call is never before the
-	// horizon.
+	// The request's entry may be pruned if the call was already decided. A pending request ends before its entry can be
+	// pruned.
 	recorded, err := v.readProofEntry(call.Entry)
 	if err == nil {
 		described.AskedMillis = recorded.ClockMillis()
@@ -278,7 +287,7 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 		described.Approver = call.approval.Approver
 		described.Decided = call.approval.Granted
 		described.Once = call.approval.Once
-	default:
+	default: // rejected or expired, until the call may request approval again
 		described.UntilMillis = now.ClockAt(call.DeadlineMillis + denialCooldownMillis)
 	}
 	if call.Rejected == 0 {
@@ -293,7 +302,8 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 	return described, nil
 }
 
-// readTerms fills in the tool, effects, amounts and input of the call from its request's entry.
+// readTerms fills in what an approver reviews: the call's tool, effects, amounts and input, from the ledger entry of
+// its request. isMemory is true if the request is to store a memory instead of running a tool.
 func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 	data := pci.ReadObject(recorded.Envelope.Payload.Data)
 	if isMemory {
@@ -306,6 +316,8 @@ func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 
 	var call toolcall.Call
 	call.Read(data)
+
+	// The analysis is what the leader derived from the call's input. It may have amounts that the sender omitted.
 	if recorded.Analysis != nil {
 		call.AddAmounts(recorded.Analysis.Amounts)
 	}
@@ -313,6 +325,7 @@ func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 		r.Data = recorded.Envelope.Payload.Data
 	}
 
+	// A call's ID is the digest of the off-ledger text that the approver reads.
 	r.Text = r.Call
 	r.Tool = call.Tool
 	r.Effects = recorded.Effects()
@@ -327,6 +340,7 @@ func (r *Request) readRejection(recorded *entry.Entry) {
 	r.Approver = recorded.Envelope.Sender.AgentID
 	r.Decided = recorded.Index
 
+	// The reason is either inline, or the digest of an attachment that is stored outside the ledger.
 	reason := recorded.Envelope.Payload.Data.At("reason")
 	if digest, isDigest := attachment.ParseDigest(reason); isDigest {
 		r.ReasonText = digest.SHA256
