@@ -24,8 +24,9 @@ type CertifyCommand struct {
 	Note   []byte
 }
 
-// apply stores the certificate if its body matches the seal, and the seal is later than the last certified one. It does
-// not verify signatures.
+// apply stores the certificate of one of this region's seals, which are its numbered checkpoints before signing. The
+// certificate's body must match the seal. It also covers all earlier seals, so one for an earlier seal counts as a
+// repeat. It does not verify signatures.
 func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindCertificate
 	res.Number = cmd.Number
@@ -33,6 +34,7 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 		return RefusedNotBootstrapped, nil
 	}
 
+	// progress.Next is the number after that of the latest certified seal.
 	var progress certifiedRecord
 	if _, err := kv.LoadVersioned(ex.Outer, []byte{keyCertified}, &progress); err != nil {
 		return "", err
@@ -64,7 +66,8 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 	return "", PutCertificate(ex.Outer, cmd.Number, cmd.Note)
 }
 
-// PutCertificate records a certificate as the latest one. It checks nothing.
+// PutCertificate stores the certificate of this region's seal (checkpoint) with a number, and records it as the latest
+// certified one. It checks nothing.
 func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
 	tx.Set(certificateKey(number), signed)
 	return kv.SaveVersioned(tx, []byte{keyCertified}, &certifiedRecord{Next: number + 1})
@@ -73,8 +76,8 @@ func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
 // PruneCertificate deletes the certificate of a seal, which must not be the latest certified one.
 func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number)) }
 
-// CertifiedSealCount returns the number of seals that are certified or covered by a later seal's certificate. The last
-// of them has its own certificate.
+// CertifiedSealCount returns the number of this region's seals (its numbered checkpoints) that are certified or covered
+// by a later seal's certificate. The last of them has its own certificate.
 func (v View) CertifiedSealCount() (int64, error) {
 	var progress certifiedRecord
 	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &progress)
@@ -84,8 +87,8 @@ func (v View) CertifiedSealCount() (int64, error) {
 // Certificate returns the certificate of a seal, or [store.ErrNotFound] if the seal has none of its own or was pruned.
 func (v View) Certificate(number int64) ([]byte, error) { return v.state.Get(certificateKey(number)) }
 
-// Certificates visits at most countMax certificates in order, starting at the seal with the number from, until visit
-// fails.
+// Certificates visits at most countMax of this region's certificates in order, until visit fails. Each is stored under
+// the number of the seal (checkpoint) that it certifies, and the first has the number from or a later one.
 func (v View) Certificates(from int64, countMax int, visit func(number int64, signed []byte) error) error {
 	visited := 0
 	return v.state.Scan(certificateKey(max(from, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
@@ -102,7 +105,8 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 	})
 }
 
-// parseCertificateRecord returns the seal number from a certificate's key, and a copy of the certificate.
+// parseCertificateRecord returns the number of the certified seal (checkpoint) from a certificate's key, and a copy of
+// the certificate.
 func parseCertificateRecord(key, value []byte) (number int64, signed []byte, err error) {
 	if len(key) != 1+8 {
 		return 0, nil, fmt.Errorf("%w: malformed certificate record %q", kv.ErrDiverged, key)

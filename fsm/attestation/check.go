@@ -10,13 +10,16 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Check checks the module's records. They cannot be computed from the entries, but each must be one that
-// [Apply] could have written. doc is the active document, or nil. The error for a contradiction is fsm.ErrDiverged.
+// Check checks the stored certificates, the locks on other regions' ledgers, and the evidence that regions equivocated.
+// They cannot be computed from the ledger's entries, but each must be one that [Apply] could have written. doc is the
+// active federation document, or nil. sealAt returns this region's checkpoints by number. The error for a contradiction
+// is fsm.ErrDiverged.
 func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFunc) error {
 	if err := v.checkCertificates(ctx, sealAt); err != nil {
 		return err
 	}
 
+	// These keys are a table byte followed by the name of a region.
 	checkLock := func(key, _ []byte) error { return v.checkLock(doc, string(key[1:])) }
 	if err := kv.ScanTable(ctx, v.state, keyLock, checkLock); err != nil {
 		return err
@@ -35,8 +38,8 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 	})
 }
 
-// checkCertificates checks that each certificate has the body of its seal, and that the latest one agrees with the
-// recorded number of certified seals.
+// checkCertificates checks that each certificate has the body of its seal, the checkpoint that this region recorded
+// under the same number, and that the latest one agrees with the recorded number of certified seals.
 func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	next := int64(0)
 	if err := kv.ScanTable(ctx, v.state, keyCertificate, func(key, value []byte) error {
@@ -71,8 +74,8 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	return err
 }
 
-// findRecordRegion returns the region that a stored lock or evidence record is about. It returns [kv.ErrDiverged] if
-// doc, which may be nil, does not list it.
+// findRecordRegion returns the region that a stored record of this package is about. It returns [kv.ErrDiverged] if the
+// active federation document doc, which may be nil, does not list it.
 func findRecordRegion(doc *federation.Document, name string) (*federation.Region, error) {
 	if doc != nil {
 		if r, ok := doc.Region(name); ok {
@@ -83,8 +86,9 @@ func findRecordRegion(doc *federation.Document, name string) (*federation.Region
 		kv.ErrDiverged, name)
 }
 
-// checkLock verifies that the stored lock on a region is one that [Apply] could have written: its votes are valid, and
-// its head is not behind the last of them.
+// checkLock verifies the stored lock on another region, the tree head that all further votes for its checkpoints must
+// extend. The lock must be one that [Apply] could have written: its votes are valid, and its head is not behind the
+// last of them.
 func (v View) checkLock(doc *federation.Document, name string) error {
 	if _, err := findRecordRegion(doc, name); err != nil {
 		return err
@@ -114,8 +118,8 @@ func (v View) checkLock(doc *federation.Document, name string) error {
 	return nil
 }
 
-// checkVotes verifies that the origin called name signed each checkpoint in votes, that their sizes increase, and that
-// their log times do not decrease.
+// checkVotes verifies votes, the checkpoints of the region called name (their origin) that this region voted for,
+// oldest first. The origin must have signed each, their sizes must increase, and their times must not decrease.
 func checkVotes(doc *federation.Document, name string, votes [][]byte) error {
 	origin, _ := doc.Region(name)
 	previous := &checkpoint.Checkpoint{}

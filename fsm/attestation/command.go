@@ -20,8 +20,9 @@ type Own struct {
 // SealFunc returns the region's seal with a number, [store.ErrNotFound] or [merkle.ErrPruned].
 type SealFunc func(number int64) (*entry.Seal, error)
 
-// Apply applies a command, and writes to [module.Exec.Outer]. A refusal is a result. After an error, the replica must
-// stop.
+// Apply applies a Raft command for attestation between regions. Commands are not proofs and are never rolled back, so
+// they write to [module.Exec.Outer], the parent transaction. An invalid command is reported in the result's Refusal.
+// After an error, the replica must stop.
 func Apply(ex *module.Exec, own Own, cmd Command) (*Result, error) {
 	res := &Result{Origin: own.Name}
 

@@ -18,7 +18,9 @@ type Confirmation struct {
 	state      checkpoint.StateID
 }
 
-// ReadConfirmation reads payload.data of region.confirm. It reports errors with [pci.Object.Failf].
+// ReadConfirmation parses payload.data of region.confirm, by which operators accept something about another region, the
+// origin, that this region cannot verify. That is either its state, or a checkpoint that replaces this region's lock,
+// the tree head that its votes for the origin must extend. It reports errors with [pci.Object.Failf].
 func ReadConfirmation(data *pci.Object) Confirmation {
 	var confirm Confirmation
 	if !pci.DecodeHex(confirm.document[:], data.Text("document", 64)) {
@@ -50,9 +52,13 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 	return confirm
 }
 
-// Confirm applies region.confirm, by which the operators restart the lock on an origin without a proof, or vouch for
-// one of its states (docs/design/safety.md, invariant 5). The proof references the active document and the old lock, so
-// that signatures collected for one situation cannot be reused in a later one. Its denials create no entry.
+// Confirm applies region.confirm, by which the operators accept a state or a checkpoint of another region, the origin,
+// that this region cannot verify (docs/design/safety.md, invariant 5). A checkpoint replaces this region's lock, the
+// tree head that its votes for the origin must extend. replaying is true on a replica that only replays the ledger.
+//
+// The action references the active federation document and the old lock, so that signatures collected for one situation
+// cannot be reused in a later one. Its denials create no entry. It writes to [module.Exec.Outer], which is never rolled
+// back, so nothing may deny the proof afterward.
 func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 	deny := func(format string, args ...any) error {
 		return module.DenyUnrecorded(pci.RejectStateMismatch, format, args...)
@@ -67,15 +73,17 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 		return deny("%q is not another region of this federation", action.Clip(confirm.origin))
 	}
 	if confirm.state != (checkpoint.StateID{}) {
-		return kv.SaveVersioned(ex.Outer, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
+		return kv.SaveVersioned(ex.Outer, confirmedKey(origin.Name), &confirm.state)
 	}
+
+	// Keeps is the prefix of its ledger with which the origin continued after a recovery.
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
 		return deny("region %s was readmitted with %d entries: confirm a checkpoint of at least that size",
 			origin.Name, origin.Keeps.Entries)
 	}
 
-	// Locks are not in the ledger, so a replay cannot check the rest. The voters have: a denial would have left no
-	// entry.
+	// Locks are not in the ledger, so a replay cannot check the rest. The voters have checked it, or there would be no
+	// entry to replay.
 	if replaying {
 		return nil
 	}
@@ -89,10 +97,11 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 			confirm.origin, lock.Head.Size)
 	}
 
-	return restartLock(ex, confirm.origin, confirm.checkpoint, lock.FrozenUnder) // no later gate can deny the proof
+	return restartLock(ex, confirm.origin, confirm.checkpoint, lock.FrozenUnder)
 }
 
-// ConfirmedState returns the state of an origin that this region's operators confirmed last, or the zero value.
+// ConfirmedState returns the state of another region's ledger that this region's operators last confirmed with
+// region.confirm, or the zero value.
 func (v View) ConfirmedState(origin string) (id checkpoint.StateID, err error) {
 	_, err = kv.LoadVersioned(v.state, confirmedKey(origin), &id)
 	return id, err

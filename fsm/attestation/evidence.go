@@ -16,8 +16,8 @@ type EvidenceCommand struct {
 	Evidence []byte
 }
 
-// apply verifies the evidence against the origin's current log key, and stores it. Only the first evidence against a
-// region is kept.
+// apply stores evidence that a region, the origin, signed two contradicting checkpoints. It verifies them against the
+// key that now signs that region's checkpoints. Only the first evidence against a region is kept.
 func (cmd *EvidenceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, error) {
 	res.Kind = KindEvidence
 	res.Origin = cmd.Origin
@@ -66,7 +66,8 @@ func HasEvidence(state store.Getter, origin string) (bool, error) {
 // HasEvidence is [HasEvidence] for the view's state.
 func (v View) HasEvidence(origin string) (bool, error) { return HasEvidence(v.state, origin) }
 
-// parseEvidence decodes a stored evidence record. It returns [kv.ErrStop] for an unknown record version.
+// parseEvidence decodes the stored evidence that the region origin signed contradicting checkpoints. It returns
+// [kv.ErrStop] for an unknown record version.
 func parseEvidence(origin string, record []byte) (*checkpoint.Evidence, error) {
 	if len(record) == 0 || record[0] != kv.RecordVersion {
 		return nil, fmt.Errorf(

@@ -50,41 +50,49 @@ type PastHandover struct {
 // PastHandoversMax limits [LockReport.Earlier], and so the changes that a region can catch up on by reports alone.
 const PastHandoversMax = 8
 
-// Finished reports whether the region finished its handover to a version for an origin. The version must be earlier
-// than the previous one, and must list the region.
+// Finished reports whether the report's author finished an earlier handover for the region origin, that is, took over
+// the other regions' locks on its ledger under a version of the federation document. The version must be earlier than
+// the previous one, and must list the author. A region needs no handover for its own ledger.
 func (r *LockReport) Finished(version int64, origin string) bool {
 	isFinished := func(h PastHandover) bool { return h.Version == version && !slices.Contains(h.Pending, origin) }
 	return origin == r.Region || slices.ContainsFunc(r.Earlier, isFinished)
 }
 
-// CompleteFor reports whether the report includes the locks on an origin from all earlier handovers.
+// CompleteFor reports whether the report's lock on the region origin, the tree head that its author is bound to,
+// includes the locks that other regions handed over at all earlier changes of the federation document.
 func (r *LockReport) CompleteFor(origin string) bool {
-	// An honest origin reports its last seal, which extends all its certificates without any handover.
+	// For its own ledger, an honest region reports its last checkpoint, which extends all its certificates without any
+	// handover.
 	if origin == r.Region {
 		return true
 	}
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 
-// saveOwnHead stores the size and root of the region's latest seal when it adopts a document, for its next lock report.
+// saveOwnHead stores the size and root of the region's latest seal (checkpoint) when it adopts a federation document.
+// They go into its next [LockReport], the tree heads that it hands over to the other regions.
 //
 // The region has no lock on itself, but it may be the only honest signer of one of its certificates, and turn Byzantine
 // later. For example, the initial region of a federation signs its first certificates alone.
 func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 	sealed := checkpoint.HeadOf(seal.Checkpoint())
 	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
-		sealed = checkpoint.KeptHead(ex.Region.Keeps) // the region has not sealed in this generation
+		// The seal predates the region's last recovery, so use the prefix of the ledger that the recovery kept.
+		sealed = checkpoint.KeptHead(ex.Region.Keeps)
 	}
 	return kv.SaveVersioned(ex.Outer, ownHeadKey(), &sealed)
 }
 
-// ReportText returns the JSON of the [LockReport] that the region would publish now. doc is the active document.
+// ReportText returns the JSON of the [LockReport] that the region would publish now. After each change of the
+// federation document, the regions hand over their locks, the tree head that each is bound to for every other region
+// (origin). doc is the active document.
 func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	past, err := v.pastHandovers()
 	if err != nil {
 		return nil, err
 	}
 
+	// The report is complete if the region did the previous version's handover. Older ones are listed as "earlier".
 	last := past[len(past)-1]
 	complete := last.Version >= doc.Version-1
 	past = slices.DeleteFunc(past, func(h PastHandover) bool { return h.Version >= doc.Version-1 })
@@ -101,6 +109,8 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	var locks [][]byte
 	for _, origin := range doc.RegionNames() {
 		lock, err := v.Lock(origin)
+
+		// A region has no lock on itself, and reports its own last checkpoint instead.
 		if err == nil && origin == v.region {
 			_, err = kv.LoadVersioned(v.state, ownHeadKey(), &lock.Head)
 		}
@@ -112,6 +122,7 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 		}
 	}
 
+	// These are the origins for which the last handover did not finish.
 	var pending [][]byte
 	for _, origin := range last.Pending {
 		pending = append(pending, pci.AppendString(nil, origin))
@@ -122,7 +133,9 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 		complete, earlier, bytes.Join(locks, comma), bytes.Join(pending, comma)), nil
 }
 
-// pastHandovers returns the region's latest handovers, oldest first. There is at least one.
+// pastHandovers returns the region's latest handovers, oldest first: the versions of the federation document under
+// which it took over other regions' locks, each with the regions for which that did not finish. The last is the current
+// one, so there is at least one.
 func (v View) pastHandovers() (past []PastHandover, err error) {
 	_, err1 := kv.LoadVersioned(v.state, pastHandoversKey(), &past)
 	version, err2 := v.lastHandoverVersion()
@@ -132,10 +145,11 @@ func (v View) pastHandovers() (past []PastHandover, err error) {
 	return past[max(0, len(past)-PastHandoversMax):], errors.Join(err1, err2, err3)
 }
 
-// ParseReport parses the result of [View.ReportText], and leaves Region empty.
+// ParseReport parses the result of [View.ReportText]: a region's locks, the tree head that it is bound to for each
+// other region. version is that of the federation document. It leaves Region empty.
 //
-// It rejects a report that an honest region cannot have written. A replay cannot check a report, so a
-// Byzantine region can publish any text.
+// It rejects a report that an honest region cannot have written. Locks are not in the ledger, so a replay cannot check
+// a report, and a Byzantine region can publish any text.
 func ParseReport(version int64, text []byte) (LockReport, error) {
 	var parsed struct {
 		Complete bool
@@ -181,8 +195,9 @@ type HandoverCommand struct {
 	Pending  []string
 }
 
-// apply moves the locks, marks the handover as done under the active document, and records which origins remain
-// pending.
+// apply performs the handover that follows a change of the federation document. It advances this region's lock on each
+// other region (origin), the tree head that its votes must extend, to what a quorum has reported. An origin for which
+// that fails remains pending, and gets no votes until a later command succeeds.
 func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindLocks
 	if ex.Doc == nil || c.Document != ex.Doc.Version {
@@ -201,6 +216,8 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 	if err := errors.Join(err1, err2); err != nil || res.Repeated {
 		return "", err
 	}
+
+	// A region that was recovered or has equivocated takes no part until it has new keys.
 	if needsKeys, err := own.NeedsKeys(); err != nil || needsKeys {
 		return RefusedKeys, err
 	}
@@ -222,10 +239,12 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 		}
 	}
 
+	// Storing the version marks the handover as done under the active document.
 	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyHandover}, ex.Doc.Version))
 }
 
-// archiveHandover keeps the latest handover for later reports, before the next one replaces it.
+// archiveHandover adds the latest handover of locks to the stored history, before the next one replaces it. The
+// region's later reports list that history, so that regions that missed several federation documents can catch up.
 func archiveHandover(ex *module.Exec) error {
 	past, err := ViewOf(ex).pastHandovers()
 	if err != nil {
@@ -234,8 +253,9 @@ func archiveHandover(ex *module.Exec) error {
 	return kv.SaveVersioned(ex.Outer, pastHandoversKey(), past)
 }
 
-// takeOverLock applies the command's move for one origin, and reports whether the handover is now finished for it. It
-// is not if the command lists the origin as pending, or if the move's consistency proof fails.
+// takeOverLock applies the command's move for one other region, the origin. That advances this region's lock, the tree
+// head that its votes must extend, to what a quorum has reported. It reports whether the handover is now finished for
+// the origin. It is not if the command lists the origin as pending, or if the move's consistency proof fails.
 func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
 	if slices.Contains(c.Pending, origin) {
 		return false, nil
@@ -250,13 +270,15 @@ func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool
 	return refusal == "", err
 }
 
-// PendingOrigins returns the origins whose locks the region could not take over yet. They get no votes from it.
+// PendingOrigins returns the regions for which the handover is unfinished: this region could not yet extend its tree
+// head (lock) on their ledgers to those that the others reported. They get no votes from it.
 func (v View) PendingOrigins() (origins []string, err error) {
 	_, err = kv.LoadVersioned(v.state, pendingKey(), &origins)
 	return origins, err
 }
 
-// setPending stores the list of origins whose handover is unfinished, if it has changed.
+// setPending stores the result of [View.PendingOrigins], the regions that get no votes until the handover of locks is
+// finished for them. It writes only if the list has changed.
 func setPending(ex *module.Exec, origins []string) error {
 	if current, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(current, origins) {
 		return err
@@ -264,7 +286,8 @@ func setPending(ex *module.Exec, origins []string) error {
 	return kv.SaveVersioned(ex.Outer, pendingKey(), origins)
 }
 
-// clearPending removes origin from the list of origins whose handover is unfinished.
+// clearPending removes a region from [View.PendingOrigins], those that get no votes until the handover of locks is
+// finished for them.
 func clearPending(ex *module.Exec, origin string) error {
 	pending, err := ViewOf(ex).PendingOrigins()
 	if err != nil {
@@ -273,21 +296,23 @@ func clearPending(ex *module.Exec, origin string) error {
 	return setPending(ex, slices.DeleteFunc(pending, func(name string) bool { return name == origin }))
 }
 
-// LocksTaken reports whether the region has taken over the locks under the active document, except those on
-// [View.PendingOrigins].
+// LocksTaken reports whether the region has done the handover under the active federation document: it has extended its
+// locks, the tree heads that its votes must extend, to those that a quorum reported. [View.PendingOrigins] may remain.
 func (v View) LocksTaken() (bool, error) {
 	version, err := v.lastHandoverVersion()
 	return version == v.document, err
 }
 
-// LocksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
+// LocksTakenOn reports whether this region may vote for the region origin under the active federation document. That
+// requires the handover, which extends its tree head (lock) on the origin's ledger to those that a quorum reported.
 func (v View) LocksTakenOn(origin string) (bool, error) {
 	taken, err1 := v.LocksTaken()
 	pending, err2 := v.PendingOrigins()
 	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
 }
 
-// lastHandoverVersion returns the version of the document under which the region last took over locks.
+// lastHandoverVersion returns the version of the federation document under which the region last took over the other
+// regions' locks ([HandoverCommand]).
 func (v View) lastHandoverVersion() (version int64, err error) {
 	version = 1 // nobody voted before the first version
 	_, err = kv.LoadVersioned(v.state, []byte{keyHandover}, &version)

@@ -33,7 +33,8 @@ type Lock struct {
 	FrozenUnder int64
 }
 
-// Lock returns this region's lock on an origin.
+// Lock returns this region's lock on another region, the origin: the tree head that its votes for the origin's
+// checkpoints must extend. It is the zero value if there is none.
 func (v View) Lock(origin string) (*Lock, error) {
 	lock := &Lock{}
 	_, err := kv.LoadVersioned(v.state, lockKey(origin), lock)
@@ -44,7 +45,7 @@ func saveLock(ex *module.Exec, origin string, lock *Lock) error {
 	return kv.SaveVersioned(ex.Outer, lockKey(origin), lock)
 }
 
-// LastVote returns the checkpoint that the region voted for last, or the zero value.
+// LastVote returns the other region's checkpoint that this region voted for last, or the zero value.
 func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	if len(l.Votes) == 0 {
 		return &checkpoint.Checkpoint{}, nil
@@ -52,8 +53,8 @@ func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	return checkpoint.ParseUnverified(l.Votes[len(l.Votes)-1])
 }
 
-// extend moves the lock to next, if the consistency proof shows that next extends it. Otherwise it returns the refusal.
-// It does not save the lock.
+// extend moves the lock, the tree head that this region's votes for another region must extend, forward to next. It
+// returns a refusal unless the consistency proof shows that next extends it. It does not save the lock.
 func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
 	switch {
 	case next.Size < l.Head.Size:
@@ -68,9 +69,12 @@ func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
 	return ""
 }
 
-// restartLock replaces the lock on an origin without a proof, and ends the handover for that origin. The earlier votes
-// are dropped, because nothing shows that the new head extends them.
+// restartLock replaces this region's lock on the region origin, the tree head that its votes must extend, without a
+// consistency proof. Only an operator decision may cause that. An empty head deletes the lock. The earlier votes are
+// dropped, because nothing shows that the new head extends them. frozenUnder is the version of the federation document
+// under which voting for the origin stays suspended, or 0.
 func restartLock(ex *module.Exec, origin string, head checkpoint.TreeHead, frozenUnder int64) error {
+	// The new lock supersedes those that other regions were still to hand over.
 	if err := clearPending(ex, origin); err != nil {
 		return err
 	}
@@ -90,7 +94,8 @@ type LockMove struct {
 	Proof  tlog.TreeProof // from the lock's head to To
 }
 
-// moveLock extends the lock on an origin and saves it, or returns a refusal if the move's consistency proof fails.
+// moveLock advances this region's lock on another region, the tree head that its votes for that region must extend, and
+// saves it. It returns a refusal if the move's consistency proof fails.
 func moveLock(ex *module.Exec, move *LockMove) (Refusal, error) {
 	lock, err := ViewOf(ex).Lock(move.Origin)
 	if err != nil {
@@ -111,7 +116,9 @@ type AdvanceCommand struct {
 	Move     LockMove
 }
 
-// apply moves the lock on the origin, if the command's document is active and its consistency proof is valid.
+// apply advances this region's lock on another region, the tree head that its votes must extend, to a certified
+// checkpoint, without a vote. That keeps the lock recent if the quorum always forms without this region. The command's
+// federation document must be active, and its consistency proof valid.
 func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, error) {
 	res.Kind = KindAdvance
 	res.Origin = cmd.Move.Origin
@@ -123,13 +130,16 @@ func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, 
 	return moveLock(ex, &cmd.Move)
 }
 
-// FreezeForReadmission reports whether the region may prepare a document that readmits an origin, and then freezes its
-// lock. proof must be a consistency proof between the lock and the prefix that the origin keeps; either may be longer.
+// FreezeForReadmission reports whether this region may cast a prepare vote for a readmission: a federation document
+// that lets a recovered region, origin, continue from a prefix of its ledger (origin.Keeps). proof must show that this
+// prefix is consistent with the lock, the tree head that this region is bound to for the origin; either may be longer.
+// It then freezes the lock, which stops all votes for the origin under the active document.
 //
-// The lock extends every certificate that this region has cosigned or learned of in a handover. The freeze keeps it
-// from cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
+// The lock extends every certificate that this region has cosigned or learned of, and the freeze keeps it from
+// cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
 func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog.TreeProof) (ok bool, err error) {
-	// Until the handover is finished, the lock may not extend the certificates under earlier documents.
+	// Until the region has taken over the other regions' locks, its own may not extend the certificates under earlier
+	// documents.
 	if taken, err := ViewOf(ex).LocksTakenOn(origin.Name); err != nil || !taken {
 		return false, err
 	}
@@ -146,9 +156,10 @@ func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog
 	return true, saveLock(ex, origin.Name, lock)
 }
 
-// Adopt updates the locks and the evidence for the next document, before it becomes active. replaying is true unless
-// the adoption comes from the region's own Raft. latest is the region's latest seal, or nil in a replay or if it has
-// none.
+// Adopt prepares this package's records for the next federation document, before it becomes active. For a region that
+// leaves, is replaced or was recovered, it resets the lock, the tree head that votes for it must extend. replaying is
+// true unless the adoption comes from this region's own Raft. latest is this region's latest seal (checkpoint), or nil
+// in a replay or if it has none.
 func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, replaying bool) error {
 	if latest != nil {
 		if err := saveOwnHead(ex, latest); err != nil {
@@ -160,7 +171,8 @@ func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, repla
 		before := &ex.Doc.Regions[i]
 		after, stays := next.Region(before.Name)
 
-		// Evidence cannot be verified without the key that signed it, and the other regions have agreed to the new one.
+		// Drop evidence of equivocation when the key that signed it is retired. It cannot be verified any more, and the
+		// other regions have agreed to the new key.
 		if !stays || after.LogKey != before.LogKey {
 			ex.Outer.Delete(evidenceKey(before.Name))
 		}
@@ -170,9 +182,9 @@ func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, repla
 
 		ex.Outer.Delete(confirmedKey(before.Name))
 
-		// The origin leaves or starts a new generation, so its lock restarts at the prefix that it keeps. A replay sets
-		// no lock, because one from an old readmission could be older than all hashes. A region that is restored from
-		// replayed entries gets its locks in the next handover.
+		// The lock restarts at the prefix of its ledger that the region keeps, if any. A replay sets no lock, because
+		// one from an old recovery could be older than all retained hashes. A region that is restored from replayed
+		// entries takes over its locks from the other regions at the next document.
 		var kept checkpoint.TreeHead
 		if stays && before.Name != ex.Region.Name && !replaying {
 			kept = checkpoint.KeptHead(after.Keeps)

@@ -20,8 +20,9 @@ type VoteCommand struct {
 	Proof    tlog.TreeProof // that the checkpoint extends the lock
 }
 
-// apply verifies the origin's signature on the checkpoint and the consistency proof from the lock. It then moves the
-// lock to the checkpoint, and records the vote (docs/design/safety.md, invariants 3 and 4).
+// apply records this region's vote for a checkpoint of another region, the origin. It verifies the origin's signature,
+// and the consistency proof from the lock, the tree head that all votes for the origin must extend. It then moves the
+// lock to the checkpoint, so the region never votes for a fork (docs/design/safety.md, invariants 3 and 4).
 func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindVote
 	res.Origin = cmd.Origin
@@ -45,8 +46,8 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 		return "", err
 	}
 
-	// The region has prepared to readmit the origin. Another vote could certify entries that contradict the
-	// readmission; see [FreezeForReadmission].
+	// This region has voted to let the origin continue from a prefix of its ledger, after a recovery. Another vote
+	// could certify entries that contradict that prefix; see [FreezeForReadmission].
 	if lock.FrozenUnder == ex.Doc.Version {
 		return RefusedFrozen, nil
 	}
@@ -71,23 +72,28 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 		return RefusedTime, nil
 	}
 
+	// Keep the latest votes, so that the region can cosign them again.
 	lock.Votes = append(lock.Votes, cmd.Note)
 	lock.Votes = lock.Votes[max(0, len(lock.Votes)-LockVotesMax):]
 	return "", saveLock(ex, cmd.Origin, lock)
 }
 
-// checkMayVote returns the origin that a vote is for, or the refusal if this region may not vote for it now.
+// checkMayVote returns the region whose checkpoint a vote is for, the origin. It returns a refusal if this region may
+// not vote for it now, for example because there is evidence that the origin signed contradicting checkpoints.
 func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region, Refusal, error) {
 	origin, refusal := findOrigin(ex, c.Document, c.Origin)
 	if refusal != "" {
 		return nil, refusal, nil
 	}
 
-	// Before the handover, the lock may not extend certificates under earlier documents (docs/design/safety.md,
-	// invariant 6).
+	// After a change of the federation document, this region must first take over the tree heads (locks) that the
+	// others are bound to. Otherwise its vote could contradict an earlier certificate (docs/design/safety.md, invariant
+	// 6).
 	if taken, err := ViewOf(ex).LocksTakenOn(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
+
+	// This region was recovered or has equivocated, and does not have new keys yet.
 	if needsKeys, err := own.NeedsKeys(); err != nil || needsKeys {
 		return nil, RefusedKeys, err
 	}
@@ -99,8 +105,8 @@ func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region,
 	return origin, "", err
 }
 
-// findOrigin returns the other region called name. It returns a refusal if there is none, or if document is not the
-// active version of the federation document.
+// findOrigin returns the other region called name, whose ledger a command is about. It returns a refusal if there is
+// none, or if document is not the active version of the federation document.
 func findOrigin(ex *module.Exec, document int64, name string) (*federation.Region, Refusal) {
 	if ex.Doc == nil {
 		return nil, RefusedNotBootstrapped
