@@ -26,8 +26,9 @@ type regionRecord struct {
 	UntilMillis int64 // see [regionRecord.charge]
 }
 
-// ApplyAnchor applies child.anchor. It accepts a certificate of the sender's own ledger if it extends the last anchor
-// and is signed by a quorum of the child.
+// ApplyAnchor applies child.anchor, by which a region of a child federation records a certificate of its own ledger, an
+// anchor, in this one. The certificate must extend that region's last anchor, and be signed by a quorum of the child's
+// regions under the child's federation document as stored here.
 func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	last := &from.regionRecord.Last
 	signers := from.child.signerDocument()
@@ -37,7 +38,8 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	case next.Federation() != signers.Name || next.Region() != from.region:
 		return module.Deny(pci.RejectRoleViolation, reasonAnchorOrigin)
-	// A new generation has a new origin line, and need not extend the earlier anchors.
+	// A region that was recovered or replaced has a new origin line, and its ledger need not extend the earlier
+	// anchors.
 	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
 	case next.Document != from.child.Document || next.DocumentDigest != from.child.DocumentDigest:
@@ -58,7 +60,8 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	return nil
 }
 
-// isExtendedBy reports whether a consistency proof leads from the anchor to a checkpoint. The first anchor has none.
+// isExtendedBy reports whether a consistency proof leads from the anchor, the last accepted checkpoint of a child's
+// region, to the checkpoint next. Before the first anchor, the size is 0, and the proof must be empty.
 func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []merkle.Hash) bool {
 	if a.Size == 0 {
 		return len(proof) == 0

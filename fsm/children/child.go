@@ -42,7 +42,8 @@ type regionKeys struct {
 	Log, Cosign [32]byte
 }
 
-// signerDocument returns as much of the child's document as is needed to verify a certificate.
+// signerDocument returns as much of a child federation's document as is needed to verify a certificate: its regions and
+// their keys. That saves parsing the stored document for each certificate.
 func (c *childRecord) signerDocument() *federation.Document {
 	d := &federation.Document{Name: c.Federation, Regions: make([]federation.Region, len(c.Keys))}
 	for i, k := range c.Keys {
@@ -51,7 +52,8 @@ func (c *childRecord) signerDocument() *federation.Document {
 	return d
 }
 
-// Register applies child.register, which adds a child federation under a name that was never used.
+// Register applies child.register, which adds a child federation under a name that was never used. A child records its
+// certificates in this region's ledger. act contains its federation document.
 func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
 	c := &childRecord{Name: act.Name}
 	taken, err := kv.Has(ex.Tx, stateChild.Key(c.Name))
@@ -79,14 +81,15 @@ func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction
 	return saveDocument(ex, agents, c, doc)
 }
 
-// isOwnRegion reports whether a child's region is a region of this federation. A key alone does not show that, because
-// a document can list any key.
+// isOwnRegion reports whether a region that a child federation lists is really one of this federation's. A key alone
+// does not show that, because a child's document can list any key.
 func isOwnRegion(ex *module.Exec, federationName, region string, cosignKey federation.Key) bool {
 	own, listed := ex.Doc.Region(region)
 	return listed && federationName == ex.Doc.Name && cosignKey == own.CosignKey
 }
 
-// adjustChildCount adds delta to the number of registered children. It denies the proof if the result exceeds [Max].
+// adjustChildCount adds delta to the number of registered child federations. It denies the proof if the result exceeds
+// [Max].
 func adjustChildCount(ex *module.Exec, delta int64) error {
 	var n int64
 	if _, err := kv.Load(ex.Tx, stateChildren.Key(""), &n); err != nil {
@@ -99,7 +102,8 @@ func adjustChildCount(ex *module.Exec, delta int64) error {
 	return kv.Save(ex.Tx, stateChildren.Key(""), n)
 }
 
-// loadChild returns a child's record, or denies an unknown or removed child.
+// loadChild returns the record of a child federation as it was before the current proof, from [module.Exec.Outer]. It
+// denies an unknown or removed child.
 func loadChild(ex *module.Exec, name string) (*childRecord, error) {
 	c := &childRecord{}
 	found, err := kv.Load(ex.Outer, stateChild.Key(name), c)
@@ -112,13 +116,15 @@ func loadChild(ex *module.Exec, name string) (*childRecord, error) {
 	return c, err
 }
 
-// Remove applies child.remove. It revokes the child's agents and deletes its document, but keeps its name and last
-// anchors.
+// Remove applies child.remove. It revokes the agents as which the child federation's regions sign, and deletes its
+// federation document. It keeps the child's name, which is never reused, and its last accepted checkpoints (anchors).
 func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
 	c, err := loadChild(ex, act.Name)
 	if err != nil {
 		return err
 	}
+
+	// Replacing the keys with none revokes all those agents.
 	if err := errors.Join(adjustChildCount(ex, -1), replaceKeys(ex, agents, c, nil)); err != nil {
 		return err
 	}
@@ -127,13 +133,14 @@ func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) 
 	return kv.Save(ex.Tx, stateChild.Key(c.Name), c)
 }
 
-// Adopt applies child.adopt. It verifies that the adoption leads from the child's stored federation document to the
-// next one, and then stores that.
+// Adopt applies child.adopt, by which a child federation reports the next version of its federation document. It
+// verifies that the adoption's signatures lead from the stored version to the next, and then stores that.
 func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.ChildAction) error {
 	child := from.child
 	a := &act.Adoption
 
-	// Anyone can send this proof with an unlisted key, so check a signature before the costly parsing of documents.
+	// A single-region child may have lost its key, so anyone can send this proof with a key that the stored document
+	// does not list. Check a signature by the child's operators or recovery key before the costly parsing of documents.
 	if from.Unlisted && !isSignedByOneOf(a, child.Adopters) {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
@@ -147,19 +154,20 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
 
-	const vouched = false // a parent does not follow a child's restart, which no quorum has signed
+	// Do not follow a restart, by which a child drops lost regions without a quorum's signatures.
+	const vouched = false
 	next, err := a.CheckStep(current, vouched)
 	if err != nil {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 
-	child.Adoptions++
+	child.Adoptions++ // toward [AdoptionsPerDay]
 	return saveDocument(ex, agents, child, next)
 }
 
-// isSignedByOneOf reports whether the adoption's proof is validly signed by one of keys, and references the document's
-// digest. [entry.Adoption.CheckStep] also checks that, but only after parsing the document, which an attacker can make
-// slow.
+// isSignedByOneOf reports whether the proof that adopted a child's federation document is validly signed by one of
+// keys, and references that document's digest. [entry.Adoption.CheckStep] also checks that, but only after parsing the
+// document, which an attacker can make slow.
 func isSignedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
@@ -171,8 +179,8 @@ func isSignedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 		a.Proof.Verify() == nil
 }
 
-// adoptersOf returns the keys that may sign the next document of a single-region child: its operators and its recovery
-// key. It returns nil for several regions, which decide by quorum.
+// adoptersOf returns the keys that may sign the next federation document of a single-region child federation: its
+// operators and its recovery key. It returns nil for several regions, which decide by quorum.
 func adoptersOf(doc *federation.Document) []federation.Key {
 	if len(doc.Regions) > 1 {
 		return nil
@@ -186,10 +194,11 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 	return keys
 }
 
-// saveDocument makes doc the child's active federation document, and updates its regions and their agents.
+// saveDocument makes doc the active federation document of a child federation, and updates the records of its regions
+// and the agents as which they sign.
 //
-// It denies only a document that fails [entry.FitsParent]. The parent accepts versions only in order, so rejecting one
-// would end the anchors of all the child's regions.
+// It denies only a document that is too large ([entry.FitsParent]). The parent accepts versions only in order, so after
+// rejecting one, it could accept no further certificate from any of the child's regions.
 func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord, doc *federation.Document) error {
 	if !entry.FitsParent(doc) {
 		return module.Deny(pci.RejectInvariantFailed, reasonTooLarge)
@@ -200,7 +209,8 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 		r := &doc.Regions[i]
 		keys[i] = regionKeys{Region: r.Name, Generation: r.Generation, Log: r.LogKey, Cosign: r.CosignKey}
 
-		// A region beyond the limit still counts for quorums, but gets no record and no agent.
+		// Each new region gets a record for its anchor, its last accepted checkpoint. A region beyond the limit still
+		// counts for quorums, but gets no record and no agent.
 		at, known := slices.BinarySearch(child.Regions, r.Name)
 		if !known && len(child.Regions) < RegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)
@@ -223,11 +233,12 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 	return kv.Save(ex.Tx, stateChild.Key(child.Name), child)
 }
 
-// replaceKeys revokes the agents of a child's former keys, and registers agents for its new ones.
+// replaceKeys sets the keys of a child federation's regions. Each region signs its proofs as an agent with its cosign
+// key, so it revokes the agents of former keys, drops the patterns that they reported, and registers agents for the new
+// keys. Regions beyond [RegionsEverMax] are not in child.Regions, and have no agent.
 //
-// A document can list any key without proof that the child owns it. The keys are therefore neither reserved in the
-// registry nor compared with those in use. A region that lists someone else's key cannot sign, and loses only its own
-// anchors.
+// A child can list any key without proof that it owns it. The keys are therefore neither reserved in the registry nor
+// compared with those in use. A region that lists someone else's key cannot sign, and harms only itself.
 func replaceKeys(ex *module.Exec, agents *registry.Registry, child *childRecord, keys []regionKeys) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {

@@ -37,8 +37,8 @@ type Sender struct {
 	Unlisted bool
 }
 
-// FindSender resolves the sender of a proof that has a child's agent ID or a child's action. Children may send only
-// their own actions, and nobody else may send those. Its denials are cheap, and create no entry.
+// FindSender returns the region of a child federation that sent a proof with a child's agent ID or a child.* action.
+// Children may send only those actions, and nobody else may. Its denials are cheap, and create no ledger entry.
 func FindSender(
 	ex *module.Exec, agents *registry.Registry, env *pci.Envelope, act *entry.ChildAction,
 ) (*Sender, error) {
@@ -62,16 +62,19 @@ func FindSender(
 		return nil, err
 	}
 
+	// Unlisted means that the proof's key is not the one in the stored copy of the child's federation document.
 	from := &Sender{Agent: agent, child: child, region: region, Unlisted: agent.PublicKey != key}
 	adopts := env.Payload.Action == action.ChildAdopt
 
 	// If the only region of a child gets new keys, nobody has the key that is listed here. Any key may therefore submit
-	// the next document of such a child. It gets an entry only if the adoption is valid.
+	// the next document of such a child (child.adopt). It gets an entry only if the adoption is valid.
 	anyKeyMaySend := adopts && len(child.Keys) <= 1
 	wrongKey := from.Unlisted && !anyKeyMaySend
 	if !found || agent.RevokedMillis != 0 || wrongKey {
 		return nil, module.Deny(pci.RejectRoleViolation, ReasonKey)
 	}
+
+	// Adoptions of new documents are limited per day, and must come in version order.
 	if day := ex.Now.Log / module.DayMillis; day != child.Day {
 		child.Day = day
 		child.Adoptions = 0
@@ -88,17 +91,18 @@ func FindSender(
 	return from, err
 }
 
-// UntilMillis returns the log time before which the sender's share allows no further proof.
+// UntilMillis returns the log time until which the sender has exhausted its share of its federation's rate limits.
 func (s *Sender) UntilMillis() int64 { return s.regionRecord.UntilMillis }
 
-// Charge counts the entry of an action against the sender's share, and saves its region's record in
-// [module.Exec.Outer].
+// Charge counts a ledger entry's bytes, and the signatures that its action makes this region verify, against the
+// sender's share: the regions of a child federation divide its rate limits equally. It saves the region's record in
+// [module.Exec.Outer], because a denied proof costs as much as an accepted one.
 func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
-	signatures := 1
+	signatures := 1 // that of the proof itself
 	regions := len(s.child.Keys)
 	switch actionName {
 	case action.ChildAnchor:
-		signatures += federation.Quorum(regions)
+		signatures += federation.Quorum(regions) // those of the certificate
 	case action.ChildAdopt:
 		signatures += adoptionSignatures
 	}
@@ -107,9 +111,9 @@ func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 	return kv.Save(ex.Outer, regionRecordKey(s.child.Name, s.region), &s.regionRecord)
 }
 
-// charge is a token bucket. It advances UntilMillis by the time in which one region's share, 1/regions of the child's
-// limits, earns back the cost of a proof. A region can accumulate up to one minute of credit. From UntilMillis on, it
-// may send one proof of any cost, and then waits accordingly.
+// charge is a token bucket. It advances UntilMillis by the time in which one region's share, 1/regions of the child
+// federation's rate limits, earns back the cost of a proof. A region can accumulate up to one minute of credit. From
+// UntilMillis on, it may send one proof of any cost, and then waits accordingly.
 func (r *regionRecord) charge(logTime, bytes, signatures, regions int64) {
 	cost := max(
 		bytes*regions*module.MinuteMillis/BytesPerMinute,

@@ -31,7 +31,7 @@ type Region struct {
 	Anchor
 }
 
-// Get returns the child with a name, even if it was removed, or [store.ErrNotFound].
+// Get returns the child federation with a name, even if it was removed, or [store.ErrNotFound].
 func (v View) Get(name string) (*Child, error) {
 	r, err := kv.Get[childRecord](v.state, stateChild.Key(name), fmt.Sprintf("child %.80q", name))
 	if err != nil {
@@ -41,8 +41,8 @@ func (v View) Get(name string) (*Child, error) {
 	return &c, err
 }
 
-// List lists the children whose names come after the given one, sorted by name. It returns at most min(countMax,
-// [kv.PageMax]) items.
+// List lists the child federations whose names come after the given one, sorted by name. It returns at most
+// min(countMax, [kv.PageMax]) items.
 func (v View) List(after string, countMax int) ([]Child, error) {
 	records, err := kv.List[childRecord](v.state, stateChild, stateChild.After(after), countMax)
 	children := make([]Child, len(records))
@@ -52,7 +52,8 @@ func (v View) List(after string, countMax int) ([]Child, error) {
 	return children, err
 }
 
-// describeChild returns the public form of a child's record, with the last anchor of each region.
+// describeChild returns the public form of a child federation's record, with each region's anchor, its last accepted
+// checkpoint.
 func (v View) describeChild(r *childRecord) (Child, error) {
 	c := Child{
 		Name:           r.Name,
@@ -73,7 +74,8 @@ func (v View) describeChild(r *childRecord) (Child, error) {
 	return c, nil
 }
 
-// HasKey reports whether a key is the cosign key of a child's region now.
+// HasKey reports whether key is the current cosign key of a child federation's region, with which that region signs its
+// proofs.
 func (v View) HasKey(child, region string, key [32]byte) bool {
 	a, err := registry.NewView(v.state).Agent(entry.ChildAgent(child, region))
 	return err == nil && a.PublicKey == key && a.RevokedMillis == 0
