@@ -22,15 +22,15 @@ func Read(name string, data *pci.Object) market.Action {
 		return readBuy(data)
 	case action.MarketRelease:
 		return market.Release{License: readLicense(data)}
-	default:
+	default: // market.pay
 		to := data.Text("to", entry.AgentIDBytesMax)
 		if err := entry.CheckAgentID(to); err != nil { // owner names have the form of agent IDs
 			data.Failf("data.to: %v", err)
 		}
 		pay := market.Pay{To: to, Amount: data.Int("amount_micro")}
 
-		// The state machine only validates this key. The payee uses it so that two of its providers cannot credit the
-		// same payment.
+		// data.for is the key of the model provider that is paid. The state machine only validates it. The payee uses
+		// it so that two of its providers cannot credit the same payment.
 		var provider [32]byte
 		if data.Has("for") && !pci.DecodeHex(provider[:], data.Text("for", 2*len(provider))) {
 			data.Failf("data.for must be a provider's public key, as 64 hexadecimal digits")
@@ -39,6 +39,7 @@ func Read(name string, data *pci.Object) market.Action {
 	}
 }
 
+// readResource parses the field name of data as a kind of compute resource. It reports errors through data.
 func readResource(data *pci.Object, name string) market.Resource {
 	r, ok := market.ParseResource(data.Text(name, 16))
 	if !ok {
@@ -47,7 +48,8 @@ func readResource(data *pci.Object, name string) market.Resource {
 	return r
 }
 
-// readBuy parses payload.data of market.buy. Without data.quantity, it buys the whole license.
+// readBuy parses payload.data of market.buy, which buys units of a compute license from its holder. Without
+// data.quantity, it buys the whole license.
 func readBuy(data *pci.Object) market.Buy {
 	buy := market.Buy{License: readLicense(data), Limit: data.Int("limit_micro"), Price: data.Int("price_micro")}
 	if !data.Has("quantity") {
@@ -61,6 +63,7 @@ func readBuy(data *pci.Object) market.Buy {
 	return buy
 }
 
+// readLicense parses data.license, the number of a compute license. It reports errors through data.
 func readLicense(data *pci.Object) int64 {
 	number := data.Int("license")
 	if number < 0 {

@@ -33,7 +33,8 @@ func (x *Exchange) open(ex *module.Exec) (*market.Market, error) {
 	return opened, nil
 }
 
-// Adopt applies the market rules of the document that has just become active, or creates the market with them.
+// Adopt applies the market rules of the federation document that has just become active, or creates the region's market
+// with them.
 func (x *Exchange) Adopt(ex *module.Exec) error {
 	if ex.Region.Market == nil {
 		return nil
@@ -56,7 +57,8 @@ func (x *Exchange) Adopt(ex *module.Exec) error {
 	return opened.Adopt(ex.Now.Log, rules)
 }
 
-// CheckSupply denies a document that lowers the supply of credits by more than the treasury has.
+// CheckSupply denies the next federation document if it lowers the supply of the market's credits by more than the
+// treasury has, because the rest belongs to owners.
 func CheckSupply(ex *module.Exec, next *federation.Document) error {
 	region, ok := next.Region(ex.Region.Name)
 	if !ok || region.Market == nil {
@@ -97,6 +99,7 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
+		// Some refusals say which value exceeded which limit.
 		if refusal.Value != 0 {
 			out.Beyond = &outcome.Overrun{Value: refusal.Value, Limit: refusal.Limit}
 		}
@@ -114,8 +117,8 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 
 // checkNotSelfRegistered denies a trade by a self-registered agent, or a payment to one. trade may be nil.
 //
-// Such agents cost nothing to create, so one person could collect many shares of the tax. They also choose their
-// owner's name, which may be that of someone else's account.
+// Such agents cost nothing to create, and the market distributes its tax equally among holders, so one person could
+// collect many shares. They also choose their owner's name, which may be that of someone else's market account.
 func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market.Action) error {
 	if agent.SelfRegistered {
 		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
@@ -126,6 +129,7 @@ func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market
 		return nil
 	}
 
+	// pay.To is an owner's name, and a self-registered agent's owner is its own ID.
 	payee, _, err := registry.LoadAgent(ex.Outer, pay.To)
 	paysSelfRegistered := payee.SelfRegistered && payee.RevokedMillis == 0
 	if err != nil || !paysSelfRegistered {
@@ -139,7 +143,8 @@ func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market
 	return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
 }
 
-// Due reports whether an epoch of the market has ended. It is false if the region has no market.
+// Due reports whether an epoch, the market's hourly settlement period, has ended. It is false if the region has no
+// market.
 func (x *Exchange) Due(ex *module.Exec) (bool, error) {
 	opened, err := x.open(ex)
 	if err != nil || opened == nil {
@@ -148,7 +153,8 @@ func (x *Exchange) Due(ex *module.Exec) (bool, error) {
 	return opened.IsEpochDue(ex.Now.Log), nil
 }
 
-// Settle settles all epochs that have ended, and removes expired reservations. Call it only if [Exchange.Due] is true.
+// Settle collects and distributes the market's tax for all hourly epochs that have ended by log time, the ledger's
+// monotonic clock. It also removes expired reservations of licensed units. Call it only if [Exchange.Due] is true.
 func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
 	settled, err := x.market.SettleEpoch(ex.Now.Log)
 	if err != nil {
@@ -162,7 +168,8 @@ func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
 	return epochOf(&head, &settled), nil
 }
 
-// epochOf returns the outcome for the ledger entry of a settlement.
+// epochOf converts a settlement of the market's hourly epochs, and the market's totals h after it, to the outcome that
+// the ledger entry records.
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
 		Number:       h.Epoch,

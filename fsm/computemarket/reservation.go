@@ -44,7 +44,9 @@ type reservation struct {
 
 func reservingTipKey(tip session.Hash) []byte { return stateReservingTip.Key(string(tip[:])) }
 
-// EndReservations ends the reservations of the tips that a step replaces.
+// EndReservations releases the licensed compute units that a session's running calls have reserved, when step ends
+// those calls. A reservation belongs to a tip, the latest step of a branch of the session, and lasts until another step
+// replaces that tip.
 func (x *Exchange) EndReservations(ex *module.Exec, step *session.Step) error {
 	if opened, err := x.open(ex); err != nil || opened == nil {
 		return err
@@ -58,7 +60,9 @@ func (x *Exchange) EndReservations(ex *module.Exec, step *session.Step) error {
 	return nil
 }
 
-// replacedTips returns the nodes that are no longer tips after a step.
+// replacedTips returns the hashes of the session's tips that a step replaces. A tip is a step that others may extend. A
+// branch keeps the tip that it extends, a merge replaces all that it joins, and any other step replaces the one that it
+// extends.
 func replacedTips(step *session.Step) []session.Hash {
 	switch step.Type {
 	case session.Branch:
@@ -70,7 +74,8 @@ func replacedTips(step *session.Step) []session.Hash {
 	}
 }
 
-// endReservation ends the reservation of a tip, if it has one.
+// endReservation releases the licensed compute units that a running call has reserved, if any. tip is the hash of the
+// session step that started the call. An index leads from it to the owner whose record has the reservation.
 func endReservation(ex *module.Exec, tip session.Hash) error {
 	key := reservingTipKey(tip)
 	var owner string
@@ -88,8 +93,9 @@ func endReservation(ex *module.Exec, tip session.Hash) error {
 	return saveReservations(ex, rec)
 }
 
-// Reserve reserves licensed units of the agent's owner for a step. If the owner has too few unreserved units, it denies
-// the step and sets out.Unlicensed.
+// Reserve reserves compute units for the call that a session step starts, out of those that the agent's owner has
+// licensed in the market. They stay reserved until the next step, or for at most [market.ReservationMillis]. If the
+// owner has too few unreserved units, it denies the step and sets out.Unlicensed.
 func (x *Exchange) Reserve(
 	ex *module.Exec, agent *registry.Agent, step *session.Step, required effect.Resource, out *outcome.Details,
 ) error {
@@ -130,7 +136,8 @@ func (x *Exchange) Reserve(
 		return module.Deny(pci.RejectADLInvalidTx, ReasonUnlicensed)
 	}
 
-	// A terminated node is not a tip, so no step could end its reservation.
+	// No step can follow one that terminates its session, so none could end a reservation. Store only the removal of
+	// the expired ones.
 	if step.To == session.Terminated {
 		return saveReservations(ex, rec)
 	}
@@ -144,14 +151,17 @@ func (x *Exchange) Reserve(
 		Units:       required.Quantity,
 		UntilMillis: ex.Now.Log + market.ReservationMillis,
 	})
+
+	// Index the owner by this step, the session's new tip, because an agent of another owner may take the next step.
 	if err := kv.Save(ex.Tx, reservingTipKey(step.Digest), owner); err != nil {
 		return err
 	}
 	return saveReservations(ex, rec)
 }
 
-// dropExpired removes the expired reservations, and returns the units that stay reserved. The caller must store the
-// record.
+// dropExpired removes an owner's expired reservations of compute units, along with their index keys, and returns the
+// units of each resource that stay reserved. Expiry is in log time, the ledger's monotonic clock. The caller must store
+// the record.
 func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceCount]int64) {
 	kept := rec.Calls[:0]
 	for _, call := range rec.Calls {
@@ -168,8 +178,10 @@ func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceC
 	return reserved
 }
 
-// sweepReservations removes expired reservations when an epoch is settled, up to about [sweptReservationsMax].
+// sweepReservations removes expired reservations of compute units, such as those of abandoned sessions, when the market
+// is settled. It stops after about [sweptReservationsMax], so that the settlement fits in one commit.
 func sweepReservations(ex *module.Exec) error {
+	// Collect the owners first, because a scan must not write to its own range.
 	errEnough := errors.New("enough for one epoch")
 	var owners []string
 	seen := 0
@@ -199,13 +211,15 @@ func sweepReservations(ex *module.Exec) error {
 	return nil
 }
 
-// loadReservations returns an owner's record, which is empty if the state has none.
+// loadReservations returns the compute units that an owner's running calls have reserved. The record is empty if the
+// state has none.
 func loadReservations(ex *module.Exec, owner string) (*reservations, error) {
 	rec := &reservations{Owner: owner}
 	if _, err := kv.Load(ex.Tx, stateReservations.Key(owner), rec); err != nil {
 		return nil, err
 	}
 
+	// Callers use the resource as an array index.
 	for _, call := range rec.Calls {
 		if call.Resource >= market.ResourceCount {
 			return nil, fmt.Errorf("%w: owner %q reserves %v", market.ErrRecords, owner, call.Resource)
@@ -214,7 +228,8 @@ func loadReservations(ex *module.Exec, owner string) (*reservations, error) {
 	return rec, nil
 }
 
-// saveReservations stores an owner's record, or deletes it if no reservations remain.
+// saveReservations stores the compute units that an owner's running calls have reserved, or deletes the record if no
+// reservations remain.
 func saveReservations(ex *module.Exec, rec *reservations) error {
 	key := stateReservations.Key(rec.Owner)
 	if len(rec.Calls) == 0 {

@@ -16,6 +16,7 @@ type Status struct {
 	Highest   market.Inequality // among the resources
 }
 
+// statusOf returns a market's totals (Head), its rules, and the Gini coefficients of each resource.
 func statusOf(opened *market.Market) Status {
 	s := Status{Head: opened.Head(), Rules: opened.Rules(), Highest: opened.HighestInequality()}
 	for kind := range market.ResourceCount {
@@ -60,7 +61,7 @@ func (v View) Audit(rules market.Rules) error {
 	return opened.Audit()
 }
 
-// LastEpoch returns the number of the last settled epoch, or 0.
+// LastEpoch returns the number of the last settled epoch, the market's hourly tax period, or 0.
 func (v View) LastEpoch() (int64, error) {
 	var head market.Head
 	_, err := kv.Load(v.state, stateMarket.Key(""), &head)
