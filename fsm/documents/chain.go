@@ -39,8 +39,9 @@ type Proposal struct {
 	Document  []byte                // the canonical document that was sent with the proof, or nil
 }
 
-// Adopt applies federation.adopt, or region.recover in a single-region federation. It returns the document that the
-// caller must activate. Several regions choose a document together instead: see [Chain.Approve].
+// Adopt applies federation.adopt or region.recover, by which the operators of a single-region federation replace its
+// federation document. It returns the document that the caller must activate. Several regions choose a document
+// together instead ([Chain.Approve]), except in a restart, which drops lost regions without a quorum.
 func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	if p.Restart {
 		return c.restart(ex, p)
@@ -56,9 +57,13 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 	if err := p.CheckScope(ex.Region.Name, ex.Doc, next); err != nil {
 		return nil, module.DenyUnrecorded(pci.RejectSchema, "cannot adopt the federation document: %v", err)
 	}
+
+	// The document must be linked to the one that this node was configured with.
 	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
 		return nil, err
 	}
+
+	// A recovery also continues the region from the disk of one surviving voter.
 	if p.Recovery != nil {
 		if err := c.beginGeneration(ex, p); err != nil {
 			return nil, err
@@ -69,8 +74,9 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 	return next, nil
 }
 
-// restart applies a federation.adopt by which the recovery key removes other regions without a quorum. Verifiers do not
-// follow that step, so each must pin the new document; see "Restarts" in docs/design/safety.md.
+// restart applies a federation.adopt by which the region's recovery key removes lost regions from the federation
+// document without a quorum, and returns the document that the caller must activate. Verifiers do not follow that step,
+// so each must pin the new document; see "Restarts" in docs/design/safety.md.
 func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	if !ex.Region.IsRecoveryKey(p.Envelope.Sender.PublicKey) {
 		return nil, module.DenyUnrecorded(pci.RejectRoleViolation,
@@ -84,6 +90,8 @@ func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, err
 	if err != nil {
 		return nil, module.DenyUnrecorded(pci.RejectSchema, "cannot restart the federation: %.400s", err)
 	}
+
+	// The document must be linked to the one that this node was configured with.
 	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
 		return nil, err
 	}
@@ -92,10 +100,12 @@ func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, err
 	return next, nil
 }
 
-// checkProposal validates the document that was sent with a proof, checks that the proof's signers may adopt it, and
-// returns it. It also stores their choice for the grants of any operators that the document removes.
+// checkProposal validates the next federation document, which was sent with a proof, checks that the proof's signers
+// may adopt it, and returns it. If it removes operators, it also stores the signers' choice to keep or revoke the
+// access that those have granted.
 func (c *Chain) checkProposal(ex *module.Exec, p *Proposal) (*federation.Document, error) {
-	next, err := c.checkNextDocument(ex, p.DocumentAction, p.Document, false)
+	const decidedByQuorum = false
+	next, err := c.checkNextDocument(ex, p.DocumentAction, p.Document, decidedByQuorum)
 	if err != nil {
 		return nil, err
 	}
@@ -108,9 +118,9 @@ func (c *Chain) checkProposal(ex *module.Exec, p *Proposal) (*federation.Documen
 	return next, nil
 }
 
-// checkNextDocument parses text, the document that was sent with a proof or a step, and checks that it may succeed the
-// active one. decided is true if a quorum of the regions has chosen it. For an invalid document, it returns a
-// [module.UnrecordedError].
+// checkNextDocument parses text as the federation document that a references, and checks that it may succeed the active
+// one. decided is true if a quorum of the regions has chosen it. For an invalid document, it returns a
+// [module.UnrecordedError], a denial without a ledger entry.
 func (c *Chain) checkNextDocument(
 	ex *module.Exec, a *entry.DocumentAction, text []byte, decided bool,
 ) (*federation.Document, error) {
@@ -125,7 +135,7 @@ func (c *Chain) checkNextDocument(
 
 	next, err := parseSuccessor(ex.Doc, text, a)
 
-	// This region's registry and market cannot stop what a quorum has decided.
+	// These two checks depend on this region's own state, which must not stop what a quorum has decided.
 	if err == nil && !decided {
 		err = c.checkNewKeys(ex, next)
 	}
@@ -146,8 +156,8 @@ func (c *Chain) checkNextDocument(
 	return next, nil
 }
 
-// parseSuccessor parses a document and checks that it may follow the active one. For region.recover, it checks that the
-// document may begin the region's next generation. It returns a [*pci.Reject] for an invalid document.
+// parseSuccessor parses a federation document and checks that it may follow the active one. A recovery of the region
+// from a surviving disk (a.Recovery) has its own rules. It returns a [*pci.Reject] for an invalid document.
 func parseSuccessor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
@@ -167,7 +177,8 @@ func parseSuccessor(active *federation.Document, data []byte, a *entry.DocumentA
 	return next, nil
 }
 
-// checkNewKeys rejects a document that introduces a key that has or had another role in this region.
+// checkNewKeys rejects the next federation document if it introduces a key that has or had another role in this region.
+// Keys that a region already has are not checked.
 func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	for i := range next.Regions {
 		region := &next.Regions[i]
@@ -187,16 +198,16 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	return nil
 }
 
-// CheckLineage returns [ErrUntrusted] unless doc is a version of c.Own, the node's trust anchor. Without this check, a
-// forged ledger could supply its own forged document.
+// CheckLineage returns [ErrUntrusted] unless the federation document doc is a version of c.Own, the one that this node
+// was configured with and trusts. Without this check, a forged ledger could supply its own forged document.
 func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.Document) error {
 	own := c.Own
 	if own == nil {
 		return nil
 	}
 
-	// Each version contains the digest of its predecessor, so a later one is linked to the trust anchor only if the
-	// ledger has used the anchor.
+	// Each version contains the digest of its predecessor, so a later one is linked to the node's own only if the
+	// ledger has used that one too, and has therefore stored its text.
 	err := own.CheckRelated(doc, region)
 	if err == nil && doc.Version > own.Version {
 		var usedOwn bool
@@ -214,16 +225,20 @@ func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.
 	return nil
 }
 
-// Bootstrap records the document with which a ledger begins.
+// Bootstrap stores the federation document with which a ledger begins, and records that entry 0 activates it.
 func Bootstrap(tx *kv.Tx, first *federation.Document) {
 	tx.Set(textKey(first.Digest()), first.Canonical())
-	saveReference(tx, 0, first.Digest(), true)
+
+	const activates = true
+	saveReference(tx, 0, first.Digest(), activates)
 }
 
-// Activate records that the next entry makes a document active, which ends the choice of that version. It writes to
-// [module.Exec.Outer].
+// Activate records that the next ledger entry makes a federation document active, and deletes the region's approvals
+// and votes for that version (its [Choice]). It writes to [module.Exec.Outer], the parent transaction, because the
+// adoption can no longer be denied.
 func Activate(ex *module.Exec, next *federation.Document) error {
-	saveReference(ex.Outer, ex.Index, next.Digest(), true)
+	const activates = true
+	saveReference(ex.Outer, ex.Index, next.Digest(), activates)
 
 	hasChoice, err := kv.Has(ex.Outer, stateChoice.Key(""))
 	if hasChoice {

@@ -51,7 +51,8 @@ type Approval struct {
 	DropsUpTo int64 // see [entry.DocumentAction.DropsUpTo]
 }
 
-// Approved returns the digests of the documents that enough operators approve, in the order of their approvals.
+// Approved returns the digests of the proposed federation documents that enough operators of region r approve, in the
+// order of their approvals.
 func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 	for i := range c.Approvals {
 		digest := c.Approvals[i].Digest
@@ -61,7 +62,7 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 				continue
 			}
 			if r.IsRecoveryKey(other.Operator) {
-				operators += r.OperatorsNeeded // it is enough alone
+				operators += r.OperatorsNeeded // the recovery key is enough alone
 			} else {
 				operators++
 			}
@@ -74,8 +75,10 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 	return digests
 }
 
-// AcceptsLoss reports whether enough operators of region r have accepted the loss of entries that the readmission in
-// next causes. locked is the size of r's lock on the readmitted region (docs/design/safety.md, invariant 5).
+// AcceptsLoss reports whether enough operators of region r have accepted the loss of entries that the federation
+// document next causes. next must readmit a recovered region, which continues from a prefix of its ledger (Keeps).
+// locked is the size of that ledger that r is bound to, its lock, so nothing is lost unless that exceeds the prefix
+// (docs/design/safety.md, invariant 5).
 func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, locked int64) bool {
 	if locked <= next.Readmitted().Keeps.Entries {
 		return true
@@ -88,14 +91,15 @@ func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, lo
 	return slices.Contains(covering.Approved(r), next.Digest())
 }
 
-// recordApproval replaces an operator's approval with a, unless the stored one was signed later. It reports whether the
-// operator's latest approval is now for a's document.
+// recordApproval replaces an operator's approval of a proposed federation document with a, unless the stored one was
+// signed later. It reports whether the operator's latest approval is now for a's document.
 func (c *Choice) recordApproval(a Approval) (isCurrent bool) {
 	i := slices.IndexFunc(c.Approvals, func(other Approval) bool { return other.Operator == a.Operator })
 	if i >= 0 && c.Approvals[i].AtMillis > a.AtMillis {
 		return c.Approvals[i].Digest == a.Digest
 	}
 	if i >= 0 {
+		// Carry over the operator's count toward [ApprovalsPerDayMax].
 		a.Day = c.Approvals[i].Day
 		a.Sent = c.Approvals[i].Sent
 		c.Approvals = slices.Delete(c.Approvals, i, i+1)
@@ -105,8 +109,9 @@ func (c *Choice) recordApproval(a Approval) (isCurrent bool) {
 	return true
 }
 
-// countSubmission counts an approval that an operator sent, and reports whether it is within [ApprovalsPerDayMax]. Call
-// [Choice.recordApproval] first, which adds the operator's record.
+// countSubmission counts an operator's approval of a federation document, and reports whether it is within
+// [ApprovalsPerDayMax]. Each approval can add a large document to every node's store. Call [Choice.recordApproval]
+// first, which adds the operator's record.
 func (c *Choice) countSubmission(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a Approval) bool { return a.Operator == operator })]
 	if day := logMillis / module.DayMillis; day != a.Day {
@@ -117,7 +122,8 @@ func (c *Choice) countSubmission(operator [32]byte, logMillis int64) (allowed bo
 	return a.Sent <= ApprovalsPerDayMax
 }
 
-// Round returns the latest round in which the region took a step.
+// Round returns the latest round in which the region cast a prepare or commit vote on the next federation document, or
+// 0.
 func (c *Choice) Round() int64 {
 	round := c.Committed.Round
 	if n := len(c.Prepared); n > 0 {
@@ -126,8 +132,9 @@ func (c *Choice) Round() int64 {
 	return round
 }
 
-// Approve applies federation.approve, by which an operator and any cosigners approve the next document. An invalid
-// document is rejected without an entry, because replaying the entry would require the document.
+// Approve applies federation.approve, by which an operator and any cosigning operators approve the next federation
+// document. It adds their approvals to the region's [Choice]. The regions later vote on the approved documents. An
+// invalid document is rejected without an entry, because replaying the entry would require the document.
 func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 	if len(ex.Doc.Regions) == 1 {
 		return module.Deny(pci.RejectInvariantFailed, reasonOneRegion)
@@ -147,6 +154,8 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		return Approval{Operator: operator, Digest: proposal.Digest, AtMillis: atMillis, DropsUpTo: proposal.DropsUpTo}
 	}
 
+	// Only each operator's latest signature counts. allCurrent is false if a signer has since approved another
+	// document.
 	allCurrent := choice.recordApproval(
 		approvalBy(proposal.Envelope.Sender.PublicKey, proposal.Envelope.TimestampMicros()/1000))
 	if cosigned := proposal.Cosigners; cosigned != nil {
@@ -172,11 +181,13 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 				"or have another operator send it", ApprovalsPerDayMax, proposal.Version)
 	}
 
+	const activates = false
 	ex.Tx.Set(textKey(proposal.Digest), next.Canonical())
-	saveReference(ex.Tx, ex.Index, proposal.Digest, false)
+	saveReference(ex.Tx, ex.Index, proposal.Digest, activates)
 	return kv.Save(ex.Tx, stateChoice.Key(""), choice)
 }
 
+// loadChoice reads the region's approvals and votes for the next federation document. They are empty if it has none.
 func loadChoice(state store.Getter) (*Choice, error) {
 	choice := &Choice{}
 	_, err := kv.Load(state, stateChoice.Key(""), choice)

@@ -27,8 +27,9 @@ func (v View) Generations() (Generations, error) {
 	return r.Began, err
 }
 
-// ID returns the ID of the latest generation. It consists of the number of entries that no recovery has touched, and
-// the time of the last recovery.
+// ID returns the ID of the ledger's latest generation. Each recovery starts a generation, in which new entries reuse
+// the indexes of lost ones. The ID consists of the number of entries that no recovery has touched, and the time of the
+// last recovery.
 func (g Generations) ID() string {
 	if len(g) == 0 {
 		return FirstGeneration
@@ -36,7 +37,8 @@ func (g Generations) ID() string {
 	return fmt.Sprintf("%d-%d", g[0].Kept, g[len(g)-1].SignedMillis)
 }
 
-// Of returns the ID of the generation that appended an entry.
+// Of returns the ID of the generation that appended the entry at index. Each recovery in g starts a generation after
+// the Kept entries that it preserved.
 func (g Generations) Of(index int64) string {
 	for len(g) > 0 && g[len(g)-1].Kept > index {
 		g = g[:len(g)-1]
@@ -44,8 +46,10 @@ func (g Generations) Of(index int64) string {
 	return g.ID()
 }
 
-// Shared returns how many entries this ledger certainly shares with the generation id, which must not be its latest. ok
-// is false if that ID is malformed, or began later, which means that this copy of the ledger is the outdated one.
+// Shared returns how many entries this ledger certainly shares with the generation id, which must not be its latest.
+// Each recovery in g starts a generation after the Kept entries that it preserved, so a client's later indexes may now
+// mean other entries. ok is false if id is malformed, or began later, which means that this copy of the ledger is the
+// outdated one.
 func (g Generations) Shared(id string) (entries int64, ok bool) {
 	for i := range g {
 		if g[:i].ID() == id {
@@ -53,7 +57,8 @@ func (g Generations) Shared(id string) (entries int64, ok bool) {
 		}
 	}
 
-	// The ledger never had that generation: it was restored from a backup that is older.
+	// The ledger never had that generation: it was restored from an older backup. An ID consists of the number of
+	// entries that no recovery has touched, and the time of the last recovery.
 	var untouched, signedMillis int64
 	if _, err := fmt.Sscanf(id, "%d-%d", &untouched, &signedMillis); err != nil {
 		return 0, false

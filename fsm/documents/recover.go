@@ -31,8 +31,9 @@ type RecoveryState struct {
 	OperatorsOnly bool
 }
 
-// Recover applies region.recover, which continues the region from a survivor's disk. It returns the document that the
-// caller must activate, or nil if the regions choose that together.
+// Recover applies region.recover, which continues a region that has lost most of its disks from that of one surviving
+// voter. The region then needs a federation document with new keys. Recover returns that document for the caller to
+// activate, or nil if there are several regions, which choose it together.
 func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document, err error) {
 	if len(ex.Doc.Regions) == 1 {
 		return c.Adopt(ex, p)
@@ -50,8 +51,8 @@ func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document
 	return nil, c.beginGeneration(ex, p)
 }
 
-// checkRecoveryPoint denies a recovery unless the ledger has exactly the size and root that the operator signed. The
-// denial creates no entry, because an entry would change that ledger.
+// checkRecoveryPoint denies a recovery from a surviving voter's disk unless the ledger has exactly the size and root
+// that the operator signed. The denial creates no entry, because an entry would change that ledger.
 func (c *Chain) checkRecoveryPoint(ex *module.Exec, a *entry.RecoverAction) error {
 	root, err := c.LedgerRoot()
 	if err != nil {
@@ -66,7 +67,8 @@ func (c *Chain) checkRecoveryPoint(ex *module.Exec, a *entry.RecoverAction) erro
 	return nil
 }
 
-// beginGeneration makes the survivor the only voter, and records the recovery.
+// beginGeneration records a recovery, which starts the region's next generation, and makes the surviving voter the only
+// one.
 func (c *Chain) beginGeneration(ex *module.Exec, p *Proposal) error {
 	if err := c.Registry.KeepOnlyVoter(ex, p.Recovery.Survivor); err != nil {
 		return err
@@ -79,6 +81,9 @@ func (c *Chain) beginGeneration(ex *module.Exec, p *Proposal) error {
 
 	signedMillis := p.Envelope.TimestampMicros() / 1000
 	r.Began = append(r.Began, Recovery{Kept: p.Recovery.Kept, SignedMillis: signedMillis})
+
+	// Other regions, if any, must first accept the region's new keys. The lost entries may have revoked access, so the
+	// region serves only operators until one reopens it.
 	r.NeedsReadmission = len(ex.Doc.Regions) > 1
 	r.OperatorsOnly = true
 	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
@@ -90,9 +95,9 @@ const generationBytesMax = 41
 // ReadGeneration reads payload.data of region.reopen.
 func ReadGeneration(data *pci.Object) string { return data.Text("generation", generationBytesMax) }
 
-// Reopen applies region.reopen, by which an operator confirms that the lost revocations and erasures were repeated. It
-// specifies a generation, so that a confirmation for one recovery does not count for another. In a federation, it must
-// follow the readmission.
+// Reopen applies region.reopen, which lets a recovered region serve agents again. An operator thereby confirms that the
+// revocations and erasures in the lost entries were repeated. generation identifies the latest recovery, so that a
+// confirmation for one does not count for another.
 func Reopen(ex *module.Exec, generation string) error {
 	r, err := LoadRecovery(ex.Tx)
 	if err != nil {
@@ -105,7 +110,8 @@ func Reopen(ex *module.Exec, generation string) error {
 		return nil
 	}
 
-	// Without keys, the region can neither add voters nor be backed up, so agents' proofs would be on one disk.
+	// The other regions have not accepted the region's new keys yet. Without keys, it can neither add voters nor be
+	// backed up, so agents' proofs would be on one disk.
 	if r.NeedsReadmission {
 		return module.DenyUnrecorded(pci.RejectQuorumFailed,
 			"the region cannot reopen until it has new keys: `bizra status` says what it is waiting for")
@@ -124,9 +130,9 @@ func LoadRecovery(state store.Getter) (r RecoveryState, err error) {
 // Recovery is [LoadRecovery] for the view's state.
 func (v View) Recovery() (RecoveryState, error) { return LoadRecovery(v.state) }
 
-// NeedsKeys reports whether a region needs new keys. Either there is evidence against it, or it was recovered in a
-// federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
-// neither creates checkpoints nor votes.
+// NeedsKeys reports whether a region needs new keys. Either there is evidence that it signed contradicting checkpoints,
+// or it was recovered in a federation of several regions and may have lost statements that it signed. Until a
+// federation document gives it new keys, it neither creates checkpoints nor votes.
 func NeedsKeys(state store.Getter, region string) (bool, error) {
 	r, err1 := LoadRecovery(state)
 	hasEvidence, err2 := attestation.HasEvidence(state, region)
@@ -142,7 +148,8 @@ func (v View) AwaitsReadmission() (bool, error) {
 	return r.NeedsReadmission, err
 }
 
-// clearNeedsReadmission clears NeedsReadmission if the next document has new keys for the region.
+// clearNeedsReadmission ends a recovered region's wait for new keys, if the next federation document provides them. It
+// does if it changes the region's origin line, the name of its ledger in signed messages.
 func clearNeedsReadmission(ex *module.Exec, next *federation.Document) error {
 	r, err := LoadRecovery(ex.Outer)
 	if err != nil || !r.NeedsReadmission || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {

@@ -19,8 +19,9 @@ import (
 
 func removalsKey(digest [32]byte) []byte { return stateRemovals.Key(string(digest[:])) }
 
-// recordRemovals stores the proposal's choice, keep or revoke, for the grants of each operator that next removes. It
-// denies a choice to keep them that the signers may not make.
+// recordRemovals stores the proposal's choice for each operator that the federation document next removes: to keep or
+// to revoke the grants (access rights) that this operator has issued. It denies a choice to keep them that the signers
+// may not make.
 func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Document) error {
 	if err := registry.CheckRemovals(ex, next, proposal.Removals); err != nil || len(proposal.Removals) == 0 {
 		return err
@@ -41,7 +42,7 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 	for i, removal := range proposal.Removals {
 		changesChoice := chosenBefore && removal != earlier[i]
 		switch {
-		case !removal.Keeps():
+		case !removal.Keeps(): // revoking is always allowed
 		// The key that is being removed may be stolen, so it must not keep its grants by itself (decision 0041).
 		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
@@ -58,8 +59,9 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 	return kv.Save(ex.Tx, removalsKey(proposal.Digest), proposal.Removals)
 }
 
-// mayKeepWhileLeaving reports whether a proposal may keep grants although its document removes its sender. For
-// federation.approve, that requires a cosigner who stays. after is the region in that document.
+// mayKeepWhileLeaving reports whether a proposed federation document may keep the grants (access rights) that removed
+// operators have issued, although it removes its own sender, whose key may be stolen. For federation.approve, that
+// requires a cosigner who stays an operator. after is this region in that document.
 func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.Region) bool {
 	// Whoever can adopt a document alone could as well add an operator who stays, so a denial would protect nothing.
 	payload := &proposal.Envelope.Payload
@@ -71,13 +73,15 @@ func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.
 	return slices.ContainsFunc(cosigners, after.IsOperator)
 }
 
-// TakeRemovals returns the choices for the grants of the operators that next removes, when it becomes active. It
-// deletes them from the state, along with those for all competing documents.
+// TakeRemovals returns, for each operator that the federation document next removes, the stored choice to keep or
+// revoke the access that it has granted. Call it when next becomes active. It deletes the choices from the state, along
+// with those for all competing documents.
 func TakeRemovals(ex *module.Exec, next *federation.Document) (removals []entry.Removal, err error) {
 	if _, err := kv.Load(ex.Tx, removalsKey(next.Digest()), &removals); err != nil {
 		return nil, err
 	}
 
+	// Collect the keys first, because a scan must not write to its own range.
 	var keys [][]byte
 	lower, upper := stateRemovals.Range()
 	err = ex.Tx.Scan(lower, upper, func(key, _ []byte) error {

@@ -18,8 +18,9 @@ type reportRecord struct {
 	Digest  [32]byte
 }
 
-// recordLockReport stores the region's lock report, at most once per document version, and reports whether it did. text
-// is the report, or nil on a voter.
+// recordLockReport stores the region's lock report, at most once per version of the federation document, and reports
+// whether it did. The report hands over the region's locks: for each other region, the tree head that its votes must
+// extend. text is the report, or nil on a voter. A region that is waiting for new keys does not report.
 func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (taken bool, err error) {
 	var last reportRecord
 	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= step.Version {
@@ -44,12 +45,14 @@ func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (t
 		return false, nil
 	}
 
+	const activatesDocument = false
 	ex.Outer.Set(textKey(step.Report), text)
-	saveReference(ex.Outer, ex.Index, step.Report, false)
+	saveReference(ex.Outer, ex.Index, step.Report, activatesDocument)
 	return true, kv.Save(ex.Outer, stateReport.Key(""), &reportRecord{Version: step.Version, Digest: step.Report})
 }
 
-// LockReport returns the region's latest report.
+// LockReport returns the locks that the region published at the last change of the federation document: for each other
+// region, the tree head that its votes must extend. It returns the zero value if there is no report.
 func (v View) LockReport() (report attestation.LockReport, err error) {
 	var r reportRecord
 	found, err := kv.Load(v.state, stateReport.Key(""), &r)

@@ -23,8 +23,9 @@ type StepCommand struct {
 	Proof tlog.TreeProof
 }
 
-// Apply applies a step from the region's own Raft log. It first checks the step against the region's locks, which a
-// replay cannot do because locks are not in the ledger, and then calls [Chain.TakeStep].
+// Apply applies a step in the regions' Tendermint-style vote on the next federation document, from this region's own
+// Raft log. It first checks the step against the region's locks, the tree heads of other ledgers that it is bound to. A
+// replay cannot do that, because locks are not in the ledger. The results are those of [Chain.TakeStep].
 func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *federation.Document, err error) {
 	if ex.Doc == nil {
 		return false, nil, nil
@@ -38,7 +39,8 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 	case entry.StepPrepare:
 		allowed, err = mayPrepare(ex, cmd)
 	case entry.StepCommit:
-		// A region first finishes the last handover of locks, so that its next report is complete.
+		// The region must first have taken over the other regions' locks under the active document, so that the locks
+		// that it hands over under the next one are complete.
 		allowed, err = attestation.ViewOf(ex).LocksTaken()
 	}
 	if err != nil || !allowed {
@@ -48,8 +50,10 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 	return c.TakeStep(ex, &cmd.Step, text)
 }
 
-// mayPrepare reports whether the region may cast a prepare vote: the document must be a valid successor, and a
-// readmission must be compatible with the region's lock. If it permits a readmission, it also freezes that lock.
+// mayPrepare reports whether the region may cast a prepare vote for a federation document, which must be a valid
+// successor. The document may readmit a recovered region, the origin, with only a prefix of its ledger. That prefix
+// must be consistent with this region's lock, the origin's tree head that it is bound to, and mayPrepare then freezes
+// that lock.
 func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	// A quorum has prepared the document in the earlier round Seen, and has checked it. A region whose lock is on a
 	// fork must be able to join a later round, or the regions that committed to the document would block all further
@@ -78,16 +82,18 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 		return false, err
 	}
 
-	// Only this region's own operators count. The others may have approved long ago, when less was at stake.
+	// Entries between the prefix and the lock are lost, which this region's own operators must have accepted. Those of
+	// other regions may have approved long ago, when less was at stake.
 	if !choice.AcceptsLoss(ex.Region, next, lock.Head.Size) {
 		return false, nil
 	}
 	return attestation.FreezeForReadmission(ex, origin, cmd.Proof)
 }
 
-// TakeStep records a step in [module.Exec.Outer], and returns false if it is not valid after the region's earlier
-// steps. If taken is true, the caller must activate next, unless that is nil, and append the step's entry. text is the
-// document or lock report that the step needs.
+// TakeStep records a step in the regions' vote on the next federation document, and returns false if it is not valid
+// after this region's earlier steps. If taken is true, the caller must activate next, unless that is nil, and append
+// the step's entry. text is the document or report that the step needs. A step is not a proof, so it writes to
+// [module.Exec.Outer], the parent transaction.
 func (c *Chain) TakeStep(
 	ex *module.Exec, step *entry.DocumentStep, text []byte,
 ) (taken bool, next *federation.Document, err error) {
@@ -95,6 +101,8 @@ func (c *Chain) TakeStep(
 		return false, nil, nil
 	}
 
+	// Votes are about the next version. The report of the region's locks on other ledgers follows an adoption, so it is
+	// about the active one.
 	wantVersion := ex.Doc.Version + 1
 	if step.Step == entry.StepReport {
 		wantVersion = ex.Doc.Version
@@ -114,8 +122,9 @@ func (c *Chain) TakeStep(
 	return taken, nil, err
 }
 
-// adoptDecided verifies that a quorum committed to the step's document, stores it, and returns it for activation. taken
-// is false if the decision or the document is invalid, or if the document ends this region's ledger.
+// adoptDecided verifies that a quorum of regions committed to the step's federation document, stores it, and returns it
+// for activation. taken is false if the decision or the document is invalid, or if the document removes or replaces
+// this region.
 func (c *Chain) adoptDecided(
 	ex *module.Exec, step *entry.DocumentStep, text []byte,
 ) (taken bool, next *federation.Document, err error) {
@@ -123,7 +132,9 @@ func (c *Chain) adoptDecided(
 		return false, nil, nil //nolint:nilerr // every replica rejects it
 	}
 
-	next, err = c.checkNextDocument(ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, true)
+	const byQuorum = true
+	next, err = c.checkNextDocument(
+		ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, byQuorum)
 	if _, refused := errors.AsType[module.UnrecordedError](err); refused {
 		return false, nil, nil // every replica rejects it
 	}
@@ -134,9 +145,13 @@ func (c *Chain) adoptDecided(
 	if !continuesUnder(ex, next) {
 		return false, nil, nil
 	}
+
+	// The document must be linked to the one that this node was configured with.
 	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
 		return false, nil, err
 	}
+
+	// If this region was recovered, the document may bring the new keys that it is waiting for.
 	if err := clearNeedsReadmission(ex, next); err != nil {
 		return false, nil, err
 	}
@@ -145,11 +160,13 @@ func (c *Chain) adoptDecided(
 	return true, next, nil
 }
 
-// continuesUnder reports whether the next document lets the region continue its ledger.
+// continuesUnder reports whether the next federation document lets this region continue its ledger: either unchanged,
+// or readmitted after a recovery with a prefix (Keeps) that is no longer than the ledger, whose size is
+// [module.Exec.Index].
 //
-// It does not compare the root of the kept entries, because not every replica has their hashes. An honest leader
-// compares it, with fsm.View.Continues. A dishonest one gains nothing, because the kept entries become the other
-// regions' lock.
+// It does not compare the root of that prefix, because not every replica has its hashes. An honest leader compares it,
+// with fsm.View.ContinuesLedger. A dishonest one gains nothing, because the other regions then cosign only checkpoints
+// that extend the prefix.
 func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 	if ex.Doc.SameLedger(next, ex.Region.Name) {
 		return true
@@ -159,8 +176,9 @@ func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 	return readmitted != nil && readmitted.Name == ex.Region.Name && readmitted.Keeps.Entries <= ex.Index
 }
 
-// voteForDocument records the region's prepare or commit vote, or its signature of that vote, and reports whether the
-// step was valid. A region that needs new keys does not vote.
+// voteForDocument records the region's prepare or commit vote on the next federation document, or its signature of that
+// vote, and reports whether the step was valid. A region that needs new keys, after a recovery or an equivocation, does
+// not vote. A step is not a proof, so it writes to [module.Exec.Outer], the parent transaction.
 func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err error) {
 	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
 		return false, err
@@ -176,8 +194,9 @@ func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err
 	return true, kv.Save(ex.Outer, stateChoice.Key(""), choice)
 }
 
-// applyVoteStep applies a prepare vote, a commit vote or a signature to choice. It returns false if the step breaks a
-// rule of "Choosing the next document" in docs/reference/protocol.md. The caller must then discard choice.
+// applyVoteStep applies a prepare vote, a commit vote or a signature to choice, the region's state in the
+// Tendermint-style vote on the next federation document. It returns false if the step breaks a rule of "Choosing the
+// next document" in docs/reference/protocol.md. The caller must then discard choice.
 func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
 	switch step.Step {
 	case entry.StepPrepare:
@@ -204,6 +223,7 @@ func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bo
 		choice.Proof = step.Endorsements
 		return true
 	case entry.StepSignPrepare:
+		// A region signs a vote only after its Raft has committed it, so the signature is a separate step.
 		return len(choice.Prepared) > 0 && addSignature(ex, &choice.Prepared[len(choice.Prepared)-1], step)
 	case entry.StepSignCommit:
 		return addSignature(ex, &choice.Committed, step)
@@ -212,19 +232,23 @@ func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bo
 	}
 }
 
-// mayUnlock reports whether a region that has committed to one document may prepare another. It may if the step shows
-// that a quorum prepared the other one in a round between that commit and this step.
+// mayUnlock reports whether a region that has committed to one federation document may prepare another, as in
+// Tendermint. It may if the step shows that a quorum prepared the other one in the round step.Seen, between that commit
+// and this step.
 func mayUnlock(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
 	return step.Seen > choice.Committed.Round && step.Seen < step.Round && hasPrepareQuorum(ex, step, step.Seen)
 }
 
-// hasPrepareQuorum reports whether a step's endorsements show that a quorum prepared its document in a round.
+// hasPrepareQuorum reports whether a step's signatures show that a quorum of regions prepared its federation document
+// in a round.
 func hasPrepareQuorum(ex *module.Exec, step *entry.DocumentStep, round int64) bool {
-	return ex.Doc.CheckQuorum(step.Vote(round, false), step.Endorsements) == nil
+	const isCommit = false
+	return ex.Doc.CheckQuorum(step.Vote(round, isCommit), step.Endorsements) == nil
 }
 
-// addSignature verifies the region's own signature in step, and adds it to ballot. It returns false if the signature is
-// invalid or for another vote, or if ballot is already signed.
+// addSignature verifies the region's own signature in step, and adds it to ballot, the region's recorded prepare or
+// commit vote on the next federation document. It returns false if the signature is invalid or for another vote, or if
+// ballot is already signed.
 func addSignature(ex *module.Exec, ballot *Ballot, step *entry.DocumentStep) bool {
 	awaitsSignature := ballot.Round == step.Round && ballot.Digest == step.Digest && len(ballot.Signature) == 0
 	byThisRegion := len(step.Endorsements) == 1 && step.Endorsements[0].Region == ex.Region.Name

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// saveReference records that the entry at index references the document or lock report with a digest, and whether it
-// activates that document.
+// saveReference records that the ledger entry at index references a federation document or lock report by its digest,
+// so that replaying the entry needs that text. A zero byte follows the digest unless the entry activates the document.
 func saveReference(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
 	record := digest[:]
 	if !activates {
@@ -23,7 +23,8 @@ func saveReference(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
 	tx.Set(kv.Numbered(keyReference, index), record)
 }
 
-// parseReference decodes a record of [saveReference].
+// parseReference decodes a record of [saveReference]: the index of a ledger entry, the digest of the federation
+// document or lock report that it references, and whether it activates that document.
 func parseReference(key, value []byte) (index int64, digest [32]byte, activates bool, err error) {
 	// One more byte follows the digest of a document that did not become active: see [saveReference].
 	activates = len(value) == len(digest)
@@ -48,8 +49,9 @@ func (v View) Export(ctx context.Context, visit func(key, value []byte) error) e
 // IsTextKey reports whether a key, which must not be empty, is in the table that [View.Export] visits.
 func IsTextKey(key []byte) bool { return key[0] == keyText }
 
-// ImportText stores an untrusted record of [View.Export], and removes its digest from needed. It fails if the digest is
-// not in needed, or does not match the key.
+// ImportText stores a federation document or lock report from an untrusted snapshot. needed has the digests that the
+// imported entries reference and that are still missing. It removes the text's digest from needed, and fails if that is
+// not in it, or does not match the key.
 func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 	digest := federation.DigestOf(text)
 	if !needed[digest] || !bytes.Equal(key, textKey(digest)) {
@@ -61,8 +63,8 @@ func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 	return nil
 }
 
-// ImportEntry records the document or lock report that an imported entry references, if any, and adds its digest to
-// needed.
+// ImportEntry indexes the federation document or lock report that an entry from a snapshot references, if any. It adds
+// the digest to needed, the set of texts that the snapshot must still supply.
 func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
 	if digest, references := e.RequiredDocument(); references {
 		_, activates := e.Activates()
@@ -71,8 +73,8 @@ func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
 	}
 }
 
-// Check verifies that every document that the ledger references is stored with the right digest, and that the last one
-// to be activated has the digest active.
+// Check verifies that every federation document that the ledger references is stored with the right digest, and that
+// the last one to be activated has the digest active.
 func (v View) Check(ctx context.Context, active [32]byte) error {
 	last := [32]byte{}
 	err := kv.ScanTable(ctx, v.state, keyReference, func(key, value []byte) error {

@@ -30,7 +30,8 @@ func NewView(state store.Reader, region string, ledger Ledger) View {
 	return View{state: state, region: region, ledger: ledger}
 }
 
-// Text returns the canonical form of a document or lock report that the ledger references, or [store.ErrNotFound].
+// Text returns the canonical form of a federation document or lock report that the ledger references by digest, or
+// [store.ErrNotFound].
 func (v View) Text(digest [32]byte) ([]byte, error) {
 	b, err := v.state.Get(textKey(digest))
 	if err != nil {
@@ -39,8 +40,9 @@ func (v View) Text(digest [32]byte) ([]byte, error) {
 	return b, nil
 }
 
-// Next finds the first entry, at index from or later, that references a document. It returns the entry's index and the
-// document's digest. Replaying the entry needs the document. found is false if there is no such entry.
+// Next finds the first entry, at index from or later, that references a federation document or lock report. It returns
+// the entry's index and the document's digest. Replaying the entry needs the document. found is false if there is no
+// such entry.
 func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err error) {
 	err = v.state.Scan(kv.Numbered(keyReference, from), []byte{keyReference + 1}, func(key, value []byte) error {
 		if index, digest, _, err = parseReference(key, value); err != nil {
@@ -52,9 +54,10 @@ func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err er
 	return index, digest, found, err
 }
 
-// At returns the document under which the entry at an index was evaluated. An entry that adopts a document was
-// evaluated under the one before.
+// At returns the federation document under which the entry at an index was evaluated. An entry that adopts a document
+// was evaluated under the one before.
 func (v View) At(index int64) (*federation.Document, error) {
+	// Find the last activation before the entry. Entry 0 is evaluated under the document that it activates.
 	var digest [32]byte
 	found := false
 	err := v.state.Scan([]byte{keyReference}, kv.Numbered(keyReference, max(index, 1)), func(key, value []byte) error {
@@ -91,7 +94,8 @@ func (v View) ByVersion(version int64) (*federation.Document, error) {
 		return active, err
 	}
 
-	// The ledger's first document has no adoption, but its successor has its digest.
+	// Find the document through its successor, which has its digest. That also works for the ledger's first document,
+	// which has no adoption record. Adoptions are visited latest first, until the callback returns false.
 	var successor *entry.Adoption
 	err := v.Adoptions(func(a *entry.Adoption) bool {
 		successor = a
@@ -115,8 +119,10 @@ func (v View) ByVersion(version int64) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// Adoptions visits the adoptions of all documents except the first, latest first, until visit returns false.
+// Adoptions visits each federation document that replaced another in this ledger, together with the signatures that
+// adopted it, latest first, until visit returns false.
 func (v View) Adoptions(visit func(*entry.Adoption) bool) error {
+	// Start at entry 1, because entry 0 activates the first document, which nobody adopted.
 	var indices []int64
 	err := v.state.Scan(kv.Numbered(keyReference, 1), []byte{keyReference + 1}, func(key, value []byte) error {
 		index, _, activates, err := parseReference(key, value)
@@ -148,9 +154,10 @@ func (v View) Adoptions(visit func(*entry.Adoption) bool) error {
 	return nil
 }
 
-// DecisionOf returns the decision by which a version of the federation document became active, or [store.ErrNotFound]
-// if the ledger has none.
+// DecisionOf returns the decision, a quorum of regions' commit votes, by which a version of the federation document
+// became active, or [store.ErrNotFound] if the ledger has none.
 func (v View) DecisionOf(version int64) (*federation.Decision, error) {
+	// Adoptions are visited latest first, until the callback returns false.
 	var found *federation.Decision
 	err := v.Adoptions(func(a *entry.Adoption) bool {
 		if a.Version == version {
