@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Erase applies attachment.erase. It only records the erasure, which the voters then carry out.
+// Erase applies attachment.erase, which deletes attachments: texts that are stored outside the ledger, which has only
+// their digests. It only records the erasure under the entry's index. The voters then carry it out.
 func Erase(ex *module.Exec, erasure *entry.Erasure) error {
 	// An unknown agent is denied, because it may be a typo. A session is not checked: it can have attachments although
 	// the state does not know it, if all its calls were denied or it has expired.

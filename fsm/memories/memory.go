@@ -31,7 +31,7 @@ func attachmentKey(t entry.MemoryAttachment) []byte {
 	return stateMemoryByAttachment.Key(string(t.Text[:]) + t.Author)
 }
 
-// loadMemory returns the record of a memory, or denies an unknown ID.
+// loadMemory returns the record of a memory, a note that an agent has stored, or denies an unknown ID.
 func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 	found, err := kv.Load(ex.Tx, stateMemory.Key(id), &rec)
 	if err == nil && !found {
@@ -40,8 +40,9 @@ func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 	return rec, err
 }
 
-// Store applies memory.store, or denies it. The digest of the proof becomes the memory's ID. The caller must then apply
-// the policy's rules.
+// Store applies memory.store, which records a note that agents can recall later, or denies it. The note's text is an
+// attachment, stored outside the ledger, and sent.Text is its digest. Its scope is the person, project or team that
+// shares it. The digest of the proof becomes the memory's ID. The caller must then apply the policy's rules.
 func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory.Store) error {
 	id := hex.EncodeToString(digest[:])
 	rec := Memory{
@@ -82,7 +83,8 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	return kv.Save(ex.Tx, stateMemory.Key(id), &rec)
 }
 
-// chargeMemoryLimit counts a new memory against its owner's limit, or denies it if the limit is reached.
+// chargeMemoryLimit counts a new memory, a note that an agent stores, against its owner's limit, or denies it if the
+// limit is reached.
 func chargeMemoryLimit(ex *module.Exec, owner string) error {
 	var stored int64
 	key := stateMemoryCount.Key(owner)
@@ -95,8 +97,9 @@ func chargeMemoryLimit(ex *module.Exec, owner string) error {
 	return kv.Save(ex.Tx, key, stored+1)
 }
 
-// replaceMemory links rec, the new memory with the given ID, as the next version of rec.Replaces. It denies an old
-// memory that has another scope or owner, is already replaced or forgotten, or has too many versions.
+// replaceMemory links rec, a new memory (an agent's note) with the given ID, as the next version of rec.Replaces. It
+// denies an old memory that is already replaced or forgotten, has too many versions, or has another scope: the person,
+// project or team that shares it. Outside a team's scope, the owner must be the same too.
 func replaceMemory(ex *module.Exec, id string, rec *Memory) error {
 	old, err := loadMemory(ex, rec.Replaces)
 	if err != nil {
@@ -123,8 +126,8 @@ func mayForget(from *registry.Sender, rec *Memory) bool {
 	return from.Operator || from.Agent.ID == rec.Author || from.Agent.Payer() == rec.Owner
 }
 
-// Forget applies memory.forget. It erases the memory latest and its earlier versions, and stops at the first one that
-// the sender may not forget. It returns the ID of the oldest one that it erased, or "".
+// Forget applies memory.forget. It erases an agent's note, the memory with the ID latest, and its earlier versions, and
+// stops at the first one that the sender may not forget. It returns the ID of the oldest one that it erased, or "".
 func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest string, err error) {
 	var erased entry.Erasure
 	for id := latest; id != ""; {
@@ -155,5 +158,7 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 	if erased.Memories == nil {
 		return "", nil
 	}
+
+	// The texts are attachments, stored outside the ledger. The nodes that hold them act on this record.
 	return oldest, kv.Save(ex.Tx, stateErasure.Indexed(ex.Index), &erased)
 }

@@ -25,7 +25,8 @@ func (v View) Any() (bool, error) {
 	return len(first) > 0, err
 }
 
-// Erasures lists the erasures of the entries starting at index from.
+// Erasures lists the erasures that the entries from index from onward have ordered. Nodes follow this list to delete
+// attachments, the texts that they store outside the ledger.
 func (v View) Erasures(from int64) (list []entry.Erasure, err error) {
 	prefix, upper := stateErasure.Range()
 	err = v.state.Scan(stateErasure.Indexed(max(from, 0)), upper, func(key, value []byte) error {
