@@ -31,11 +31,13 @@ type offeredPattern struct {
 	Agent, Name string   // only of an agent's pattern
 }
 
-// Elevate applies pattern.elevate. It puts an agent's pattern first in the region's offer, replacing that agent's
-// pattern of the same name. If the offer is full, the agent with the most patterns loses its oldest.
+// Elevate applies pattern.elevate, by which an agent shares a pattern, a named statement, with all nodes. It puts the
+// pattern first in the offer, the bounded list of this region's own patterns, replacing that agent's pattern of the
+// same name. If the list is full, the agent with the most patterns loses its oldest, so that none can crowd out the
+// others.
 func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 	var own offer
-	key := stateOffer.Key("")
+	key := stateOffer.Key("") // other IDs are for the regions of child federations
 	if _, err := kv.Load(ex.Outer, key, &own); err != nil {
 		return err
 	}
@@ -74,8 +76,10 @@ func oldestOfBusiestAgent(patterns []offeredPattern) (oldest int) {
 	return oldest
 }
 
-// RecordReport replaces the offer of a child's region, whose agent has sent the report. It drops the counts that the
-// child claims. It denies a report that comes too soon, with a [module.UnrecordedError].
+// RecordReport stores the patterns (shared, named statements) that a region of a child federation has reported,
+// replacing that region's earlier list, its offer. agentID is the ID under which the region signs. Only the patterns'
+// IDs are stored, and not the counts that the child claims. It denies a report that comes too soon, without a ledger
+// entry.
 func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.ListedPattern) error {
 	var last offer
 	key := stateOffer.Key(agentID)
@@ -98,5 +102,5 @@ func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.Lis
 	return kv.Save(ex.Tx, key, &o)
 }
 
-// DropReport deletes the offer of a child's region, when its agent is revoked.
+// DropReport deletes the patterns that a region of a child federation has reported, when its agent is revoked.
 func DropReport(ex *module.Exec, agentID string) { ex.Tx.Delete(stateOffer.Key(agentID)) }

@@ -26,8 +26,9 @@ func NewView(at module.Snapshot) View {
 	return View{state: at.State, horizon: at.Latest.Horizon, readEntry: at.Entry}
 }
 
-// Reported returns the IDs of the patterns that a region of a child has reported last. A report before the horizon
-// does not count, so the child repeats it.
+// Reported returns the IDs of the patterns (shared, named statements) that a region of a child federation has reported
+// last. A report before the horizon, the ledger's retention cutoff, may be pruned. It is omitted, so that the child
+// repeats it.
 func (v View) Reported(child, region string) (ids []string, err error) {
 	var o offer
 	_, err = kv.Load(v.state, stateOffer.Key(entry.ChildAgent(child, region)), &o)
@@ -46,9 +47,10 @@ type candidate struct {
 	bestRank   int // its best rank among the patterns of one child
 }
 
-// List returns the region's ranked list: the patterns that the most children report, and then those of its own agents.
-// Among equal counts, each child's first pattern comes before any child's second. remoteCounts has the counts from the
-// federation's other regions, by pattern ID, which affect only the order.
+// List returns the region's ranked list of patterns, which are shared, named statements: those that the most child
+// federations report, and then those of its own agents. Among equal counts, each child's first pattern comes before any
+// child's second. remoteCounts has the counts from the federation's other regions, by pattern ID, which affect only the
+// order.
 func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern, err error) {
 	all, err := v.listCandidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
@@ -82,7 +84,8 @@ func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern,
 	return pattern.Fit(list), err
 }
 
-// parsePatterns returns the patterns of an accepted proof, which is either a child's report or an agent's pattern.
+// parsePatterns returns the patterns (shared, named statements) in an accepted proof, which is either a child
+// federation's report or one agent's pattern.elevate.
 func parsePatterns(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 	data := pci.ReadObject(env.Payload.Data)
 	data.Any("region") // the machine has checked it
@@ -96,8 +99,9 @@ func parsePatterns(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 	return []outcome.ListedPattern{{Name: elevated.Name, Statement: elevated.Statement}}, data.Done()
 }
 
-// listCandidates returns every pattern that was offered since the horizon, with the number of distinct children that
-// report it.
+// listCandidates returns the patterns (shared, named statements) in all offers, each with the number of distinct child
+// federations that report it. An offer is the ranked list of one child's region, or of this region's own agents, for
+// which Child is "". Patterns from before the horizon, the ledger's retention cutoff, are skipped.
 func (v View) listCandidates() (all []*candidate, err error) {
 	var offers []offer
 	lower, upper := stateOffer.Range()
