@@ -16,7 +16,8 @@ import (
 // enough, except for operators' logins and tokens, and for changes that relax a rule (trust.go). join.go implements the
 // actions of invitees and holders.
 
-// expiresAfter returns [grant.Grant.ExpiresMillis] for a duration from now. A duration of 0 never ends.
+// expiresAfter returns the expiry for a duration from now, by the leader's clock. A duration of 0 yields 0, which means
+// never.
 func expiresAfter(ex *module.Exec, millis int64) int64 {
 	if millis == 0 {
 		return 0
@@ -24,7 +25,9 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 	return ex.Now.Clock + millis
 }
 
-// applyInvite applies access.invite, which records the public key of a new invitation.
+// applyInvite applies access.invite, by which an operator offers a role to whoever has an invitation's private key. It
+// stores the public key as a grant, the registry's record of access. It requires a quorum of operators if the invitees
+// could be exempt from a rule.
 func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite) error {
 	invitation := &grant.Grant{
 		Name:          invite.Name,
@@ -36,10 +39,10 @@ func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite
 		Teams:         invite.Teams,
 		IssuedBy:      by.issuer(ex),
 		ExpiresMillis: expiresAfter(ex, invite.ValidMillis),
-		ExpiresLog:    ex.Now.Log + invite.ValidMillis,
+		ExpiresLog:    ex.Now.Log + invite.ValidMillis, // monotonic, so setting the clock back does not help
 		Reusable:      invite.Reusable,
 		Max:           invite.Max,
-		HoldMillis:    invite.HoldMillis,
+		HoldMillis:    invite.HoldMillis, // how long an invitee keeps its role
 	}
 
 	if err := by.checkQuorumIfRelaxing(ex, invitationRelaxesRule(ex, invitation)); err != nil {
@@ -48,7 +51,8 @@ func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite
 	return r.issueGrant(ex, invitation)
 }
 
-// issueGrant stores a new grant from an operator. It denies a key or a name that is in use. A retry changes nothing.
+// issueGrant stores a new grant from an operator: an invitation, a key or a token with a role. It denies a key or a
+// name that is in use. A retry changes nothing.
 func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	existing, found, err := loadGrant(ex.Tx, g.Key)
 	if err != nil {
@@ -61,11 +65,15 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.CheckKeyUnused(ex, g.Key); err != nil {
 		return err
 	}
+
+	// A read replica must not pass for a voter.
 	if g.Role == grant.ReadReplica {
 		if err := checkNotVoterName(ex, g.Name); err != nil {
 			return err
 		}
 	}
+
+	// A reusable invitation may take over the name of an older one, which stays valid during a rollout.
 	if g.Reusable {
 		if err := r.rotateInvitation(ex, g); err != nil {
 			return err
@@ -74,7 +82,8 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	return r.addGrant(ex, g)
 }
 
-// denyUnlessActive denies a grant that is not active at nowMillis, with the reason why.
+// denyUnlessActive returns a denial with the reason unless a grant (an invitation, key or token) is active at
+// nowMillis.
 func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	if reason := g.DenialReason(nowMillis); reason != "" {
 		return module.Deny(pci.RejectRoleViolation, reason)
@@ -82,7 +91,8 @@ func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	return nil
 }
 
-// resolveGrantRef returns the grant that an operator references. It denies the proof unless both key and name match.
+// resolveGrantRef returns the grant (an invitation, key or token) that an operator's action references. It denies the
+// proof unless both key and name match.
 func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	g, found, err := loadGrant(ex.Tx, ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
@@ -91,9 +101,9 @@ func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	return g, err
 }
 
-// checkChangeLimit denies an action that has already made [grant.ChangesMax] changes since the registry was at
-// startVersion. Call it before each item. Limiting the number of items would not bound the work, because one item can
-// revoke an invitation with all its holders and their agents.
+// checkChangeLimit denies a batch action that has already changed [grant.ChangesMax] grants (access records) since the
+// registry was at startVersion. Each change increments the version. Call it before each item. Limiting the number of
+// items would not bound the work, because one item can revoke an invitation with everyone who joined with it.
 func (r *Registry) checkChangeLimit(startVersion int64) error {
 	if r.summary.Version-startVersion >= grant.ChangesMax {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonChanges)
@@ -101,8 +111,9 @@ func (r *Registry) checkChangeLimit(startVersion int64) error {
 	return nil
 }
 
-// grantAccess applies access.grant, which adds keys and tokens, and accepts pending grants. It requires a quorum of
-// operators if one of the grants is an operator's, or relaxes a rule.
+// grantAccess applies access.grant, which gives roles to keys and tokens, and accepts invitees whose grants (access
+// records) are pending. It requires a quorum of operators if one of them has the operator role, or is an approver who
+// could approve what a rule reserves for an owner or a team.
 func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) error {
 	version := r.summary.Version
 	forOperator := false
@@ -142,8 +153,8 @@ func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) 
 	return by.checkQuorumIfRelaxing(ex, relaxesRule)
 }
 
-// issueBatchItem issues the key or token in one item of access.grant. Its issuer is the item's operator, or else the
-// sender.
+// issueBatchItem gives a role to the key or token in one item of access.grant. It is attributed to the item's operator,
+// who must have signed the proof too, or else to the sender.
 func (r *Registry) issueBatchItem(
 	ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key,
 ) error {
@@ -152,8 +163,8 @@ func (r *Registry) issueBatchItem(
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 
-	// A login is revoked with its operator. The holder of a stolen key must not be able to keep one by attributing it
-	// to an operator who stays.
+	// An operator's login, the key with which it connects, is revoked with that operator. The holder of a stolen
+	// operator key must not be able to keep a login by attributing it to an operator who stays.
 	if operator != sender && !slices.Contains(cosigners, operator) {
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
@@ -170,9 +181,10 @@ func (r *Registry) issueBatchItem(
 	})
 }
 
-// acceptGrant accepts a pending grant. An approver, or another login of a current operator, becomes active. A future
-// voter may only follow as a read replica until region.voter adds it. It denies new operators and regions, which only a
-// federation document can admit.
+// acceptGrant accepts an invitee whose grant, its access record, is pending. An approver becomes active, and so does
+// another login (connection key) of a current operator. A future voter may only follow as a read replica until
+// region.voter adds it. It denies new operators and regions, which only a federation document can admit. A grant that
+// is already active is left as it is.
 func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer) error {
 	if g.StateAt(ex.Now.Clock) != grant.Pending {
 		return denyUnlessActive(g, ex.Now.Clock)
@@ -192,12 +204,13 @@ func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer)
 	}
 }
 
-// acceptApprover activates an approver's grant, and registers the key that signs its approvals as an agent that is
-// bound to the grant.
+// acceptApprover activates an approver's pending grant, its access record. It registers the key that signs the
+// approvals as an agent that is revoked with the grant.
 func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	key := g.Key
 	if g.IsLogin() {
-		// No grant has reserved this key, so it may belong to someone else by now.
+		// The grant's own key is a login, which only connects, and a second key signs. No grant has reserved that one,
+		// so it may belong to someone else by now.
 		key = g.Keys[grant.ApproverKey]
 		if err := r.CheckKeyUnused(ex, key); err != nil {
 			return err
@@ -216,9 +229,11 @@ func isActiveAs(g *grant.Grant, role grant.Role) bool {
 	return g.Kind != grant.KindInvitation && g.Role == role && g.State == grant.Active
 }
 
-// finalizeGrant activates the grant of a voter, an operator or a region, and detaches it from its invitation. A quorum
-// of operators has agreed to it, so a single operator must not be able to end it by revoking the invitation.
+// finalizeGrant makes the grant (access record) of a voter, an operator or a region active and permanent, and detaches
+// it from its parent, the invitation that it joined with. A quorum of operators has agreed to it, so a single operator
+// must not be able to end it by revoking the invitation.
 func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
+	// Remove it from its parent's index first, while g.Parent is still set.
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
 	}
@@ -229,15 +244,16 @@ func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	g.Leased = false
 	g.ExpiresMillis = 0
 	if g.Role == grant.Operator {
-		// The operator's own key has consented to this login, so it is not revoked with the operators who admitted it.
+		// This is the login with which an operator connects. That operator's own key has consented to it, so it is
+		// revoked with that operator, and not with those who admitted it.
 		g.IssuedBy = grant.Issuer{Operator: g.Keys[grant.OperatorKey], Entry: ex.Index, Personal: true}
 		g.AcceptedBy = nil
 	}
 	return r.putGrant(ex, g)
 }
 
-// revokeAccess applies access.revoke. It denies the grants of active voters and regions, which end only when they are
-// removed.
+// revokeAccess applies access.revoke, which revokes grants: invitations, keys and tokens. It denies those of active
+// voters and regions, which end only when these are removed.
 func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) error {
 	version := r.summary.Version
 	locksOutOperator := false
@@ -270,8 +286,9 @@ func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) e
 	return nil
 }
 
-// finalizeVoterGrant denies a new voter's key if it has another role or was revoked. If the key has a node's grant, it
-// makes that an active voter's grant.
+// finalizeVoterGrant checks the key of a node that is being added as a voter, and denies it if it has another role or
+// was revoked. If the node already has a grant (access record) as a read replica or a future voter, that becomes a
+// permanent voter's grant. A voter does not need to have one.
 func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by grant.Issuer) error {
 	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err
@@ -293,9 +310,10 @@ func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by g
 	return r.finalizeGrant(ex, g)
 }
 
-// closeInvitations closes all invitations with a use count after a recovery, because a lost entry may have used any of
-// them. It stores only the entry's index, which [loadGrant] applies. Existing holders keep their access. Reusable
-// invitations stay open too, like tokens: operators review them before region.reopen.
+// closeInvitations closes all invitations with a use count after the region was recovered from an older disk, because a
+// lost entry may have used any of them. It stores only the current entry's index, and [loadGrant] treats earlier
+// invitations as closed. Those who have joined keep their access. Reusable invitations stay open too, like tokens:
+// operators review them before region.reopen.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
 	r.summary.Version++
 	return kv.Save(ex.Tx, stateInvitationsClosed.Key(""), ex.Index)

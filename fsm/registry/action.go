@@ -43,6 +43,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 	}
 
 	switch name {
+	// These actions may need a quorum of operators, so they can carry further operators' signatures.
 	case action.AgentRegister, action.AgentTeams, action.AccessInvite, action.AccessGrant, action.AccessRevoke:
 		a.cosigned = federation.ReadCosigners(data)
 	}
@@ -67,6 +68,7 @@ func (r *Registry) Apply(ex *module.Exec, env *pci.Envelope, from *Sender, act *
 	case action.AccessRevoke:
 		return r.revokeAccess(ex, by, act.access.Revoke)
 	case action.AccessJoin:
+		// From here on, the signer is not an operator, and from.Grant is the record of its invitation or key.
 		return r.applyJoin(ex, from.Grant, &act.access.Join)
 	case action.AccessRegister:
 		return r.registerForWorkstation(ex, from.Grant, &act.access.Register)
@@ -108,7 +110,9 @@ func (a *Action) readRegister(data *pci.Object) {
 	a.register.PublicKey = key
 	a.register.Teams = effect.ReadTeams(data)
 	a.register.Approver = data.Has("approver") && data.Bool("approver")
-	a.register.Attended = data.Has("attended") && data.Bool("attended")
+	a.register.Attended = data.Has("attended") && data.Bool("attended") // runs on a person's machine
+
+	// The types are for personal (PAT) and system (SAT) agents.
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
 		data.Failf("data.agent_type must be PAT or SAT")
 	}
@@ -136,8 +140,8 @@ func (a *Action) readAccess(data *pci.Object) {
 	}
 }
 
-// CheckLedger denies an access.* action that was signed for another ledger. Anyone can replay one, so the denial must
-// create no entry.
+// CheckLedger denies an access.* action that was signed for another ledger, such as another region's, or this one's
+// before a recovery. Anyone can replay one, so the denial must create no entry.
 func (a *Action) CheckLedger(doc *federation.Document, region string) error {
 	if a.access != nil && a.access.Ledger != grant.Ledger(doc, region) {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLedger)

@@ -48,8 +48,8 @@ type Admitted struct {
 	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
 }
 
-// ActiveAt reports whether an agent has its rights at a time, in Unix milliseconds: it is not revoked, and the grant
-// that admitted it has not ended.
+// ActiveAt reports whether an agent has its rights at a time, in Unix milliseconds: it is not revoked, and the access
+// that it got by an invitation or a login, if any, has not expired.
 func (a *Agent) ActiveAt(nowMillis int64) bool {
 	ended := a.Admitted != nil && a.Admitted.ExpiresMillis != 0 && nowMillis >= a.Admitted.ExpiresMillis
 	return a.RevokedMillis == 0 && !ended
@@ -66,12 +66,12 @@ func (a *Agent) DecidesWith(key [32]byte, nowMillis int64) bool {
 	return a.Approver && a.PublicKey == key && a.ActiveAt(nowMillis)
 }
 
-// Who returns what the rules know about the agent.
+// Who returns the identity by which rules select the agent.
 func (a *Agent) Who() effect.Who {
 	who := effect.Who{Agent: a.ID, Name: a.Name, Owner: a.Owner, Teams: a.Teams, Unattended: !a.Attended}
 	if a.SelfRegistered {
-		who.Owner = "" // the agent chose that name itself
-		who.Unattended = false
+		who.Owner = ""         // the agent chose that name itself
+		who.Unattended = false // nobody has declared whether it runs on a person's machine
 	}
 	return who
 }
@@ -80,7 +80,8 @@ func (a *Agent) Who() effect.Who {
 // limit. No other owner's name contains a colon.
 const SharedOwner = ":self-registered"
 
-// Payer returns the owner whose sums include what the agent spends.
+// Payer returns the owner that the agent's spending and limits are charged to. All self-registered agents share one, or
+// each new key would get a new limit.
 func (a *Agent) Payer() string {
 	if a.SelfRegistered {
 		return SharedOwner
@@ -88,8 +89,9 @@ func (a *Agent) Payer() string {
 	return a.Owner
 }
 
-// Account returns the key under which the agent and its instances share limits, reputation and approvals. Each
-// container has its own key and ID, so otherwise a restart would reset its limits.
+// Account returns the key under which the agent and its instances, the running copies that joined under one name, share
+// limits, reputation and approvals. Each container has its own key and ID, so otherwise a restart would reset its
+// limits.
 func (a *Agent) Account() string { return a.Payer() + "\x00" + cmp.Or(a.Name, a.ID) }
 
 // SharesCallsWith reports whether other is the agent itself or one of its instances.
@@ -104,8 +106,9 @@ func (a *Agent) MayUseScope(scope string) bool {
 	return !isTeam || slices.Contains(a.Teams, team)
 }
 
-// isInvitationHolder reports whether the agent's own key joined with an invitation. It is false for the additional
-// agents of a workstation, and for the agent of an operator's login.
+// isInvitationHolder reports whether the agent's own key joined with an invitation. It is false for the agents that a
+// workstation has added, whose Holder is the workstation's key, and for an operator's login that also signs as an
+// agent, whose Invitation is its own key.
 func (a *Agent) isInvitationHolder() bool {
 	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
 }
@@ -113,7 +116,8 @@ func (a *Agent) isInvitationHolder() bool {
 // AccountName returns the part of an [Agent.Account] that users see: an agent's ID, or the name of its instances.
 func AccountName(account string) string { return account[strings.LastIndexByte(account, 0)+1:] }
 
-// LoadAgent reads an agent without the cache. It returns the zero agent if there is none.
+// LoadAgent reads an agent without the cache. It returns the zero agent if there is none. Removing an operator does not
+// rewrite the agents that it admitted, so that is applied here.
 func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err error) {
 	found, err = kv.Load(state, stateAgent.Key(id), &agent)
 	if err == nil && found {
@@ -122,8 +126,9 @@ func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err erro
 	return agent, found, err
 }
 
-// applyOperatorRemovals updates a freshly decoded agent for operators that have been removed since it was stored. The
-// agent passes to their successors, or is marked as revoked. See [resolveIssuers].
+// applyOperatorRemovals updates a freshly decoded agent for the removal of any operator who admitted it or set its
+// teams. The agent passes to that operator's successor, or is marked as revoked. A removal writes only one record
+// instead of visiting each agent, so every read must apply it; see [resolveIssuers].
 func (a *Agent) applyOperatorRemovals(state store.Getter) error {
 	if a.RevokedMillis != 0 {
 		return nil
@@ -136,7 +141,8 @@ func (a *Agent) applyOperatorRemovals(state store.Getter) error {
 	return err
 }
 
-// bindToGrant ties the agent to g, so that it is revoked along with that grant or with the operators who issued it.
+// bindToGrant ties the agent to g, the record that gives it access, so that it is revoked along with that grant or with
+// the operators who issued it. The operators are copied, so that evaluating a proof reads no grant.
 func (a *Agent) bindToGrant(g *grant.Grant) {
 	a.Grant = g.Key
 	a.IssuedBy = g.IssuedBy
@@ -144,7 +150,8 @@ func (a *Agent) bindToGrant(g *grant.Grant) {
 	a.TeamsBy = g.TeamsBy
 }
 
-// Agent returns an agent as it was before the current proof, or the zero agent if there is none.
+// Agent returns an agent as it was before the current proof, or the zero agent if there is none. It reads a cache, and
+// then [module.Exec.Outer], which does not have that proof's changes.
 func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err error) {
 	if cached := r.agents[id]; cached != nil && cached.cacheVersion == r.cacheVersion {
 		return cached.agent, true, nil
@@ -155,6 +162,8 @@ func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err e
 	if err != nil || !found {
 		return Agent{}, false, err
 	}
+
+	// Removing an operator does not rewrite the agents that it admitted, so apply that here.
 	if r.summary.HasFormerOperators {
 		if err := loaded.agent.applyOperatorRemovals(ex.Outer); err != nil {
 			return Agent{}, false, err
@@ -164,7 +173,7 @@ func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err e
 	if len(r.agents) >= cachedAgentsMax {
 		clear(r.agents)
 	}
-	r.agents[loaded.agent.ID] = loaded // id would keep its whole envelope in memory
+	r.agents[loaded.agent.ID] = loaded // not id, a substring that would keep the whole proof in memory
 	return loaded.agent, true, nil
 }
 
@@ -177,8 +186,9 @@ func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 	return agent, err
 }
 
-// applyRegister applies agent.register, which registers a new agent, or gives a self-registered one an owner and a
-// grant.
+// applyRegister applies agent.register, by which an operator registers a new agent, or gives a self-registered one an
+// owner. Either gets a grant, the record of who gave its key access. It requires a quorum of operators if that relaxes
+// a rule, for example by exempting the agent.
 func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error {
 	existing, _, err := LoadAgent(ex.Tx, agent.ID)
 	if err != nil {
@@ -188,6 +198,7 @@ func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error
 	upgradesSelfRegistered := existing.SelfRegistered && existing.RevokedMillis == 0 &&
 		existing.PublicKey == agent.PublicKey
 	if !upgradesSelfRegistered {
+		// Any earlier agent with this ID is another one, so all teams count as newly joined.
 		existing.Teams = nil
 	}
 	if err := by.checkQuorumIfRelaxing(ex, agentRelaxesRule(ex, &agent, existing.Teams)); err != nil {
@@ -209,7 +220,7 @@ func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error
 	return r.addGrant(ex, own)
 }
 
-// newAgentGrant returns a new grant for the key of an agent or an approver.
+// newAgentGrant returns a new grant, the record of which operator gave a key its role, for an agent or an approver.
 func newAgentGrant(agent *Agent, issuer grant.Issuer) *grant.Grant {
 	own := &grant.Grant{
 		Name:     agent.ID,
@@ -227,8 +238,9 @@ func newAgentGrant(agent *Agent, issuer grant.Issuer) *grant.Grant {
 	return own
 }
 
-// registerAgent stores a new agent together with own, its grant. If the agent's key is the issuing operator's login,
-// the agent is bound to that login instead. It denies an ID or a key that is in use.
+// registerAgent stores a new agent together with own, the grant that gives its key access. If that key is already the
+// issuing operator's login, with which it connects, the agent is bound to the login's grant instead. It denies an ID or
+// a key that is in use.
 func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent) error {
 	if err := r.claimID(ex, &agent); err != nil {
 		return err
@@ -261,7 +273,7 @@ func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent)
 }
 
 // claimID denies a new agent's ID if it is in use, or belonged to another owner's agent. If it belonged to a revoked
-// agent, it deletes that agent's requests and approvals.
+// agent, it deletes that agent's approval requests and approvals.
 func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 	existing, found, err := LoadAgent(ex.Tx, agent.ID)
 	switch {
@@ -271,16 +283,19 @@ func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
 	case existing.Owner != agent.Owner:
 		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
-	// Other instances may still use the account, so its approvals stay.
+	// An instance is one of several running copies that share an account. The others may still use it, so its approvals
+	// stay.
 	case existing.IsInstance():
 		return nil
 	}
 
-	// An agent that was revoked with its operator has left its approvals behind. The next one must not inherit them.
+	// Removing an operator revokes its agents without visiting them, so their approvals may remain. The next agent must
+	// not inherit them.
 	return r.onAccountEnd(ex, existing.Account())
 }
 
-// addAgent stores a new agent, and binds it to the grant g. The caller must have checked its ID and key.
+// addAgent stores a new agent, and binds it to g, the grant (access record) with which it is revoked. The caller must
+// have checked its ID and key.
 func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	agent.RegisteredMillis = ex.Now.Log
 	agent.RegisteredEntry = ex.Index
@@ -293,7 +308,8 @@ func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error 
 	return r.putGrant(ex, g)
 }
 
-// SelfRegister registers the agent of a sender that is [Sender.SelfRegistering].
+// SelfRegister registers an unknown agent with its first proof, in a region with open registration. from must be
+// [Sender.SelfRegistering].
 func (r *Registry) SelfRegister(ex *module.Exec, from *Sender) error {
 	agent := from.Agent
 	agent.RegisteredMillis = ex.Now.Log
@@ -307,15 +323,15 @@ func (r *Registry) putAgent(ex *module.Exec, agent *Agent) error {
 	return r.PutUnreserved(ex, agent)
 }
 
-// PutUnreserved stores an agent without checking or reserving its key. That is for the agents of a child federation,
-// whose document can list any key.
+// PutUnreserved stores an agent without checking or reserving its key, and invalidates the agent cache. A child
+// federation's agents are stored this way, because the child can list any key without proving that it owns it.
 func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
 	r.cacheVersion++
 	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
 }
 
-// applyRevoke applies agent.revoke. It also revokes the agent's grant, which would otherwise still let the key connect
-// and register other agents.
+// applyRevoke applies agent.revoke. It also revokes the agent's grant, its key's access record, which would otherwise
+// still let the key connect and register other agents.
 func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
 	agent, _, err := r.Agent(ex, id)
 	if err != nil {
@@ -325,7 +341,7 @@ func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
 		return err
 	}
 
-	// An operator's login stays, because one operator alone must not lock another out.
+	// If the agent's key is an operator's login, the grant stays, because one operator alone must not lock another out.
 	held, found, err := loadGrant(ex.Tx, agent.Grant)
 	if err != nil || !found || held.Role == grant.Operator {
 		return err
@@ -349,11 +365,12 @@ func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
 	r.summary.Revocations++
 	agent.RevokedMillis = ex.Now.Log
 
-	// Instances share their requests and approvals, so these stay until the invitation is revoked.
+	// Delete the agent's approval requests and approvals, unless it is an instance, one of several running copies that
+	// share them. They then stay until the instances' invitation is revoked.
 	if !agent.IsInstance() {
 		if err := r.onAccountEnd(ex, agent.Account()); err != nil {
 			return err
 		}
 	}
-	return r.PutUnreserved(ex, &agent)
+	return r.PutUnreserved(ex, &agent) // a reservation of its key stays as it is
 }

@@ -15,18 +15,19 @@ import (
 
 // This file applies a new federation document to the grants. The work depends only on the size of the document.
 
-// Adopt updates the grants for the federation document that has just become active: it activates those of new operators
-// and regions, and handles those of removed ones. before is the previous document. chosen specifies what happens to the
-// grants of each removed operator.
+// Adopt updates the grants (access records) for the federation document that has just become active: it activates those
+// of new operators and regions, and handles those of removed ones. before is the previous document. chosen says for
+// each removed operator whether the grants that it issued pass to a successor or are revoked.
 func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []entry.Removal) error {
-	// New operators come first, so that a login is not revoked with its inviter if the same document removes that one.
+	// New operators come first, so that the login of one is not revoked if the same document removes the operator who
+	// invited it.
 	if err := errors.Join(r.acceptOperators(ex, before), r.acceptRegions(ex), r.removeRegions(ex, before)); err != nil {
 		return err
 	}
 
 	for _, operator := range before.RemovedOperators(ex.Doc, ex.Region.Name) {
-		// A region cannot reject what a quorum has decided, although its ledger may lack an approval after a recovery.
-		// Nobody has reviewed the grants then, so they are revoked.
+		// The default is to revoke. The choice is missing if a quorum of regions adopted the document without an
+		// approval in this ledger, for example after a recovery. Nobody has reviewed the grants then.
 		removal := entry.Removal{Operator: operator}
 		if i := slices.IndexFunc(chosen, func(c entry.Removal) bool { return c.Operator == operator }); i >= 0 {
 			removal = chosen[i]
@@ -39,8 +40,9 @@ func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []
 	return nil
 }
 
-// indexPendingGrant indexes the pending grant of a new operator or region by its operator key or log key, so that a
-// document that lists this key can activate it. It ignores other grants.
+// indexPendingGrant indexes the pending grant (access record) of an invited operator or region by its operator key, or
+// by the log key that signs its checkpoints. A federation document that lists this key can then find and activate it.
+// It ignores other grants.
 func indexPendingGrant(ex *module.Exec, g *grant.Grant) error {
 	key, waits := g.Keys[grant.LogKey]
 	if !waits {
@@ -52,7 +54,8 @@ func indexPendingGrant(ex *module.Exec, g *grant.Grant) error {
 	return kv.Save(ex.Tx, statePendingGrant.Key(string(key[:])), g.Key)
 }
 
-// findPendingGrant returns the pending grant that [indexPendingGrant] indexed under a key.
+// findPendingGrant returns the grant (access record) of the invited operator or region that is waiting for a federation
+// document to list a key; see [indexPendingGrant]. found is false unless it is still pending.
 func findPendingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
 	var grantedKey federation.Key
 	found, err = kv.Load(ex.Tx, statePendingGrant.Key(string(listed[:])), &grantedKey)
@@ -64,7 +67,9 @@ func findPendingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, f
 	return g, g.State == grant.Pending, err
 }
 
-// acceptOperators activates the pending logins of the operators that the active document has added.
+// acceptOperators activates the pending logins of the operators that the active federation document has added since
+// before. A login is the key with which an operator connects, and is separate from the operator key that the document
+// lists.
 func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document) error {
 	previous, _ := before.Region(ex.Region.Name)
 	for _, operator := range ex.Region.Operators {
@@ -86,8 +91,8 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 	return nil
 }
 
-// acceptRegions activates the pending grant of each region that the active document lists with the same name and log
-// key.
+// acceptRegions activates the pending grant, the record of a request to join, of each region that the active federation
+// document lists with the requested name (Label) and log key.
 func (r *Registry) acceptRegions(ex *module.Exec) error {
 	for i := range ex.Doc.Regions {
 		region := &ex.Doc.Regions[i]
@@ -113,7 +118,8 @@ func (r *Registry) acceptRegions(ex *module.Exec) error {
 	return nil
 }
 
-// removeRegions revokes the grants of the regions that are in before, but not in the active document.
+// removeRegions revokes the grants (access records) of the regions that are in the federation document before, but not
+// in the active one.
 func (r *Registry) removeRegions(ex *module.Exec, before *federation.Document) error {
 	for _, name := range before.RegionNames() {
 		if _, stays := ex.Doc.Region(name); stays {
@@ -126,7 +132,8 @@ func (r *Registry) removeRegions(ex *module.Exec, before *federation.Document) e
 	return nil
 }
 
-// revokeRegion revokes the grant of a region, if it has one.
+// revokeRegion revokes the grant, or access record, of a region, if it has one. Only a region that joined by invitation
+// does.
 func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	var key federation.Key
 	found, err := kv.Load(ex.Tx, stateRegionGrant.Key(name), &key)
@@ -138,7 +145,8 @@ func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	return r.revokeGrantOf(ex, key)
 }
 
-// addInitialLogins creates a grant for each operator login in the ledger's first document.
+// addInitialLogins creates a grant (access record) for each login, a key with which an operator connects, in the
+// ledger's first federation document.
 func (r *Registry) addInitialLogins(ex *module.Exec) error {
 	for _, login := range ex.Region.Logins {
 		if !ex.Region.IsOperator(login.Operator) {

@@ -30,15 +30,16 @@ func openGrantsPrefix(parent federation.Key) kv.Prefix {
 
 func openGrantKey(g *grant.Grant) []byte { return openGrantsPrefix(g.Parent).Key(string(g.Key[:])) }
 
-// isOpen reports whether a grant belongs in the index of open grants: it is not revoked, and is not a single-use
-// invitation that has been used, and so replaced by its holder.
+// isOpen reports whether a grant (an invitation, key or token) belongs in the index of open grants: it is not revoked,
+// and is not a single-use invitation that has been used, and so replaced by the key that joined with it.
 func isOpen(g *grant.Grant) bool {
 	usedUp := g.IsSingleUse() && g.Uses > 0
 	return g.State != grant.Revoked && !usedUp
 }
 
-// loadGrant reads a grant, and applies the operator removals and recoveries since it was stored, which may revoke or
-// close it (decision 0041). It returns the zero grant if there is none.
+// loadGrant reads the grant, or access record, of an invitation, key or token. It returns the zero grant if there is
+// none. Removing an operator or recovering the region does not rewrite grants, so it applies those events here, which
+// may revoke or close the grant (decision 0041).
 func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
 	found, err = kv.Load(state, grantKey(key), g)
@@ -46,6 +47,7 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 		return g, found, err
 	}
 
+	// former is set if an operator who issued or changed the grant was removed without passing it on.
 	former, err := resolveIssuers(state, &g.IssuedBy, g.AcceptedBy, g.TeamsBy)
 	switch {
 	case err != nil:
@@ -60,8 +62,8 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 	return g, true, err
 }
 
-// closeIfRecovered marks an invitation as closed, in memory, if it was issued before the latest recovery. See
-// [Registry.closeInvitations].
+// closeIfRecovered marks an invitation as closed, in memory, if it was issued before the region's latest recovery,
+// because an entry that was lost may have used it. See [Registry.closeInvitations].
 func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 	var closedBefore int64
 	_, err := kv.Load(state, stateInvitationsClosed.Key(""), &closedBefore)
@@ -71,7 +73,8 @@ func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 	return err
 }
 
-// loadIndexedGrant is [loadGrant] for a key from an index, whose grant must exist.
+// loadIndexedGrant reads the grant (access record) of a key that came from an index. Unlike [loadGrant], it treats a
+// missing one as corruption.
 func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
 	g, found, err := loadGrant(state, key)
 	if err == nil && !found {
@@ -80,7 +83,8 @@ func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, err
 	return g, err
 }
 
-// loadGrantByName is [loadGrant] for the latest grant with a name, but returns nil if the name is unknown.
+// loadGrantByName reads the latest grant (an invitation, key or token) with a name. It returns nil if the name is
+// unknown.
 func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found bool, err error) {
 	var key federation.Key
 	found, err = kv.Load(state, stateGrantName.Key(name), &key)
@@ -90,8 +94,9 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// listOpenGrants returns the keys of the open grants under a parent, split by whether they have expired at nowMillis.
-// Each list is sorted by expiry.
+// listOpenGrants returns the keys of the unrevoked grants (access records) under a parent, which is the invitation or
+// workstation that admitted them. They are split by whether they have expired at nowMillis, and each list is sorted by
+// expiry.
 func listOpenGrants(
 	state store.Reader, parent federation.Key, nowMillis int64,
 ) (live, ended []federation.Key, err error) {
@@ -108,6 +113,7 @@ func listOpenGrants(
 			return fmt.Errorf("%w: malformed open grant record %q", kv.ErrDiverged, key)
 		}
 
+		// An index key ends with the grant's key, and its value is the expiry, or 0 for never.
 		copy(open.key[:], key[len(key)-len(open.key):])
 		records = append(records, open)
 		return nil
@@ -124,8 +130,8 @@ func listOpenGrants(
 	return live, ended, err
 }
 
-// forEachGrant calls visit for the grant of each key. It reads each grant just before the call, so visit may change the
-// others.
+// forEachGrant calls visit for the grant (access record) of each key. It reads each grant just before the call, so
+// visit may change the others.
 func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
 		g, err := loadIndexedGrant(state, key)
@@ -139,8 +145,8 @@ func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.G
 	return nil
 }
 
-// forEachChildGrant calls visit for each open grant under parent, and for the previous invitation if parent has
-// replaced one by rotation.
+// forEachChildGrant calls visit for each unrevoked grant (access record) that parent has admitted, even if it has
+// expired. If parent is an invitation that took over the name of an older one, it visits that one too.
 func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
 	// Only invitations and workstations have children. Skip the scan for others, because its cost grows with the
 	// transaction's writes even if it finds nothing.
@@ -164,20 +170,21 @@ func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.G
 	return forEachGrant(ex.Tx, children, visit)
 }
 
-// addGrant stores a new grant. The caller has checked its key.
+// addGrant stores a new grant (access record) under its name. The caller has checked its key.
 func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 	g.CreatedMillis = ex.Now.Clock
 	return r.claimName(ex, g)
 }
 
-// claimName stores a grant, and points its name to it. It denies a name that another grant still needs.
+// claimName stores a grant (an invitation, key or token), and points its name to it. It denies a name that another
+// grant still needs.
 func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	existing, found, err := loadGrantByName(ex.Tx, g.Name)
 	if err != nil {
 		return err
 	}
 
-	// The holder of a single-use invitation takes over that invitation's name.
+	// A key that joins with a single-use invitation, g.Via, takes over that invitation's name.
 	if found && existing.Key != g.Via {
 		if err := r.freeName(ex, existing); err != nil {
 			return err
@@ -187,10 +194,12 @@ func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
 }
 
-// freeName revokes a grant that has ended, so that another can take its name. It denies the proof while the grant or
-// its holders still have access, because operators need the name to revoke them.
+// freeName revokes a grant (an invitation, key or token) that has ended, so that another can take its name. It denies
+// the proof while the grant, or any key that joined with it, still has access, because operators need the name to
+// revoke them.
 func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
-	// A grant that was revoked with its operator has left its approvals behind. The next one must not inherit them.
+	// Removing an operator revokes its grants without visiting them, so their agents' approvals may remain. The next
+	// grant with this name must not inherit them.
 	if g.State == grant.Revoked {
 		return r.endAccountOf(ex, g)
 	}
@@ -201,7 +210,8 @@ func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 	return r.revokeGrant(ex, g)
 }
 
-// isInUse reports whether a grant, one of its holders, or the previous invitation that it replaced still has access.
+// isInUse reports whether a grant (an invitation, key or token) is active or pending, or one of its holders, the keys
+// that joined with it, still has access. That includes an older invitation whose name it took over.
 func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 	if state := g.StateAt(ex.Now.Clock); state == grant.Active || state == grant.Pending {
 		return true, nil
@@ -219,22 +229,24 @@ func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 	return isInUse(ex, previous)
 }
 
-// endAccountOf deletes the requests and approvals that the agents of a grant share under its name.
+// endAccountOf deletes the approval requests and approvals in the account that the agents of a grant (an invitation or
+// key) share under its name, so that a later grant with that name does not inherit them.
 func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
 	if !g.Role.HasAgents() {
 		return nil
 	}
 
-	// After a rotation, the account continues under the new invitation.
+	// A newer invitation has taken over this one's name, and the account continues under it.
 	if g.Reusable && grant.IsPreviousName(g.Name) {
 		return nil
 	}
 
-	named := Agent{Owner: g.Owner, Name: g.Name}
+	named := Agent{Owner: g.Owner, Name: g.Name} // only to compute the account's key
 	return r.onAccountEnd(ex, named.Account())
 }
 
-// putGrant stores a grant, updates the index of open grants, and propagates its expiry or revocation to its agents.
+// putGrant stores a grant (access record), and propagates its expiry or revocation to its agents. Unless it is revoked
+// or used up, it is also indexed under its parent, the invitation or workstation whose revocation ends it.
 func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
@@ -247,8 +259,8 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, grantKey(g.Key), g), r.updateAgents(ex, g))
 }
 
-// unlistGrant removes a grant from the index of open grants, and increments the registry's version. Every change of a
-// grant begins with it.
+// unlistGrant removes a grant (access record) from the index under its parent, the invitation or workstation that
+// admitted it. Every change of a grant begins with it, so it also increments the registry's version.
 func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	r.summary.Version++
 	if g.Parent == (federation.Key{}) {
@@ -262,9 +274,11 @@ func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	return err
 }
 
-// revokeGrant revokes a grant permanently, along with its agents and, recursively, all grants that it admitted.
+// revokeGrant revokes a grant (an invitation, key or token) permanently, along with its agents and, recursively, all
+// grants that it admitted.
 func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
-	// If it is revoked already, its name and its account may belong to another grant by now.
+	// The agents of an invitation share an account with their approvals, which ends now. If the grant is revoked
+	// already, its name and that account may belong to another grant.
 	if g.State != grant.Revoked {
 		g.State = grant.Revoked
 		g.RevokedMillis = ex.Now.Clock
@@ -281,7 +295,7 @@ func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	return forEachChildGrant(ex, g, func(child *grant.Grant) error { return r.revokeGrant(ex, child) })
 }
 
-// revokeGrantOf revokes the grant of a key, if it has one.
+// revokeGrantOf revokes the grant (access record) of a key, if it has one.
 func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	g, found, err := loadGrant(ex.Tx, key)
 	if err != nil || !found {
@@ -290,16 +304,18 @@ func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	return r.revokeGrant(ex, g)
 }
 
-// deleteGrant deletes the grant of a holder that has expired or is displaced, so that its key can join again. Its agent
-// stays in the registry without permissions, because sessions and memories reference it.
+// deleteGrant deletes the grant (access record) of an invitee whose lease has expired, or that makes room for another.
+// Unlike a revocation, that lets its key join again. Its agent stays in the registry without permissions, because
+// sessions and memories reference it.
 func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	ex.Tx.Delete(grantKey(g.Key))
 	ex.Tx.Delete(stateGrantName.Key(g.Name))
-	g.ExpiresMillis = EndedMillis
+	g.ExpiresMillis = EndedMillis // a time long past, which updateAgents copies to the agent
 	return errors.Join(r.unlistGrant(ex, g), r.updateAgents(ex, g))
 }
 
-// updateAgents copies a grant's revocation or expiry to its agents, so that evaluating a proof reads no grant.
+// updateAgents copies the revocation or expiry of a grant (access record) to the agents that it admitted, so that
+// evaluating a proof reads no grant. An agent that an operator registered directly has no expiry (Admitted is nil).
 func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	return forEachAgent(ex, g, func(agent *Agent) error {
 		if g.State == grant.Revoked {
@@ -314,7 +330,7 @@ func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	})
 }
 
-// forEachAgent calls visit for each agent that is bound to g and is not revoked.
+// forEachAgent calls visit for each unrevoked agent that gets its access from the grant g.
 func forEachAgent(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) error {
 	for _, id := range g.Agents {
 		agent, _, err := LoadAgent(ex.Tx, id)
@@ -322,7 +338,8 @@ func forEachAgent(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) err
 			return err
 		}
 
-		// A workstation's additional agents have their own grants, and a revoked ID may now belong to another key.
+		// g.Agents also lists the agents that a workstation has added, which have their own grants, and revoked IDs
+		// that may now belong to another key.
 		if agent.RevokedMillis != 0 || agent.Grant != g.Key {
 			continue
 		}

@@ -20,8 +20,9 @@ import (
 // Invitations and holders have no quota. Instead, their denials create no entry, an action that would change nothing is
 // denied, and each action has its own limit.
 
-// loadSigningGrant returns the invitation or the holder that signed a proof, in any state. It denies an unknown key, a
-// grant of the wrong kind for senders, and a wrong sender ID.
+// loadSigningGrant returns the grant (access record), in any state, of the key that signed an access.* proof. senders
+// says whether that must be an invitation's key, or a holder, a key that has joined. It denies an unknown key, a grant
+// of the wrong kind, and a wrong sender ID.
 func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
 	g, _, err := loadGrant(state, env.Sender.PublicKey)
 	switch {
@@ -41,8 +42,9 @@ func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Send
 // joinIntervalMillis is the log time in which an invitation's token bucket regains one join.
 const joinIntervalMillis = grant.HourMillis / grant.JoinsPerHour
 
-// checkJoin denies a join that the invitation does not allow. It changes nothing, and returns the keys of the holders
-// that the join replaces: the invitee's own earlier grant, and the result of [displacedHolders].
+// checkJoin denies a join that the invitation does not allow. It changes nothing, and returns the keys whose grants
+// (access records) the join deletes: the invitee's own earlier one, and those of other invitees whose leases have
+// lapsed or that must make room ([displacedHolders]).
 func checkJoin(
 	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
 ) ([]federation.Key, error) {
@@ -74,8 +76,9 @@ func checkJoin(
 	return replaced, nil
 }
 
-// displacedHolders returns the holders of a reusable invitation whose grants are deleted when another one joins: all
-// whose leases have lapsed, and at [grant.HoldersMax] also the one whose lease expires first.
+// displacedHolders returns the holders of a reusable invitation, the keys that joined with it, whose access is deleted
+// when another one joins: all whose leases have lapsed, and at [grant.HoldersMax] also the one whose lease expires
+// first.
 func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int64) ([]federation.Key, error) {
 	if !invitation.Reusable {
 		return nil, nil
@@ -95,13 +98,15 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 	return lapsed, nil
 }
 
-// checkRejoin decides whether a key that already has a grant may join again. It may only if that grant has lapsed or
-// expired, and has the same role. A retry of a successful join is denied with [grant.ReasonUnchanged].
+// checkRejoin decides whether a key that already has a grant (access record), existing, may join again. It may only if
+// that grant or its lease has expired, and it has the same role. A retry of a successful join is denied with
+// [grant.ReasonUnchanged].
 func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis int64) error {
 	state := existing.StateAt(nowMillis)
 	timedOut := state == grant.Lapsed || state == grant.Expired
 
-	// A workstation's grant is never replaced, nor are those of its additional agents and its approver.
+	// A workstation's grant is never replaced, nor are those of the agents and the approver that it added. Their Parent
+	// is the workstation, and not Via, the invitation that they came through.
 	ofWorkstation := existing.Role == grant.Workstation || existing.Parent != existing.Via
 	replaceable := existing.Kind == grant.KindKey && existing.Role == join.Role && !ofWorkstation
 
@@ -117,8 +122,8 @@ func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis 
 	}
 }
 
-// checkInvitation denies a join if the invitation is not active, has expired by log time, is for another role, or is
-// rate limited.
+// checkInvitation denies a join if the invitation is not active by the leader's clock, has expired by log time (the
+// ledger's monotonic clock), is for another role, or is rate limited.
 func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) error {
 	if err := denyUnlessActive(invitation, at.Clock); err != nil {
 		return err
@@ -137,14 +142,15 @@ func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) 
 	return nil
 }
 
-// applyJoin applies access.join. It uses the invitation, deletes the grants that the join replaces, and adds a grant
-// for the invitee.
+// applyJoin applies access.join, by which an invitee redeems an invitation and becomes one of its holders. It deletes
+// the grants (access records) of the holders that the join replaces, and adds one for the invitee.
 func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
 	replaced, err := checkJoin(ex.Tx, invitation, join, ex.Now)
 	if err != nil {
 		return err
 	}
 
+	// Take a token from the invitation's rate limit. RefillLog is the log time at which that bucket is full again.
 	invitation.RefillLog = max(invitation.RefillLog, ex.Now.Log) + joinIntervalMillis
 	invitation.Uses++
 
@@ -160,8 +166,9 @@ func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *gra
 	return r.addHolder(ex, holder)
 }
 
-// newHolder returns the grant that an invitation gives to an invitee, without storing it. The grant is pending if its
-// role requires an operator's acceptance.
+// newHolder returns the grant (access record) that an invitation gives to an invitee, its holder, without storing it.
+// The grant is pending if its role requires an operator's acceptance. The holder of a reusable invitation gets a lease
+// that it must renew.
 func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*grant.Grant, error) {
 	holder := &grant.Grant{
 		Name:          invitation.HolderName(join.Key),
@@ -196,7 +203,7 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 		}
 	}
 
-	// A region is listed under its own name, if that is free.
+	// A region is listed under its own name, the join's label, if that is free.
 	if holder.Role == grant.Region && grant.CheckName(join.Label) == nil {
 		other, taken, err := loadGrantByName(ex.Tx, join.Label)
 		if err != nil {
@@ -209,7 +216,8 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 	return holder, nil
 }
 
-// addHolder stores the grant of an invitee, and registers its agent and its approver if it has them.
+// addHolder stores the grant (access record) of an invitee that has joined, and registers its agent and its approver if
+// it has them.
 func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	// A key that already belongs to an agent can only be rejoining.
 	id, err := ex.Tx.Get(stateAgentByKey.Key(string(holder.Key[:])))
@@ -227,6 +235,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 		return err
 	}
 	if !holder.Role.HasAgents() {
+		// An operator or a region waits for a federation document to list its key.
 		return indexPendingGrant(ex, holder)
 	}
 	if err := r.admitAgent(ex, holder, newAgentForGrant(holder, holder.Name, holder.Key)); err != nil {
@@ -239,7 +248,9 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	return nil
 }
 
-// rejoinAgent gives a new grant to an agent whose lease has lapsed. It keeps its ID, so it can finish its sessions.
+// rejoinAgent gives holder, a new grant (access record), to an agent that joins again after its lease has lapsed. The
+// agent keeps its ID, so it can finish its sessions. It denies one that is revoked, did not join by invitation, or
+// would change its owner or role.
 func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) error {
 	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
@@ -251,6 +262,7 @@ func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) 
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
+	// The agent may have come through another invitation. Via is its key, and Invitation its name.
 	agent.Admitted.Invitation = holder.Via
 	agent.Name = holder.Invitation
 	agent.Teams = holder.Teams
@@ -264,19 +276,20 @@ func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) 
 	return r.addGrant(ex, holder)
 }
 
-// newAgentForGrant returns the record for an agent that g admits, with g's owner, teams and expiry. It does not store
-// it.
+// newAgentForGrant returns the record for an agent that the grant (access record) g admits, with g's owner, teams and
+// expiry. It does not store it.
 func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via, ExpiresMillis: g.ExpiresMillis}
 	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
 	if g.Role == grant.Agent {
-		agent.Name = g.Invitation
+		agent.Name = g.Invitation // the agents of one invitation are instances with a shared name
 	}
-	agent.Attended = g.Role == grant.Workstation
+	agent.Attended = g.Role == grant.Workstation // a person there can confirm its calls
 	return agent
 }
 
-// admitAgent claims the agent's ID, and registers it bound to the grant g. The caller must have checked its key.
+// admitAgent claims the agent's ID, and registers it bound to g, the grant (access record) with which it is revoked.
+// The caller must have checked its key.
 func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	if err := r.claimID(ex, &agent); err != nil {
 		return err
@@ -284,8 +297,9 @@ func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) erro
 	return r.addAgent(ex, g, agent)
 }
 
-// addApprover stores a pending grant for a workstation's approver key. An operator must accept it, because the
-// workstation's agents can read the workstation's key, and could otherwise register their own approver.
+// addApprover stores a pending grant (access record) for the key with which the person at a workstation approves calls.
+// An operator must accept it, because the workstation's agents can read the workstation's key, and could otherwise
+// register their own approver.
 func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key federation.Key) error {
 	existing, found, err := loadGrant(ex.Tx, key)
 	if err != nil {
@@ -313,8 +327,8 @@ func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key fe
 	})
 }
 
-// registerForWorkstation applies access.register, by which a workstation adds an approver key, or an agent whose ID
-// starts with the workstation's name.
+// registerForWorkstation applies access.register, by which a workstation, a person's machine that has joined the
+// region, adds an approver key, or an agent whose ID starts with the workstation's name.
 func (r *Registry) registerForWorkstation(
 	ex *module.Exec, workstation *grant.Grant, request *grant.Registration,
 ) error {
@@ -326,6 +340,7 @@ func (r *Registry) registerForWorkstation(
 	switch {
 	case workstation.Role != grant.Workstation || !underPrefix:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonPrefix)
+	// The new key must have signed too, or the workstation could enroll someone else's key.
 	case !request.VerifyConsent(workstation.Key):
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	case request.Approver:
@@ -351,8 +366,9 @@ func (r *Registry) registerForWorkstation(
 	return r.addWorkstationAgent(ex, workstation, newAgentForGrant(workstation, request.AgentID, request.Key))
 }
 
-// addWorkstationAgent registers an additional agent of a workstation, with its own grant that ends with the
-// workstation's.
+// addWorkstationAgent registers an additional agent of a workstation, a person's machine that has joined the region.
+// The agent's own grant (access record) inherits the workstation's issuers, invitation and expiry, and is revoked with
+// it.
 func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
 	own := newAgentGrant(&agent, workstation.IssuedBy)
 	own.TeamsBy = workstation.TeamsBy
@@ -368,14 +384,14 @@ func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant
 	return r.putGrant(ex, workstation)
 }
 
-// renewLease applies access.renew, which extends a holder's lease. A lapsed holder must join again instead, which
-// requires an invitation that is still valid.
+// renewLease applies access.renew, which extends the lease of a holder, a key that joined with a reusable invitation.
+// If the lease has lapsed, the holder must join again instead, which requires an invitation that is still valid.
 func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 	if err := denyUnlessActive(holder, ex.Now.Clock); err != nil {
 		return err
 	}
 
-	// Holders have no quota, so a renewal that comes too soon must not get an entry.
+	// Holders have no quota, so deny a renewal that comes too soon. That creates no ledger entry.
 	expires := expiresAfter(ex, grant.LeaseMillis)
 	if !holder.Leased || expires-holder.ExpiresMillis < grant.RenewAfterMillis {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
@@ -385,7 +401,8 @@ func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 	return r.putGrant(ex, holder)
 }
 
-// releaseLease applies access.release, which ends a holder's lease now.
+// releaseLease applies access.release, by which a holder, a key that joined with a reusable invitation, ends its lease
+// now.
 func (r *Registry) releaseLease(ex *module.Exec, holder *grant.Grant) error {
 	if !holder.Leased || holder.StateAt(ex.Now.Clock) != grant.Active {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)

@@ -45,12 +45,13 @@ type Summary struct {
 }
 
 // New returns a registry with an empty cache that keeps summary up to date. It calls onAccountEnd when the last agent
-// of an [Agent.Account] is revoked, because its name can then be given to another.
+// of an [Agent.Account], the instances that share a name, is revoked, because that name can then be given to another.
 func New(summary *Summary, onAccountEnd func(ex *module.Exec, account string) error) *Registry {
 	return &Registry{summary: summary, onAccountEnd: onAccountEnd, agents: map[string]*cachedAgent{}}
 }
 
-// Bootstrap records the voters and the logins of the document with which the ledger begins.
+// Bootstrap records the voters and the operators' logins (connection keys) of the federation document with which the
+// ledger begins.
 func (r *Registry) Bootstrap(ex *module.Exec) error {
 	var initial voterSet
 	for _, voter := range ex.Region.Voters {
@@ -66,6 +67,7 @@ func (r *Registry) Bootstrap(ex *module.Exec) error {
 
 // CheckKeyUnused denies a public key that has or had any role in the region.
 func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
+	// A grant is the access record of a key or an invitation. It stays after a revocation.
 	granted, err := kv.Has(ex.Tx, grantKey(key))
 	if err != nil {
 		return err
@@ -77,6 +79,7 @@ func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
 }
 
 // checkKeyUnregistered denies a key that belongs to an agent, a region, or a current or former operator or voter.
+// Unlike [Registry.CheckKeyUnused], it allows a key that only has a grant (access record).
 func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	if r.isKeyInDocument(ex.Doc, key) {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
@@ -116,7 +119,7 @@ func (r *Registry) isKeyInDocument(doc *federation.Document, key [32]byte) bool 
 	return listed
 }
 
-// collectDocumentKeys returns the set of all keys in a document: those of its regions, operators and voters.
+// collectDocumentKeys returns the set of all keys in a federation document: those of its regions, operators and voters.
 func collectDocumentKeys(doc *federation.Document) map[[32]byte]struct{} {
 	keys := map[[32]byte]struct{}{}
 	for i := range doc.Regions {

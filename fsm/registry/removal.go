@@ -34,8 +34,9 @@ func predecessorsKey(operator federation.Key) []byte {
 	return statePredecessors.Key(string(operator[:]))
 }
 
-// resolveIssuers replaces each issuer that has been removed with its successor, in place. If a removal revoked what one
-// of the issuers granted, it returns that operator's record, and otherwise nil. It skips issuers that are nil or zero.
+// resolveIssuers applies operator removals to issuers, which record who granted a permission in which entry. It
+// replaces each removed operator with its successor, in place. If a removal revoked one of the permissions instead, it
+// returns that operator's record, and otherwise nil. It skips issuers that are nil or zero.
 func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *formerOperator, err error) {
 	for _, issuer := range issuers {
 		if issuer == nil || issuer.Operator == (federation.Key{}) {
@@ -48,6 +49,8 @@ func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *form
 		case err != nil:
 			return nil, err
 		case !removed:
+		// A successor inherits only what the removal's signers had reviewed, and never the operator's personal login or
+		// token.
 		case former.Removal.KeepsEntry(issuer.Entry) && !issuer.Personal:
 			issuer.Operator = former.Removal.Successor
 		default:
@@ -57,8 +60,9 @@ func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *form
 	return revoked, nil
 }
 
-// CheckRemovals denies a proof for the next document, unless it has a valid choice for each operator that the document
-// removes from this region. The denial creates no entry, because replaying it would need the document.
+// CheckRemovals denies a proof for the next federation document, unless it says for each operator that the document
+// removes from this region whether the grants (access rights) that it issued are revoked, or kept by a valid successor.
+// The denial creates no entry, because replaying it would need the document.
 func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.Removal) error {
 	removed := ex.Doc.RemovedOperators(next, ex.Region.Name)
 	isFor := func(operator federation.Key, removal entry.Removal) bool { return removal.Operator == operator }
@@ -79,7 +83,8 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 				"successor %v is not an operator of region %s in the next federation document",
 				removal.Successor, region.Name)
 		case removal.AsOf > ex.Index:
-			// It would keep grants that nobody can have reviewed yet.
+			// AsOf is the ledger size up to which the signers reviewed the grants. Nobody can have reviewed future
+			// ones.
 			return module.DenyUnrecorded(pci.RejectSchema,
 				"data.removes keeps the grants of the first %d entries, but the ledger has only %d",
 				removal.AsOf, ex.Index)
@@ -92,8 +97,9 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 	return nil
 }
 
-// checkPredecessors denies removals after which successor would inherit from more than [grant.PredecessorsMax] former
-// operators. The limit bounds the work of removing that successor, so a revocation is always possible.
+// checkPredecessors denies removals of operators after which successor would have inherited the grants (access rights)
+// issued by more than [grant.PredecessorsMax] former operators, its predecessors. The limit bounds the work of removing
+// that successor, so a revocation is always possible.
 func checkPredecessors(ex *module.Exec, successor federation.Key, removals []entry.Removal) error {
 	present, err := loadPredecessors(ex.Tx, successor)
 	if err != nil {
@@ -122,15 +128,17 @@ func checkPredecessors(ex *module.Exec, successor federation.Key, removals []ent
 	return nil
 }
 
+// loadPredecessors returns the former operators whose issued access has passed to operator.
 func loadPredecessors(state store.Getter, operator federation.Key) (predecessors []federation.Key, err error) {
 	_, err = kv.Load(state, predecessorsKey(operator), &predecessors)
 	return predecessors, err
 }
 
-// removeOperator revokes all grants that an operator has issued or inherited, or passes them to its successor. It
-// writes only one [formerOperator] record for the operator and each of its predecessors.
+// removeOperator revokes all grants (access rights) that an operator has issued or inherited, or passes them to its
+// successor. A stolen key can issue millions, so it visits none. It writes one [formerOperator] record for the
+// operator, and one for each former operator that it inherited from. Readers of grants apply those records.
 func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error {
-	// Any cached agent may depend on this operator.
+	// Any cached agent may depend on this operator, and any grant or agent may now be revoked.
 	r.cacheVersion++
 	r.summary.Version++
 	r.summary.Revocations++
@@ -156,8 +164,8 @@ func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error 
 	return errors.Join(err, kv.Save(ex.Tx, predecessorsKey(removal.Successor), append(present, issuers...)))
 }
 
-// recordRemoval updates the [formerOperator] record of operator, which is the removed operator or one of its
-// predecessors.
+// recordRemoval records whether the grants (access rights) that operator issued pass to a successor or are revoked.
+// operator is the one being removed, or one that was removed earlier and whose grants it had inherited.
 func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Removal) error {
 	var former formerOperator
 	wasRemoved, err := kv.Load(ex.Tx, formerOperatorKey(operator), &former)
@@ -165,10 +173,13 @@ func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Remov
 		return err
 	}
 
-	// A later removal never brings back what an earlier one has revoked.
+	// Grants issued from entry AsOf onward are revoked. A later removal never brings back what an earlier one has
+	// revoked.
 	if wasRemoved {
 		removal.AsOf = min(removal.AsOf, former.Removal.AsOf)
 	}
+
+	// Revoked grants show this time. Keep it if they only pass on to the next successor.
 	if !wasRemoved || !removal.Keeps() {
 		former.ClockMillis = ex.Now.Clock
 		former.LogMillis = ex.Now.Log

@@ -16,8 +16,8 @@ import (
 // rules, limits and approvals apply to them. Revoking NAME.previous ends the old one. Revoking NAME ends both.
 
 // rotateInvitation frees the name for next, a new reusable invitation, by renaming the current reusable invitation of
-// that name to NAME.previous. It does nothing if there is none with the same role. It denies the rotation while the one
-// before that is still in use.
+// that name to NAME.previous. Both stay valid, because a rollout runs old and new containers side by side. It does
+// nothing if there is none with the same role. It denies the rotation while the one before that is still in use.
 func (r *Registry) rotateInvitation(ex *module.Exec, next *grant.Grant) error {
 	current, found, err := loadGrantByName(ex.Tx, next.Name)
 	if err != nil || !found {
@@ -47,8 +47,8 @@ func (r *Registry) rotateInvitation(ex *module.Exec, next *grant.Grant) error {
 	return r.claimName(ex, current)
 }
 
-// findPreviousInvitation returns the invitation that g replaced by rotation, now called NAME.previous. It returns nil
-// if there is none, or if it is revoked.
+// findPreviousInvitation returns the invitation whose name the reusable invitation g took over in a rotation, now
+// called NAME.previous. It returns nil if there is none, or if it is revoked.
 func findPreviousInvitation(state store.Reader, g *grant.Grant) (previous *grant.Grant, err error) {
 	if !g.Reusable {
 		return nil, nil //nolint:nilnil // having none is not an error
@@ -72,14 +72,16 @@ func findReusableInvitation(state store.Reader, name string) (*grant.Grant, erro
 	return g, nil
 }
 
-// hasInvitation reports whether the instances of an agent still have a reusable invitation that is not revoked.
+// hasInvitation reports whether an agent's instances, the running copies that share its name, still have a reusable
+// invitation that is not revoked: the current one, or the previous one during a rotation.
 func hasInvitation(state store.Reader, agent *Agent) (bool, error) {
 	current, currentErr := findReusableInvitation(state, agent.Name)
 	previous, previousErr := findReusableInvitation(state, grant.PreviousName(agent.Name))
 	return current != nil || previous != nil, errors.Join(currentErr, previousErr)
 }
 
-// denyIfInUse denies the proof with reason if the grant or any of its holders still has access; see [isInUse].
+// denyIfInUse denies the proof with reason if a grant (an invitation, key or token), or any key that joined with it,
+// still has access; see [isInUse].
 func denyIfInUse(ex *module.Exec, g *grant.Grant, reason string) error {
 	inUse, err := isInUse(ex, g)
 	if err == nil && inUse {

@@ -41,9 +41,9 @@ func (s *Sender) CheckID(env *pci.Envelope) error {
 	return nil
 }
 
-// CheckApproverAction denies a proof signed by an approver, unless it is a decision about another agent's call. Nodes
-// require a login or a token only for such decisions. The denial must create no entry, or the approver key alone could
-// write to the ledger.
+// CheckApproverAction denies a proof signed by an approver, unless it is a decision about another agent's call: an
+// approval, a rejection, or a report of a prompt injection. Nodes require a login or a token only for such decisions.
+// The denial must create no entry, or the approver key alone could write to the ledger.
 func CheckApproverAction(env *pci.Envelope) error {
 	switch env.Payload.Action {
 	case action.ApprovalGrant, action.PatternReport:
@@ -85,8 +85,9 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 	return Sender{Agent: agent}, nil
 }
 
-// resolveUnknownAgent handles a sender whose ID is not registered. With open registration, it returns the sender as
-// [Sender.SelfRegistering] if its key and ID are free. Otherwise it denies the proof.
+// resolveUnknownAgent handles a sender whose ID is not registered. If the constitution lets agents register themselves
+// (open registration), it returns the sender as [Sender.SelfRegistering], provided that its key and ID are free.
+// Otherwise it denies the proof. It changes nothing.
 func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
@@ -120,7 +121,7 @@ func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Send
 
 	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
 
-	// Registering an exempt ID relaxes a rule, which requires a quorum of operators.
+	// A rule can exempt agents by ID. Registering such an ID relaxes the rule, which requires a quorum of operators.
 	if ex.Region.OperatorsNeeded > 1 && isExemptFromRule(ex, agent.Who()) {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
 			"%.80q is exempt from a rule, so operators must register it: choose a different sender.agent_id", id)
@@ -128,14 +129,15 @@ func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Send
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
 
-// denyEndedGrant returns the denial for an agent whose grant has ended, with the grant's reason.
+// denyEndedGrant returns the denial for an agent whose access has ended, with the reason from the grant (access record)
+// under the key holder, which admitted it.
 func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	g, found, err := loadGrant(ex.Tx, holder)
 	if err != nil {
 		return err
 	}
 
-	// Only a lapsed grant is ever deleted.
+	// A grant is deleted only if its lease has lapsed, or was ended to make room for another.
 	if !found {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
 	}
@@ -153,7 +155,8 @@ func checkNameFree(ex *module.Exec, id string) error {
 	return err
 }
 
-// FindGrant returns the invitation or the holder that signed a proof, in any state. It denies an unknown key.
+// FindGrant returns the signer of an access.* proof, in any state: an invitation or a holder, a key that joined with
+// one, as senders requires. It denies an unknown key.
 func FindGrant(ex *module.Exec, env *pci.Envelope, senders action.Senders) (Sender, error) {
 	signer, err := loadSigningGrant(ex.Tx, env, senders)
 	return Sender{Grant: signer}, err

@@ -26,12 +26,16 @@ func (a *Action) readTeams(data *pci.Object) {
 	}
 
 	a.teams = teamChange{name: readManagedID(data), teams: effect.ReadTeams(data)}
+
+	// The optional key pins the name, which one operator could give to another key while the others are signing.
 	if data.Has("key") && !pci.DecodeHex(a.teams.key[:], data.Text("key", 64)) {
 		data.Failf("data.key must be 64 lowercase hexadecimal digits")
 	}
 }
 
-// setTeams applies agent.teams to the grant with a name and to all its agents, or else to the agent with that ID.
+// setTeams applies agent.teams. If the name is that of a grant (an invitation or key), it sets the teams of all agents
+// that this admits, and otherwise those of the agent with that ID. It requires a quorum of operators if that relaxes a
+// rule, for example by joining an exempt team.
 func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) error {
 	named, agent, err := findTeamMember(ex, change.name)
 	if err != nil {
@@ -56,14 +60,15 @@ func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) err
 	return by.checkQuorumIfRelaxing(ex, setter.relaxesRule)
 }
 
-// canHaveTeams reports whether a grant is one whose agents or approver can belong to teams.
+// canHaveTeams reports whether a grant (an invitation, key or token) is one whose agents or approver can belong to
+// teams.
 func canHaveTeams(g *grant.Grant) bool {
 	return g.Kind != grant.KindToken && g.State != grant.Revoked && (g.Role.HasAgents() || g.Role == grant.Approver)
 }
 
-// findTeamMember resolves the name in agent.teams. It returns the grant with that name if it [canHaveTeams], and
-// otherwise the agent with that ID and its grant. A result that does not exist is zero. It denies a name that matches
-// neither.
+// findTeamMember resolves the name in agent.teams. It returns the grant (access record) with that name if it
+// [canHaveTeams], and otherwise the agent with that ID and the grant that admitted it. A result that does not exist is
+// zero. It denies a name that matches neither.
 func findTeamMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
 	named, found, err := loadGrantByName(ex.Tx, name)
 	if err != nil || (found && canHaveTeams(named)) {
@@ -93,7 +98,8 @@ type teamSetter struct {
 	relaxesRule bool // the change relaxes a rule for at least one of them
 }
 
-// setAgent replaces an agent's teams, and records in s.relaxesRule whether that relaxes a rule.
+// setAgent replaces an agent's teams, and records in s.relaxesRule whether that relaxes a rule, which requires a quorum
+// of operators. TeamsBy makes the agent depend on the operator who made the change.
 func (s *teamSetter) setAgent(agent *Agent) error {
 	s.relaxesRule = s.relaxesRule || teamChangeRelaxesRule(s.ex, agent.Teams, s.teams)
 	agent.Teams = s.teams
@@ -101,7 +107,9 @@ func (s *teamSetter) setAgent(agent *Agent) error {
 	return s.registry.putAgent(s.ex, agent)
 }
 
-// setGrant sets the teams of all present and future agents of a grant.
+// setGrant sets the teams of all present and future agents of a grant (an invitation or key), and recursively of the
+// grants that it admitted. It records in s.relaxesRule whether that relaxes a rule, which requires a quorum of
+// operators.
 func (s *teamSetter) setGrant(g *grant.Grant) error {
 	s.relaxesRule = s.relaxesRule || teamChangeRelaxesRule(s.ex, g.Teams, s.teams)
 	g.Teams = s.teams

@@ -31,13 +31,15 @@ func (s signers) issuer(ex *module.Exec) grant.Issuer {
 // checkQuorum denies a proof that too few operators have signed.
 func (s signers) checkQuorum(ex *module.Exec) error { return CheckOperators(ex, s.proof, s.cosigned) }
 
-// checkQuorumIfRelaxing requires a quorum of operators if relaxesRule is true. Otherwise the sender alone is enough.
+// checkQuorumIfRelaxing requires a quorum of operators if relaxesRule is true, which means that the action weakens a
+// rule of the constitution, for example by exempting an agent. Otherwise the sender alone is enough.
 func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error {
 	if !relaxesRule {
 		return nil
 	}
 
-	// A client learns from this reason that it must collect signatures. That is routine, and so creates no entry.
+	// A client first tries without cosigners, and learns from this reason that it must collect their signatures. That
+	// is routine, and so creates no ledger entry.
 	err := s.checkQuorum(ex)
 	if err != nil && s.cosigned == nil {
 		return module.DenyUnrecorded(pci.RejectRoleViolation, grant.ReasonTrusted)
@@ -45,7 +47,7 @@ func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error 
 	return err
 }
 
-// anyRule reports whether any rule that is not in audit mode satisfies a condition.
+// anyRule reports whether any enforced rule satisfies a condition. Rules in audit mode (Trial) are not enforced.
 func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	rules := ex.Policy.Rules
 	for i := range rules {
@@ -56,13 +58,13 @@ func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	return false
 }
 
-// isExemptFromRule reports whether the unless_who of an enforced rule matches an agent.
+// isExemptFromRule reports whether the exemption list, unless_who, of an enforced rule matches an agent.
 func isExemptFromRule(ex *module.Exec, who effect.Who) bool {
 	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, who.Is) })
 }
 
-// isPrefixExemptFromRule reports whether the unless_who of an enforced rule could match an agent ID that begins with
-// prefix.
+// isPrefixExemptFromRule reports whether the exemption list, unless_who, of an enforced rule could match an agent ID
+// that begins with prefix. That matters where an invitee chooses the rest of its ID.
 func isPrefixExemptFromRule(ex *module.Exec, prefix string) bool {
 	couldMatch := func(name string) bool {
 		pattern, isAgent := strings.CutPrefix(name, effect.AgentPrefix)
@@ -72,7 +74,7 @@ func isPrefixExemptFromRule(ex *module.Exec, prefix string) bool {
 }
 
 // teamChangeRelaxesRule reports whether moving from the teams before to the teams after relaxes a rule: by joining a
-// team that it exempts or that may approve for it, or by leaving a team that it restricts.
+// team that it exempts (UnlessWho) or that may approve for it (By), or by leaving a team that it restricts (Who).
 func teamChangeRelaxesRule(ex *module.Exec, before, after []string) bool {
 	joined := effect.Who{Teams: teamsExcept(after, before)}
 	left := effect.Who{Teams: teamsExcept(before, after)}
@@ -97,8 +99,8 @@ func approverRelaxesRule(ex *module.Exec, teams []string) bool {
 	return requiresOwner || teamChangeRelaxesRule(ex, nil, teams)
 }
 
-// agentRelaxesRule reports whether registering an agent or an approver relaxes a rule. previousTeams are the teams that
-// it already has.
+// agentRelaxesRule reports whether registering an agent or an approver relaxes a rule, for example because the rule
+// exempts it, and so needs a quorum of operators. previousTeams are the teams that it already has.
 func agentRelaxesRule(ex *module.Exec, agent *Agent, previousTeams []string) bool {
 	if agent.Approver {
 		return approverRelaxesRule(ex, agent.Teams)
@@ -106,13 +108,15 @@ func agentRelaxesRule(ex *module.Exec, agent *Agent, previousTeams []string) boo
 	return isExemptFromRule(ex, agent.Who()) || teamChangeRelaxesRule(ex, previousTeams, agent.Teams)
 }
 
-// invitationRelaxesRule reports whether an invitation can admit an agent that relaxes a rule. An approver has no
-// permissions until operators accept it, so it is checked then.
+// invitationRelaxesRule reports whether an invitation can admit an agent that relaxes a rule, for example one that the
+// rule exempts. It then needs a quorum of operators. An approver has no permissions until operators accept it, so it is
+// checked then.
 func invitationRelaxesRule(ex *module.Exec, invitation *grant.Grant) bool {
 	if !invitation.Role.HasAgents() {
 		return false
 	}
 
+	// Check an agent with the invitation's own name. That of a workstation is attended: it runs on a person's machine.
 	first := Agent{ID: invitation.Name, Owner: invitation.Owner, Teams: invitation.Teams}
 	first.Attended = invitation.Role == grant.Workstation
 	if agentRelaxesRule(ex, &first, nil) {

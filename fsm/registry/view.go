@@ -28,6 +28,7 @@ func (v View) Agents(after string, countMax int) ([]Agent, error) {
 		return nil, err
 	}
 
+	// Removing an operator does not rewrite the agents that it admitted, so apply that here.
 	for i := range agents {
 		if err := agents[i].applyOperatorRemovals(v.state); err != nil {
 			return nil, err
@@ -42,13 +43,16 @@ func (v View) Agent(id string) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Removing an operator does not rewrite the agents that it admitted, so apply that here.
 	if err := agent.applyOperatorRemovals(v.state); err != nil {
 		return nil, err
 	}
 	return agent, nil
 }
 
-// AccountEnded reports whether an agent is revoked, together with all its instances.
+// AccountEnded reports whether an agent is revoked, together with all its instances, the running copies that share its
+// account. Instances come from one invitation, so their account ends when that is revoked.
 func (v View) AccountEnded(agent *Agent) (bool, error) {
 	if agent.RevokedMillis == 0 || !agent.IsInstance() {
 		return agent.RevokedMillis != 0, nil
@@ -59,7 +63,7 @@ func (v View) AccountEnded(agent *Agent) (bool, error) {
 		return false, err
 	}
 
-	// The account outlives the invitation that a rotation has replaced.
+	// The account continues if another invitation shares the name, as the old and the new one do during a rotation.
 	continues, err := hasInvitation(v.state, agent)
 	return !continues, err
 }
@@ -79,8 +83,8 @@ func (v View) Voters() ([]Voter, error) {
 	return vs.Active, err
 }
 
-// VoterChanges returns the indexes of the entries that added the current voters or removed former ones. An index may
-// appear twice.
+// VoterChanges returns the indexes of the entries that added the current voters or removed former ones. An index
+// appears more than once if its entry changed several voters.
 func (v View) VoterChanges() (indexes []int64, err error) {
 	voters, err := v.Voters()
 	if err != nil {
@@ -100,7 +104,7 @@ func (v View) VoterChanges() (indexes []int64, err error) {
 	return indexes, err
 }
 
-// Grant returns the latest grant with a name, in any state, or [store.ErrNotFound].
+// Grant returns the latest grant (an invitation, key or token) with a name, in any state, or [store.ErrNotFound].
 func (v View) Grant(name string) (*grant.Grant, error) {
 	key, err := kv.Get[[32]byte](v.state, stateGrantName.Key(name), fmt.Sprintf("access %q", name))
 	if err != nil {
@@ -109,8 +113,8 @@ func (v View) Grant(name string) (*grant.Grant, error) {
 	return loadIndexedGrant(v.state, *key)
 }
 
-// GrantByKey returns the grant that a public key holds, in any state, or [store.ErrNotFound]. It never returns an
-// invitation.
+// GrantByKey returns the grant (access record) that a public key holds, in any state, or [store.ErrNotFound]. It never
+// returns an invitation.
 func (v View) GrantByKey(key [32]byte) (*grant.Grant, error) {
 	return v.grantOfKind(grant.KindKey, key)
 }
@@ -125,7 +129,8 @@ func (v View) Invitation(key [32]byte) (*grant.Grant, error) {
 	return v.grantOfKind(grant.KindInvitation, key)
 }
 
-// grantOfKind returns the grant under key, or [store.ErrNotFound] if there is none of the given kind.
+// grantOfKind returns the grant (access record) under key, or [store.ErrNotFound] if there is none of the given kind:
+// invitation, key or token.
 func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
 	g, _, err := loadGrant(v.state, key)
 	if err != nil {
@@ -137,8 +142,8 @@ func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
 	return g, nil
 }
 
-// Grants lists grants whose names come after the given one, sorted by name. It returns at most min(countMax,
-// [kv.PageMax]) items.
+// Grants lists the grants (invitations, keys and tokens) whose names come after the given one, sorted by name. It
+// returns at most min(countMax, [kv.PageMax]) items.
 func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 	keys, err := kv.List[[32]byte](v.state, stateGrantName, stateGrantName.After(after), countMax)
 	if err != nil {
@@ -172,8 +177,8 @@ func (v View) CountAgents(ctx context.Context) (count int64, err error) {
 	return count, err
 }
 
-// TryJoin evaluates a proof of access.join without applying it, and returns the invitee's key. A denial is a
-// [*pci.Reject]. Its reason is [grant.ReasonUnchanged] if the invitee has already joined.
+// TryJoin evaluates a proof of access.join, which redeems an invitation, without applying it, and returns the invitee's
+// key. A denial is a [*pci.Reject]. Its reason is [grant.ReasonUnchanged] if the invitee has already joined.
 func (v View) TryJoin(
 	env *pci.Envelope, act *Action, doc *federation.Document, region string, now module.Time,
 ) (invitee [32]byte, err error) {

@@ -16,16 +16,17 @@ import (
 // skippedNamesMax bounds the search for a free name, because an operator can occupy any number of them.
 const skippedNamesMax = 256
 
-// chooseVoterName returns the name for a future voter's grant, which is also its name as a voter. That is the name that
-// an operator gave to a single-use invitation, or else the next free number, such as eu-4. The invitee cannot choose
-// it, so it cannot impersonate another voter.
+// chooseVoterName returns the name for a node that joins by invitation to become a voter. That is the name that an
+// operator gave to a single-use invitation, or else the next free number, such as eu-4. The invitee cannot choose it,
+// so it cannot impersonate another voter.
 func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (string, error) {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
 		return "", err
 	}
 
-	// A bootstrap voter has no grant, so an invitation can have its name.
+	// An invitation without a chosen name has one derived from its key. A bootstrap voter is not in the index of
+	// invitees' names (grants), so an invitation can have its name.
 	isChosen := invitation.IsSingleUse() && invitation.Name != grant.NameFor(string(grant.Voter), invitation.Key)
 	if isChosen && !vs.hasName(invitation.Name) {
 		return invitation.Name, nil
@@ -52,11 +53,13 @@ func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.K
 			return name, err
 		}
 	}
+
+	// Operators can occupy any number of names, so the search is bounded. Fall back to a name derived from the key.
 	return grant.NameFor(ex.Region.Name, node), nil
 }
 
-// checkNotVoterName denies a name that belongs to a current voter. The index of grant names does not catch that,
-// because a bootstrap voter has no grant.
+// checkNotVoterName denies a name that belongs to a current voter. The index of names does not catch that, because it
+// covers only grants (access records), and a bootstrap voter has none.
 func checkNotVoterName(ex *module.Exec, name string) error {
 	vs, err := loadVoters(ex.Tx)
 	if err == nil && vs.hasName(name) {

@@ -144,6 +144,8 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Iss
 	if len(vs.Active) >= federation.VotersMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonVotersFull)
 	}
+
+	// If the node joined by invitation, its access must no longer end with that invitation.
 	if err := r.finalizeVoterGrant(ex, v.NodeKey, by); err != nil {
 		return err
 	}
@@ -153,8 +155,8 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Iss
 	return nil
 }
 
-// removeVoter deletes a voter from vs, which the caller must save. It revokes the voter's grant, and retires its key
-// permanently.
+// removeVoter deletes a voter from vs, which the caller must save. It revokes the voter's access, and retires its key
+// permanently, because a node that returned without its disk could vote twice in a term.
 func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Key) error {
 	i, err := vs.find(node)
 	if err != nil {
@@ -168,8 +170,9 @@ func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Ke
 	return kv.Save(ex.Tx, stateFormerVoter.Key(string(node[:])), ex.Index)
 }
 
-// KeepOnlyVoter removes all voters except the survivor of a recovery, so that their keys can never vote again. It also
-// closes all invitations. It denies a survivor that is not a voter.
+// KeepOnlyVoter removes all voters except survivor, from whose disk the region is recovered, so that their keys can
+// never vote again. It also closes the invitations that a lost entry may have used. It denies a survivor that is not a
+// voter.
 func (r *Registry) KeepOnlyVoter(ex *module.Exec, survivor federation.Key) error {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
