@@ -73,7 +73,8 @@ type Serial struct {
 	Number  int64
 }
 
-// ReadMemory reads payload.data of memory.store as a call, because the rules apply to it too.
+// ReadMemory reads payload.data of memory.store, which stores an agent's note, as a tool call, because the rules apply
+// to it too. The call ID that an approver would sign is derived from the note.
 func (c *Call) ReadMemory(data *pci.Object, stored *memory.Store) {
 	c.Effects = memory.Effects(stored.Scope)
 	c.Tool = effect.MemoryTool
@@ -82,9 +83,11 @@ func (c *Call) ReadMemory(data *pci.Object, stored *memory.Store) {
 	c.Request = new(ReadID(data, "text", stored.Call()))
 }
 
-// Read reads the fields of a transition that describe its call. It reports errors through data.
+// Read parses the fields of payload.data that describe the tool call of a session step. It reports errors through data.
 func (c *Call) Read(data *pci.Object) {
 	c.Tool = data.OptionalText("tool", toolBytesMax)
+
+	// The input is inline, or the digest of an attachment, which is stored outside the ledger. It must not mix the two.
 	input, _ := data.Any("input")
 	c.hasInput = input.Kind() != pci.NullKind
 	_, c.InputIsAttached = attachment.ParseDigest(input)
@@ -92,7 +95,8 @@ func (c *Call) Read(data *pci.Object) {
 		data.Failf("%s", attachment.InnerDigestMessage)
 	}
 
-	// Only the leader reads the folders. They are usually the digest of an attachment.
+	// Only the leader reads the call's working directories, to analyze its input. They are usually the digest of an
+	// attachment.
 	folders, hasFolders := data.Any("folders")
 	if hasFolders && folders.Kind() != pci.ObjectKind {
 		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
@@ -108,6 +112,8 @@ func (c *Call) Read(data *pci.Object) {
 	c.Approval = readClaimedApproval(data)
 	c.readRequest(data)
 	c.Conversation = readConversation(data)
+
+	// The observation is a score that the sender reports for the session's statistics (NTU).
 	if data.Has("observation") {
 		c.Observation = data.Float("observation")
 		c.Observed = true
@@ -121,15 +127,17 @@ func (c *Call) Read(data *pci.Object) {
 	c.readResource(data)
 }
 
-// IsDescribed reports whether payload.data has any field that only a call has.
+// IsDescribed reports whether payload.data has any field that only a tool call has: a tool, effects, amounts, or a
+// claim of or request for approval.
 func (c *Call) IsDescribed() bool {
 	involvesPerson := c.Approval.Given || c.Approval.Click || c.Request != nil
 	return c.Tool != "" || len(c.Effects) > 0 || len(c.Amounts) > 0 || involvesPerson
 }
 
-// readMeta reads the fields of data.meta that the gates use. It ignores others.
+// readMeta validates the description and rationale in data.meta, the sender's own account of the call, and reads
+// whether a rule on the agent's machine denied it. It ignores other fields.
 func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
-	// Each call of Get would read the object again.
+	// List the fields once, because each lookup by name would scan the object again.
 	fields := meta.AppendFields(make([]pci.Field, 0, metaFieldsMax))
 	if meta.Kind() != pci.ObjectKind || len(fields) > metaFieldsMax {
 		data.Failf("data.meta must be an object with at most %d fields", metaFieldsMax)
@@ -149,7 +157,8 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	}
 }
 
-// isStringOrDigest reports whether v is a string of at most bytesMax bytes, or the digest of an attachment.
+// isStringOrDigest reports whether v is a string of at most bytesMax bytes, or the digest of an attachment, a text that
+// is stored outside the ledger.
 func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	if _, isDigest := attachment.ParseDigest(v); isDigest {
 		return true
@@ -157,7 +166,8 @@ func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
 }
 
-// readClaimedApproval parses data.approval, which is "click" or the ID of an approved call.
+// readClaimedApproval parses data.approval. It is "click" if a person confirmed the call at the agent's own prompt, or
+// else the ID of a call that an approver has signed.
 func readClaimedApproval(data *pci.Object) (claimed Approval) {
 	text := data.OptionalText("approval", 64)
 	switch {
@@ -179,7 +189,8 @@ func ReadID(o *pci.Object, name, text string) (call [32]byte) {
 	return call
 }
 
-// readConversation parses data.conversation, the keyed tag of the call's conversation. It returns "" if there is none.
+// readConversation parses data.conversation, an opaque tag by which the sender groups the calls of one conversation. It
+// returns "" if there is none.
 func readConversation(data *pci.Object) string {
 	if !data.Has("conversation") {
 		return ""
@@ -195,6 +206,7 @@ func readConversation(data *pci.Object) string {
 }
 
 // readCleared parses data.cleared, the IDs of the rule conditions that the agent's machine found false, and sorts them.
+// A rule does not apply if its condition is false.
 func readCleared(data *pci.Object) []string {
 	if !data.Has("cleared") {
 		return nil
@@ -205,7 +217,9 @@ func readCleared(data *pci.Object) []string {
 	return cleared
 }
 
-// readRequest reads data.request of a transition. Such a step never runs, so it claims no approval.
+// readRequest parses data.request, by which a step requests approval for its call. It is the digest of the off-ledger
+// text that the approver reads, and serves as the call's ID. Such a step never runs, so any approval that it claims is
+// dropped.
 func (c *Call) readRequest(data *pci.Object) {
 	if !data.Has("request") {
 		return
@@ -223,7 +237,8 @@ func (c *Call) readRequest(data *pci.Object) {
 // amountsMax allows a different argument for each limit in the federation's and the region's rules.
 const amountsMax = 2 * constitution.LimitsMax
 
-// readAmounts parses data.amounts, the arguments that rules with a limit add up, in millionths.
+// readAmounts parses data.amounts, the call's numeric arguments by name, in millionths. Rules can limit their sum per
+// period.
 func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	if !data.Has("amounts") {
 		return nil
@@ -257,11 +272,12 @@ func readSpent(data *pci.Object) (amount budget.Amount) {
 	if min(amount.Tokens, amount.Cost) < 0 || max(amount.Tokens, amount.Cost) > budget.AmountMax {
 		data.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
 	}
-	_ = spent.Done()
+	_ = spent.Done() // any error is also recorded in data
 	return amount
 }
 
-// readSerial parses data.serial, the call's sequence number on the agent's machine.
+// readSerial parses data.serial, the call's sequence number on the agent's machine, which lets the region detect
+// missing records. The series identifies one run of that machine's counter.
 func readSerial(data *pci.Object) Serial {
 	if !data.Has("serial") {
 		return Serial{}
@@ -285,7 +301,7 @@ func readSerial(data *pci.Object) Serial {
 	return s
 }
 
-// readResource parses data.resource, the compute resource that a transition uses, into c.Needs.
+// readResource parses data.resource, the compute resource that a call uses, into c.Needs.
 func (c *Call) readResource(data *pci.Object) {
 	if !data.Has("resource") {
 		return
@@ -302,5 +318,5 @@ func (c *Call) readResource(data *pci.Object) {
 	if c.Needs.Quantity < 1 {
 		data.Failf("data.resource.quantity must be at least 1")
 	}
-	_ = r.Done()
+	_ = r.Done() // any error is also recorded in data
 }

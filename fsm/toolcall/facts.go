@@ -22,9 +22,12 @@ type Context struct {
 	ClaimedSNR  float64
 }
 
-// CollectFacts collects the facts that FATE scores about a call, except whether its signed approval is valid. It adds
-// the effects and amounts that the region knows of to c, and applies the rules. It writes the added effects and the
-// ruling to out.
+// CollectFacts collects the facts that the FATE gate scores to allow or deny a tool call, except whether its signed
+// approval is valid. It adds the effects (what the call does) and amounts that the region knows of to c, and applies
+// the rules, using count for those with a limit. It writes the added effects and the rule decision to out.
+//
+// A click is a person's confirmation at the agent's own prompt. It counts only for an attended agent, which runs on a
+// person's machine.
 func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
 	policy := known.Policy
 	facts := fate.Facts{
@@ -33,6 +36,9 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 		ClaimedSNR:  known.ClaimedSNR,
 		MeasuredSNR: fate.NotMeasured,
 	}
+
+	// The measured signal-to-noise ratio (SNR) is low if the call's targets, such as addresses, came from untrusted
+	// input. If the constitution has its own rule for that, the rule decides instead.
 	if c.targets.Rated() {
 		facts.MeasuredSNR = fate.Value(c.targets.SNR())
 		facts.SNRExempt = effect.HasOriginRule(policy.Rules)
@@ -52,6 +58,7 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 		return known.Analysis == nil || !slices.Contains(known.Analysis.Cleared, id)
 	})
 
+	// Built-in rules require approval for an open circuit breaker or a low SNR.
 	for _, rule := range facts.ApprovalRules(policy.FateMin) {
 		c.Hold(rule, out)
 	}
@@ -67,7 +74,8 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 	return facts
 }
 
-// Rating returns the measured SNR of the call, or nil if it has no targets.
+// Rating returns the call's measured signal-to-noise ratio, which is low if its targets, such as addresses, came from
+// untrusted input. It returns nil if the call has no targets.
 func (c *Call) Rating() *outcome.Rating {
 	if !c.targets.Rated() {
 		return nil
@@ -75,13 +83,14 @@ func (c *Call) Rating() *outcome.Rating {
 	return &outcome.Rating{Targets: c.targets, MeasuredSNR: c.targets.SNR()}
 }
 
-// InputReceived reports whether the region got the call's input, or a part of it.
+// InputReceived reports whether the region got the call's input, or a part of it. The leader's analysis is nil if the
+// sender kept the input private.
 func (c *Call) InputReceived(analysis *outcome.Analysis) bool {
 	return c.hasInput && analysis != nil
 }
 
-// Evidence returns what is known about the call's effects: the signed ones, the constitution's declaration of its tool,
-// and the leader's analysis, which may be nil.
+// Evidence returns what is known about the call's effects, which describe what it does: those that the sender signed,
+// the constitution's declaration of its tool, and the leader's analysis of its input, which may be nil.
 func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis) *effect.Evidence {
 	evidence := &effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool)}
 	if analysis != nil {
@@ -92,9 +101,10 @@ func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis)
 	return evidence
 }
 
-// mergeEvidence adds the effects, amounts and condition results from the tool's declaration and the leader's analysis
-// to the call. It returns the added effects, and sets the facts that depend on them, such as whether the sender hid an
-// effect.
+// mergeEvidence adds to the call what the region knows beyond the sender's claims: the effects (what the call does),
+// amounts and condition results from the constitution's declaration of the tool, and from the leader's analysis of the
+// input, which may be nil. It returns the added effects, and sets the facts that depend on them, such as whether the
+// sender hid an effect.
 func (c *Call) mergeEvidence(
 	policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts,
 ) []effect.Effect {
@@ -117,23 +127,27 @@ func (c *Call) mergeEvidence(
 	c.Effects = effect.Union(c.Effects, added)
 	facts.OnlyReads = c.isReadOnly(analysis, facts.Input)
 
+	// The signed effects are only a claim if neither the input nor a declaration confirms them.
 	unseen := !facts.Input.Disclosed() || facts.Input == fate.InputOpaque
 	facts.EffectsClaimed = unseen && !isDeclared
 	return added
 }
 
-// isReadOnly reports whether the call only reads, and may therefore pass an open circuit breaker.
+// isReadOnly reports whether the call only reads, and may therefore run although the agent's circuit breaker is open.
+// analysis is what the leader derived from the call's input, or nil, and input says how much of it the leader
+// understood.
 func (c *Call) isReadOnly(analysis *outcome.Analysis, input fate.Input) bool {
 	if analysis != nil && analysis.ReadOnly {
 		return len(c.Effects) == 0 || effect.OnlyReads(c.Effects)
 	}
 
-	// Effects omit changes that are usually harmless, such as a POST request. They are enough by themselves only if the
-	// leader could not analyze the input.
+	// A call's listed effects omit changes that are usually harmless, such as a POST request. They are enough by
+	// themselves only if the leader could not analyze the input.
 	return input != fate.InputAnalyzed && input != fate.InputPartial && effect.OnlyReads(c.Effects)
 }
 
-// classifyInput returns how much of the call's input the leader received and could analyze.
+// classifyInput returns how much of the call's input the leader received and could analyze. analysis is nil if the
+// sender kept the input private. Its Gap says why it is incomplete, and its Effects say what the call was found to do.
 func (c *Call) classifyInput(analysis *outcome.Analysis) fate.Input {
 	switch {
 	case !c.hasInput:
@@ -155,18 +169,21 @@ func (c *Call) classifyInput(analysis *outcome.Analysis) fate.Input {
 	}
 }
 
-// isUnknown reports whether an effect represents a tool, a program or code that the guard could not follow.
+// isUnknown reports whether an effect, a description of what a call does, represents a tool, a program or code that the
+// analysis of the call's input could not follow.
 func isUnknown(e effect.Effect) bool {
 	return e.What == effect.UnknownNoun || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }
 
-// areAllUnknown reports whether a call has effects, and nothing is known about any of them.
+// areAllUnknown reports whether a call has effects, which describe what it does, but none says what it acts on.
 func areAllUnknown(effects []effect.Effect) bool {
 	isKnown := func(e effect.Effect) bool { return e.What != effect.UnknownNoun }
 	return len(effects) > 0 && !slices.ContainsFunc(effects, isKnown)
 }
 
-// AddAmounts adds the valid amounts that the sender did not sign. It reports whether a signed one differs.
+// AddAmounts merges the numeric arguments that the leader found in the call's input into those that the sender signed.
+// It adds the valid (in range) ones that the sender omitted, and reports whether a signed one differs. Two invalid
+// values do not count as different.
 func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
 	for _, found := range analyzed {
 		at := slices.IndexFunc(c.Amounts, func(a outcome.Amount) bool { return a.Argument == found.Argument })
@@ -188,7 +205,8 @@ func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
 }
 
 // mergeConditionResults replaces the sender's result with the leader's for each rule condition that the leader
-// evaluated. The others need the agent's context or history, so they remain the sender's claim.
+// evaluated: analysis.Cleared has the IDs of those that were false, and analysis.Held the rest. Other conditions need
+// the agent's context or history, so they remain the sender's claim.
 func (c *Call) mergeConditionResults(analysis *outcome.Analysis) {
 	isNotFalse := func(id string) bool {
 		_, held := slices.BinarySearch(analysis.Held, id)

@@ -19,12 +19,14 @@ func (c *Call) toEffectCall(who *effect.Who) effect.Call {
 	return effect.Call{Who: who, Tool: c.Tool, Effects: c.Effects}
 }
 
-// ApplyRules applies the rules to a call or a memory, counts it toward their limits, and returns the strictest verdict.
-// It sets c.Asking and c.Forbidden, and writes the deciding rule and the matching audit mode rules to out. It does not
-// check approvals.
+// ApplyRules applies the rules to a tool call or a memory.store, counts it toward their limits, and returns the
+// strictest verdict. It sets c.ApprovalRules and c.Forbidden. It writes the deciding rule to out.Ruling, and the
+// matching rules in audit mode (Trial), which are not enforced, to out.Trials. It does not check approvals.
 func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count CountFunc) effect.Verdict {
 	exceeded := map[string]*outcome.Excess{}
 	call := c.toEffectCall(who)
+
+	// A rule does not apply if its condition is false. Record which conditions kept an enforced rule from applying.
 	call.Clears = func(rule *effect.Rule) bool {
 		_, found := slices.BinarySearch(c.falseConditions, rule.When.ID)
 		if found && !rule.Trial {
@@ -32,6 +34,8 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 		}
 		return found
 	}
+
+	// A rule with a limit does not apply while the call is within it.
 	call.Fits = func(rule *effect.Rule) bool {
 		exceeded[rule.Name] = count(rule)
 		return exceeded[rule.Name] == nil
@@ -64,7 +68,8 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	return decision.Verdict
 }
 
-// Hold adds a built-in rule to those that require approval.
+// Hold makes the call require approval under a built-in rule, such as that for an open circuit breaker. The rule
+// becomes the recorded decision, out.Ruling, unless another rule has already matched.
 func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
 	c.ApprovalRules = append(c.ApprovalRules, &rule)
 	if out.Ruling == nil {
@@ -80,7 +85,8 @@ func (c *Call) ApprovalRuleNames() (names []string) {
 	return names
 }
 
-// AmountFor returns what the call counts toward a limit. valid is false if that is missing, negative or too large.
+// AmountFor returns what the call counts toward a rule's limit, in millionths: the argument that limit.Sum names, or
+// one unit if the limit counts calls. valid is false if the argument is missing, negative or too large.
 func (c *Call) AmountFor(limit *effect.Limit) (millionths int64, valid bool) {
 	if limit.Sum == "" {
 		return effect.AmountUnit, true
@@ -108,7 +114,8 @@ func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
 	return excess
 }
 
-// Messages joins the messages of the named rules, including FATE's built-in ones.
+// Messages joins the messages of the named rules, including the built-in ones for an open circuit breaker and for a low
+// signal-to-noise ratio.
 func Messages(rules []effect.Rule, names []string) string {
 	var messages []string
 	for _, list := range [][]effect.Rule{rules, {fate.BreakerRule(), fate.SNRRule()}} {
