@@ -40,7 +40,7 @@ func (p Prefix) Range() (lower, upper []byte) {
 	return p.Key(""), upper
 }
 
-// Numbered returns the key of the record with a non-negative number in table.
+// Numbered returns the key of the record with a non-negative number in a table, which is the key's first byte.
 func Numbered(table byte, number int64) []byte {
 	key := append(make([]byte, 0, 1+8), table)
 	return binary.BigEndian.AppendUint64(key, uint64(number)) //nolint:gosec // never negative

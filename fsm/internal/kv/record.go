@@ -80,8 +80,8 @@ func DeleteIf[T any](tx *Tx, key []byte, isObsolete func(*T) bool) error {
 	return err
 }
 
-// LoadVersioned is like [Load] for a record that starts with [RecordVersion]. If it has another version, the error
-// wraps [ErrStop].
+// LoadVersioned is like [Load] for a record that starts with a format byte, [RecordVersion]. Records outside the
+// ledger's state have one, because no state version covers them. For an unknown format, the error wraps [ErrStop].
 func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, err error) {
 	value, err := from.Get(key)
 	if errors.Is(err, store.ErrNotFound) {
@@ -102,7 +102,7 @@ func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, e
 	return true, nil
 }
 
-// SaveVersioned is like [Save] but prefixes the record with [RecordVersion].
+// SaveVersioned is like [Save] but prefixes the record with a format byte, [RecordVersion]; see [LoadVersioned].
 func SaveVersioned(tx *Tx, key []byte, record any) error {
 	value, err := Marshal(record)
 	if err != nil {
@@ -144,7 +144,8 @@ func Each[T any](from store.Reader, prefix Prefix, visit func(T) error) error {
 	})
 }
 
-// ScanTable visits all records of a table in key order, until visit returns an error or ctx is done.
+// ScanTable visits all records whose keys start with the byte table, in key order, until visit returns an error or ctx
+// is done.
 func ScanTable(ctx context.Context, from store.Reader, table byte, visit func(key, value []byte) error) error {
 	return from.Scan([]byte{table}, []byte{table + 1}, func(key, value []byte) error {
 		return errors.Join(ctx.Err(), visit(key, value))
