@@ -20,8 +20,8 @@ import (
 type Exec struct {
 	Tx    *kv.Tx // changes of the current proof; a denial discards them
 	Outer *kv.Tx // parent of Tx, for changes that survive a denial; it may be written only while Tx is empty
-	Now   Time
-	Index int64 // index of the entry
+	Now   Time   // of the entry; modules have no other clock
+	Index int64  // index of the entry
 
 	// The active federation document and what derives from it. All are nil before genesis.
 	Doc    *federation.Document
@@ -51,7 +51,8 @@ type UnrecordedError struct{ Reject *pci.Reject }
 
 func (e UnrecordedError) Error() string { return e.Reject.Error() }
 
-// DenyUnrecorded returns an [UnrecordedError]. Its message is a sentence for the sender, and never enters the ledger.
+// DenyUnrecorded returns an [UnrecordedError], a denial that creates no ledger entry. Its message is a sentence for the
+// sender, and never enters the ledger.
 func DenyUnrecorded(code pci.Code, format string, args ...any) error {
 	return UnrecordedError{Reject: pci.Rejectf(code, format, args...)}
 }

@@ -26,8 +26,9 @@ type Time struct {
 	HorizonMillis int64 // log time of that entry
 }
 
-// Next returns the time of the entry after t, given the leader's clock. Log time equals the clock, unless that would
-// move it backward. It then advances at half the clock's speed until the clock catches up.
+// Next returns the time of the entry after t, given the leader's clock. Log time is the ledger's monotonic clock. It
+// equals the leader's clock, unless that would move it backward. It then advances at half the clock's speed until the
+// clock catches up.
 func (t Time) Next(clock int64) Time {
 	next := t
 	next.Clock = clock
@@ -35,12 +36,16 @@ func (t Time) Next(clock int64) Time {
 	if clock < t.Log {
 		// Halve both readings. Halving their difference would lose half a millisecond with every entry.
 		halfElapsed := clock/2 - t.Clock/2
+
+		// Cap the step. Otherwise, correcting a clock that was far behind would advance log time by half the
+		// correction.
 		next.Log = t.Log + min(max(halfElapsed, 0), entryGapMillisMax/2)
 	}
 	return next
 }
 
-// ClockAt returns what the leader's clock will show at a later log time. Log time runs at half speed while it is ahead.
+// ClockAt returns what the leader's clock will show at a later log time. Log time, the ledger's monotonic clock, is
+// ahead after the leader's clock was set back, and then runs at half speed until the two agree.
 func (t Time) ClockAt(log int64) int64 { return min(log, t.Clock+2*(log-t.Log)) }
 
 // Minute returns the number of the current minute of log time.
