@@ -23,7 +23,7 @@ func (l label) String() string {
 	return fmt.Sprintf("%x/%d", l.bits[:(l.len+7)/8], l.len)
 }
 
-// prefixOf returns the first n bits of key as a label.
+// prefixOf returns the first n bits of key as a label, whose remaining bits are zero.
 func prefixOf(key [32]byte, n uint16) label {
 	l := label{len: n}
 	full := copy(l.bits[:n/8], key[:])
@@ -60,8 +60,8 @@ func (l *label) appendEncoding(dst []byte) []byte {
 	return append(dst, l.bits[:(l.len+7)/8]...)
 }
 
-// decode reads a label from the start of b into l, and returns the rest of b. ok is false if the label is truncated,
-// too long, or has padding bits that are not zero.
+// decode reads a label, a key prefix encoded as its length in bits and its bytes, from the start of b into l, and
+// returns the rest of b. ok is false if the label is truncated, too long, or has padding bits that are not zero.
 func (l *label) decode(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, false

@@ -67,8 +67,8 @@ func leafHash(key, value *[32]byte) [32]byte {
 	return sha256.Sum256(b[:])
 }
 
-// innerHash returns the hash of the inner node with label l, given the hashes of its children: SHA-256(hashDomain ‖
-// tagInner ‖ label length ‖ label bits ‖ left ‖ right).
+// innerHash returns the hash of the inner node with label l, the common prefix of the keys below it, given the hashes
+// of its children: SHA-256(hashDomain ‖ tagInner ‖ label length ‖ label bits ‖ left ‖ right).
 func innerHash(l *label, left, right *[32]byte) [32]byte {
 	var b [len(hashDomain) + 1 + 2 + 32 + 32 + 32]byte
 	n := copy(b[:], hashDomain)
@@ -94,7 +94,7 @@ func leafRef(key, value [32]byte) nodeRef { return nodeRef{true, keyLabel(key), 
 
 func (r *nodeRef) isLeaf() bool { return r.label.len == keyBits }
 
-// hash returns the hash of the node. r must be present.
+// hash returns the hash of the node. r must be present. For a leaf, r.sum is its value, and for an inner node its hash.
 func (r *nodeRef) hash() [32]byte {
 	if r.isLeaf() {
 		return leafHash(&r.label.bits, &r.sum)
@@ -115,7 +115,8 @@ func (r *nodeRef) appendEncoding(dst []byte) []byte {
 	return append(r.label.appendEncoding(dst), r.sum[:]...)
 }
 
-// decode reads a reference from the start of b into r, and returns the rest of b. ok is false if it is malformed.
+// decode reads a reference to a subtree from the start of b into r, and returns the rest of b. A reference is the
+// subtree's key prefix (label) and a 32-byte hash or value. ok is false if it is malformed.
 func (r *nodeRef) decode(b []byte) (rest []byte, ok bool) {
 	b, ok = r.label.decode(b)
 	if !ok || len(b) < 32 {
@@ -129,8 +130,8 @@ func (r *nodeRef) decode(b []byte) (rest []byte, ok bool) {
 // topKey returns the key of the reference to the top node.
 func topKey() []byte { return []byte{KeyPrefix} }
 
-// nodeKey returns the key of an inner node's record. The bits come before the length, so that a subtree is contiguous
-// on disk.
+// nodeKey returns the store key of the inner node with label l, the common prefix of the keys below it. The bits come
+// before the length, so that a subtree is contiguous on disk.
 func nodeKey(l *label) []byte {
 	size := int(l.len+7) / 8
 	key := make([]byte, 0, 1+size+1)
@@ -161,7 +162,7 @@ func encodeTop(top *nodeRef) []byte {
 	return top.appendEncoding([]byte{recordFormat})
 }
 
-// decodeTop is the inverse of encodeTop. Any error wraps [ErrCorrupt].
+// decodeTop decodes the record that references the tree's top node; see [encodeTop]. Any error wraps [ErrCorrupt].
 func decodeTop(b []byte) (nodeRef, error) {
 	if len(b) == 0 || b[0] != recordFormat {
 		return nodeRef{}, fmt.Errorf("%w: unknown format", ErrCorrupt)
@@ -191,7 +192,8 @@ func (n *innerNode) encode() []byte {
 	return n[1].appendEncoding(n[0].appendEncoding(b))
 }
 
-// decode decodes the record of the inner node with label l, and checks that each child belongs below it.
+// decode decodes the record of the inner node with label l, the common prefix of the keys below it, and checks that
+// each child belongs below it.
 func (n *innerNode) decode(l *label, b []byte) error {
 	if len(b) == 0 || b[0] != recordFormat {
 		return fmt.Errorf("%w: unknown format", ErrCorrupt)

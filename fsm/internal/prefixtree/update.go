@@ -35,6 +35,7 @@ func Update(kv KV, changes []Change) (root [32]byte, err error) {
 		return [32]byte{}, err
 	}
 
+	// Several passes bound the working memory, and give the same result as one.
 	before := top
 	for pass := range slices.Chunk(changes, changesPerPassMax) {
 		if top, err = applyChanges(kv, top, sortAndDeduplicate(pass)); err != nil {
@@ -85,7 +86,7 @@ func applyChanges(kv KV, ref nodeRef, changes []*Change) (nodeRef, error) {
 	}
 
 	// Read the node even if all changes branch off above it. A parent's hash covers the hashes of its children but not
-	// the labels stored beside them, so a label is trustworthy only after its node has been read and checked.
+	// their labels (key prefixes), so a label is trustworthy only after its node has been read and checked.
 	var n innerNode
 	if err := loadInner(kv, &ref, &n); err != nil {
 		return nodeRef{}, err
@@ -94,7 +95,7 @@ func applyChanges(kv KV, ref nodeRef, changes []*Change) (nodeRef, error) {
 }
 
 // applyToInner applies changes, sorted by key, to the subtree at ref and returns the new subtree. old is the inner node
-// at ref, which the caller has already loaded and verified.
+// at ref, which the caller has already loaded and verified. Its label is the common prefix of the keys below it.
 func applyToInner(kv KV, ref nodeRef, old *innerNode, changes []*Change) (nodeRef, error) {
 	if len(changes) == 0 {
 		return ref, nil
@@ -153,8 +154,8 @@ func buildSubtree(kv KV, sets []*Change) nodeRef {
 	return joinChildren(kv, &l, &children)
 }
 
-// joinChildren stores n as the inner node with label l, and returns a reference to it. If a child is empty, it stores
-// nothing and returns the other child.
+// joinChildren stores n as the inner node with label l, the common prefix of the keys below it, and returns a reference
+// to it. If a child is empty, it stores nothing and returns the other child.
 func joinChildren(kv KV, l *label, n *innerNode) nodeRef {
 	switch {
 	case !n[0].present:
