@@ -42,19 +42,19 @@ type Proposal struct {
 // Adopt applies federation.adopt or region.recover, by which the operators of a single-region federation replace its
 // federation document. It returns the document that the caller must activate. Several regions choose a document
 // together instead ([Chain.Approve]), except in a restart, which drops lost regions without a quorum.
-func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error) {
-	if p.Restart {
-		return c.restart(ex, p)
+func (c *Chain) Adopt(ex *module.Exec, proposal *Proposal) (*federation.Document, error) {
+	if proposal.Restart {
+		return c.restart(ex, proposal)
 	}
 	if len(ex.Doc.Regions) > 1 {
 		return nil, module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
 	}
 
-	next, err := c.checkProposal(ex, p)
+	next, err := c.checkProposal(ex, proposal)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.CheckScope(ex.Region.Name, ex.Doc, next); err != nil {
+	if err := proposal.CheckScope(ex.Region.Name, ex.Doc, next); err != nil {
 		return nil, module.DenyUnrecorded(pci.RejectSchema, "cannot adopt the federation document: %v", err)
 	}
 
@@ -64,13 +64,13 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 	}
 
 	// A recovery also continues the region from the disk of one surviving voter.
-	if p.Recovery != nil {
-		if err := c.beginGeneration(ex, p); err != nil {
+	if proposal.Recovery != nil {
+		if err := c.beginGeneration(ex, proposal); err != nil {
 			return nil, err
 		}
 	}
 
-	ex.Tx.Set(textKey(p.Digest), p.Document)
+	ex.Tx.Set(textKey(proposal.Digest), proposal.Document)
 	return next, nil
 }
 
