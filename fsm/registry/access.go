@@ -53,33 +53,33 @@ func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite
 
 // issueGrant stores a new grant from an operator: an invitation, a key or a token with a role. It denies a key or a
 // name that is in use. A retry changes nothing.
-func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
-	existing, found, err := loadGrant(ex.Tx, g.Key)
+func (r *Registry) issueGrant(ex *module.Exec, issued *grant.Grant) error {
+	existing, found, err := loadGrant(ex.Tx, issued.Key)
 	if err != nil {
 		return err
 	}
 
-	if found && existing.Name == g.Name && existing.Kind == g.Kind && existing.Role == g.Role {
+	if found && existing.Name == issued.Name && existing.Kind == issued.Kind && existing.Role == issued.Role {
 		return denyUnlessActive(existing, ex.Now.Clock)
 	}
-	if err := r.CheckKeyUnused(ex, g.Key); err != nil {
+	if err := r.CheckKeyUnused(ex, issued.Key); err != nil {
 		return err
 	}
 
 	// A read replica must not pass for a voter.
-	if g.Role == grant.ReadReplica {
-		if err := checkNotVoterName(ex, g.Name); err != nil {
+	if issued.Role == grant.ReadReplica {
+		if err := checkNotVoterName(ex, issued.Name); err != nil {
 			return err
 		}
 	}
 
 	// A reusable invitation may take over the name of an older one, which stays valid during a rollout.
-	if g.Reusable {
-		if err := r.rotateInvitation(ex, g); err != nil {
+	if issued.Reusable {
+		if err := r.rotateInvitation(ex, issued); err != nil {
 			return err
 		}
 	}
-	return r.addGrant(ex, g)
+	return r.addGrant(ex, issued)
 }
 
 // denyUnlessActive returns a denial with the reason unless a grant (an invitation, key or token) is active at

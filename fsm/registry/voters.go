@@ -127,14 +127,14 @@ func (r *Registry) changeVoters(ex *module.Exec, by grant.Issuer, c *voterChange
 
 // addVoter appends a voter to vs, which the caller must save. It denies a current or former voter, and one above
 // [federation.VotersMax].
-func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Issuer) error {
-	if _, err := vs.find(v.NodeKey); err == nil {
+func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, voter Voter, by grant.Issuer) error {
+	if _, err := vs.find(voter.NodeKey); err == nil {
 		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
 	}
 
 	// A removed voter can never return with the same key: it may have lost its disk since, and with it the Raft votes
 	// that it cast.
-	wasVoter, err := kv.Has(ex.Tx, stateFormerVoter.Key(string(v.NodeKey[:])))
+	wasVoter, err := kv.Has(ex.Tx, stateFormerVoter.Key(string(voter.NodeKey[:])))
 	if err != nil {
 		return err
 	}
@@ -146,12 +146,12 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Iss
 	}
 
 	// If the node joined by invitation, its access must no longer end with that invitation.
-	if err := r.finalizeVoterGrant(ex, v.NodeKey, by); err != nil {
+	if err := r.finalizeVoterGrant(ex, voter.NodeKey, by); err != nil {
 		return err
 	}
 
-	v.Index = ex.Index
-	vs.Active = append(vs.Active, v)
+	voter.Index = ex.Index
+	vs.Active = append(vs.Active, voter)
 	return nil
 }
 
