@@ -217,7 +217,7 @@ type Access struct {
 	replicaCacheVersion uint64                // incremented when replicaCache gains or loses an entry
 	nodesCache          *regionNodes          // nil before the first use
 
-	introduced lru.Cache[peer.ID, struct{}] // unauthorized peers that have been introduced; see [Known]
+	introducedPeers lru.Cache[peer.ID, struct{}] // unauthorized peers that have been introduced; see [Known]
 
 	voterChanges map[string]VoterChanges // by region; guarded by mu
 	refusals     refusalLog
@@ -228,11 +228,11 @@ type Access struct {
 func NewAccess(cfg AccessConfig) *Access {
 	introduced := lru.New[peer.ID, struct{}](introducedMax)
 	return &Access{
-		cfg:          cfg.withDefaults(),
-		rules:        Rules(),
-		localRegions: []string{cfg.Region},
-		replicaCache: make(map[peer.ID]time.Time),
-		introduced:   introduced,
+		cfg:             cfg.withDefaults(),
+		rules:           Rules(),
+		localRegions:    []string{cfg.Region},
+		replicaCache:    make(map[peer.ID]time.Time),
+		introducedPeers: introduced,
 	}
 }
 

@@ -142,7 +142,7 @@ func addTransports(conns *swarm.Swarm, key crypto.PrivKey, sockets *quicreuse.Co
 	}
 
 	overQUIC, err := libp2pquic.NewTransport(key, sockets, nil, nil, resources,
-		libp2pquic.WithTLSIdentityOption(alwaysValidCertificate()))
+		libp2pquic.WithTLSIdentityOption(nonExpiringCertificate()))
 	if err != nil {
 		return err
 	}

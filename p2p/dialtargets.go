@@ -309,7 +309,7 @@ func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return pm.access.isRetired(id) })
 
 	// The voters that a recovery has removed are retired too, but if they still run, the region exists twice.
-	for _, id := range pm.lostVoters() {
+	for _, id := range pm.removedVotersToDial() {
 		wanted[id] = true
 	}
 	return wanted

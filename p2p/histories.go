@@ -163,9 +163,9 @@ func (pm *PeerManager) VotersChanged() {
 	pm.wake()
 }
 
-// lostVoters returns the removed voters with a known address, if this node is a voter of a recovered region. The node
-// keeps dialing them, because if they still run, the region exists twice. The caller must hold mu.
-func (pm *PeerManager) lostVoters() []peer.ID {
+// removedVotersToDial returns the removed voters with a known address, if this node is a voter of a recovered region.
+// The node keeps dialing them, because if they still run, the region exists twice. The caller must hold mu.
+func (pm *PeerManager) removedVotersToDial() []peer.ID {
 	own := pm.access.OwnVoterChanges()
 	if !own.Recovered || !pm.targets.isVoter {
 		return nil

@@ -64,14 +64,14 @@ func (k Known) tags(self peer.ID) (tags []Tag) {
 // tags proves that it knows the federation, or if it is a bootstrap login. The result is remembered, so later requests
 // need no tags.
 func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federation.Document) bool {
-	if j.access.introduced.Contains(caller) {
+	if j.access.introducedPeers.Contains(caller) {
 		return true
 	}
 	if !isBootstrapLogin(caller, document, j.access.Region()) && !j.recognizesAnyTag(caller, tags, document) {
 		return false
 	}
 
-	j.access.introduced.Add(caller, struct{}{})
+	j.access.introducedPeers.Add(caller, struct{}{})
 	return true
 }
 

@@ -105,7 +105,7 @@ type Server struct {
 	rates            map[rateKey]*rate.Limiter // recheckAccess removes those whose bucket is full
 	unauthorizedRate *rate.Limiter             // shared by all unauthorized peers
 	displaceable     []network.Stream          // of unauthorized peers with an incomplete request; oldest first
-	isCall           bool                      // the server is from [Serve], which reads the requests
+	readsRequests    bool                      // the server is from [Serve], which reads the requests
 	rechecks         periodic.Task             // idle without streams: most nodes serve most protocols rarely
 }
 
@@ -277,7 +277,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	srv.allocateTables()
 	from.region = srv.chargedRegion(place)
 	from.isReserved = srv.reservedStreams[id] < srv.reservedStreamsFor(from.role)
-	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedCapacity(from.role)
+	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedStreamLimit(from.role)
 	mayDisplace := from.role == Unauthorized && len(srv.displaceable) > 0
 	if srv.closed || (isFull && !mayDisplace) || !srv.hasRoom(from) {
 		return nil, nil, false
@@ -292,7 +292,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 		displaced = srv.displaceable[0]
 		srv.displaceable = slices.Delete(srv.displaceable, 0, 1)
 	}
-	if srv.isCall && from.role == Unauthorized {
+	if srv.readsRequests && from.role == Unauthorized {
 		srv.displaceable = append(srv.displaceable, stream)
 	}
 
@@ -340,7 +340,7 @@ func (srv *Server) hasRoom(from streamOpener) bool {
 
 	// A client may have many keys, so limit its address too. The share is large, because all workstations of an office
 	// may be behind one NAT.
-	if from.address != "" && srv.streamsByAddr[from.address] >= max(1, srv.sharedCapacity(Client)*3/4) {
+	if from.address != "" && srv.streamsByAddr[from.address] >= max(1, srv.sharedStreamLimit(Client)*3/4) {
 		return false
 	}
 
@@ -366,7 +366,7 @@ func (srv *Server) takeToken(from streamOpener) bool {
 	// An introduced peer gets the rate of a client. A container releases its lease when its program exits, so it is
 	// unauthorized again at each start, and a script may start it many times a second.
 	factor := srv.limitFactor(from)
-	if from.role == Unauthorized && srv.access.introduced.Contains(from.id) {
+	if from.role == Unauthorized && srv.access.introducedPeers.Contains(from.id) {
 		factor = srv.limits.ClientFactor
 	}
 	return srv.rateLimiter(rateKey{from.id, factor}, srv.limits.PerPeerPerSecond, srv.limits.PerPeerBurst).Allow()
@@ -429,10 +429,10 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// sharedCapacity returns the number of open shared streams at which a peer of this role is rejected. Peers can hold
+// sharedStreamLimit returns the number of open shared streams at which a peer of this role is rejected. Peers can hold
 // streams without using them, so each higher role that may use the protocol has 1/reservedShare of
 // [Limits.ConcurrentMax] set aside.
-func (srv *Server) sharedCapacity(role Role) int {
+func (srv *Server) sharedStreamLimit(role Role) int {
 	higherRoles := 0
 	for _, r := range srv.access.rules {
 		for _, allowed := range r.From {
@@ -499,7 +499,7 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
 ) *Server {
 	srv := newServer(h, a, proto, lim)
-	srv.isCall = true
+	srv.readsRequests = true
 	call := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		return serveCall(ctx, srv, from, s, handle)
 	}

@@ -276,7 +276,7 @@ func TestServer_DisplacesSilentUnauthorizedStream(t *testing.T) {
 		s := check.Must(flooder.NewStream(t.Context(), p.server.ID(), ProtocolRecover))
 		_, _ = s.Write([]byte{0}) // the server may have reset it already
 	}
-	capacity := srv.sharedCapacity(Unauthorized)
+	capacity := srv.sharedStreamLimit(Unauthorized)
 	check.Eventually(t, patience, "the flooder to hold all places, and to exceed its rate", func() bool {
 		stats := srv.Stats()
 		return stats.Open == capacity && stats.Busy == 1

@@ -20,12 +20,12 @@ import (
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 )
 
-// alwaysValidCertificate returns an option for a TLS certificate that is valid by any clock. The key is the identity,
+// nonExpiringCertificate returns an option for a TLS certificate that is valid by any clock. The key is the identity,
 // so validity dates protect nothing. libp2p's own certificate is valid from one hour before the host starts, so peers
 // would reject a host whose clock was ahead at that time.
 //
 // libp2p modifies the template, so each transport needs its own.
-func alwaysValidCertificate() libp2ptls.IdentityOption {
+func nonExpiringCertificate() libp2ptls.IdentityOption {
 	return libp2ptls.WithCertTemplate(&x509.Certificate{
 		Subject:   pkix.Name{SerialNumber: rand.Text()},
 		NotBefore: time.Date(1950, time.January, 1, 0, 0, 0, 0, time.UTC),
@@ -33,7 +33,7 @@ func alwaysValidCertificate() libp2ptls.IdentityOption {
 	})
 }
 
-// tlsTransport is libp2p's TLS over TCP with [alwaysValidCertificate], for which libp2p's own transport has no option.
+// tlsTransport is libp2p's TLS over TCP with [nonExpiringCertificate], for which libp2p's own transport has no option.
 // [libp2ptls.Identity] still creates and verifies the certificates.
 type tlsTransport struct {
 	identity *libp2ptls.Identity
@@ -46,7 +46,7 @@ func newTLSTransport(key crypto.PrivKey, muxers []upgrader.StreamMuxer) (*tlsTra
 	if err != nil {
 		return nil, err
 	}
-	identity, err := libp2ptls.NewIdentity(key, alwaysValidCertificate())
+	identity, err := libp2ptls.NewIdentity(key, nonExpiringCertificate())
 	if err != nil {
 		return nil, err
 	}

@@ -104,7 +104,7 @@ func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 
 		// Protect introduced peers, such as invitees, from being displaced by a flood.
 		conn := unauthorizedConn{Conn: c, subnet: subnetOf(c)}
-		if l.access.introduced.Contains(c.RemotePeer()) {
+		if l.access.introducedPeers.Contains(c.RemotePeer()) {
 			introducedPerSubnet[conn.subnet]++
 			conn.isProtected = introducedPerSubnet[conn.subnet] <= protectedPerSubnetMax
 		}
