@@ -13,8 +13,8 @@ import (
 type evaluation struct {
 	// next is the history with the response's changes. It is nil unless the sender is a voter before or after them.
 	next *history
-	// hasNewKey means that nobody vouches for the sender, and that its log key is backed only by later documents.
-	hasNewKey bool
+	// hasNewLogKey means that nobody vouches for the sender, and that its log key is backed only by later documents.
+	hasNewLogKey bool
 }
 
 // evaluateResponse returns the history that results from adding the response of node id to was. It ignores the
@@ -31,9 +31,9 @@ func (f *Finder) evaluateResponse(was *history, id peer.ID, res *response) (v ev
 	v.next = was.withChanges(res.Changes)
 	switch {
 	case f.allowsUnsignedHead(was, id, &res.Head):
-	case was.acceptsKey(res.Head.LogKey, v.next, was.isVoter(key) || f.isVouchedByUser(was, id)):
-	case was.leadsToKey(res.Head.LogKey, v.next):
-		v.hasNewKey = true
+	case was.acceptsLogKey(res.Head.LogKey, v.next, was.isVoter(key) || f.isVouchedByUser(was, id)):
+	case was.leadsToLogKey(res.Head.LogKey, v.next):
+		v.hasNewLogKey = true
 	default: // the key is not acceptable, so ignore the changes
 		v.next = was
 	}
@@ -94,7 +94,7 @@ func (f *Finder) applyResponses(responses []*nodeResponse) {
 // were applied after those of another response. In a federation of one region, a former operator can sign a document
 // with a new key. Any voter that knows of that operator's removal exposes the forgery.
 func (r *nodeResponse) isContradicted(others []*nodeResponse) bool {
-	if !r.hasNewKey {
+	if !r.hasNewLogKey {
 		return false
 	}
 

@@ -174,13 +174,13 @@ func (h *history) firstUnseen(peerHead *head) (position int) {
 	return position
 }
 
-// acceptsKey reports whether a head that is signed with key may extend this history to next.
+// acceptsLogKey reports whether a head that is signed with key may extend this history to next.
 //
 // Normally, key must be the log key of this history's latest document. A later key is not enough, because the operators
 // alone can sign a document that introduces one. It is accepted only if isVouchedFor is set, which means that the
 // sender is a known voter, or that the user has named it. A key from before the trusted document is never accepted. For
-// other senders with a later key, see [history.leadsToKey].
-func (h *history) acceptsKey(key federation.Key, next *history, isVouchedFor bool) bool {
+// other senders with a later key, see [history.leadsToLogKey].
+func (h *history) acceptsLogKey(key federation.Key, next *history, isVouchedFor bool) bool {
 	if isVouchedFor {
 		return slices.Contains(next.logKeys, key)
 	}
@@ -190,10 +190,10 @@ func (h *history) acceptsKey(key federation.Key, next *history, isVouchedFor boo
 	return current < len(next.logKeys) && next.logKeys[current] == key
 }
 
-// leadsToKey reports whether key is the latest log key of next, and the light client accepts every document that next
-// adds to this history. In a federation, that proves that a quorum of the regions has chosen the key. A single region's
-// operators choose it alone, so the caller must accept it only from a sender at a known address.
-func (h *history) leadsToKey(key federation.Key, next *history) bool {
+// leadsToLogKey reports whether key is the latest log key of next, and the light client accepts every document that
+// next adds to this history. In a federation, that proves that a quorum of the regions has chosen the key. A single
+// region's operators choose it alone, so the caller must accept it only from a sender at a known address.
+func (h *history) leadsToLogKey(key federation.Key, next *history) bool {
 	current := max(len(h.logKeys)-1, 0)
 	latest := len(next.logKeys) - 1
 	return latest > current && next.logKeys[latest] == key && next.rejectedKeyIndex <= current
@@ -273,7 +273,7 @@ func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 		return false
 	}
 
-	// If the light client rejects the document, it cannot prove a new log key; see leadsToKey.
+	// If the light client rejects the document, it cannot prove a new log key; see leadsToLogKey.
 	if h.seen[h.trustedDigest] && !h.isSuccessor(offered, proofs) {
 		h.rejectedKeyIndex = len(h.logKeys)
 	}

@@ -53,14 +53,14 @@ type round struct {
 
 	dialCtx              context.Context // of the dials to known nodes
 	cancelDials          context.CancelFunc
-	noVoterYet           context.Context // canceled when the first voter has responded
+	untilVoterResponds   context.Context // canceled when the first voter has responded
 	signalVoterResponded context.CancelFunc
 	workers              sync.WaitGroup
 	unverifiedDownloads  atomic.Int64 // in flight
 
-	// standingAddrs belong to no particular voter: DNS names, and the addresses of removed voters. They are set before
+	// unownedAddrs belong to no particular voter: DNS names, and the addresses of removed voters. They are set before
 	// the first query.
-	standingAddrs []ma.Multiaddr
+	unownedAddrs []ma.Multiaddr
 
 	mu             sync.Mutex
 	contacts       map[peer.ID]*contact
@@ -99,7 +99,7 @@ func (f *Finder) queryAll(
 	current := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
 	current.dialCtx, current.cancelDials = context.WithCancel(ctx)
 	defer current.cancelDials()
-	current.noVoterYet, current.signalVoterResponded = context.WithCancel(ctx)
+	current.untilVoterResponds, current.signalVoterResponded = context.WithCancel(ctx)
 	defer current.signalVoterResponded()
 
 	if shouldSearch {
@@ -115,7 +115,7 @@ func (f *Finder) queryAll(
 		}
 		for _, address := range node.Addrs {
 			if isRemoved || p2p.IsName(address) {
-				current.standingAddrs = append(current.standingAddrs, address)
+				current.unownedAddrs = append(current.unownedAddrs, address)
 			}
 		}
 	}
@@ -124,7 +124,7 @@ func (f *Finder) queryAll(
 		current.addNode(ctx, node, viaKnown)
 	}
 	if shouldSearch {
-		current.searchAddresses(ctx, current.standingAddrs)
+		current.searchAddresses(ctx, current.unownedAddrs)
 	}
 
 	current.workers.Wait()
@@ -206,7 +206,7 @@ func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 		// first attempt: later ones are hints from other nodes, and nobody vouches for them.
 		reportResult := func(error) {}
 		if first && c.provenance == viaKnown {
-			reportResult = r.searchIfSlow(ctx, slices.Concat(addresses, r.standingAddrs))
+			reportResult = r.searchIfSlow(ctx, slices.Concat(addresses, r.unownedAddrs))
 		}
 
 		got, err := r.queryNode(ctx, peer.AddrInfo{ID: id, Addrs: addresses}, c.provenance)
@@ -267,7 +267,7 @@ func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	r.signalVoterResponded()
 
 	// Don't shorten the round for a response with a new log key. The known voters need their time to contradict it.
-	if got.hasNewKey {
+	if got.hasNewLogKey {
 		return
 	}
 
@@ -309,7 +309,7 @@ func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenanc
 	isUnverified := via == viaAddress || via == viaNonVoter
 	if isUnverified {
 		var cancel context.CancelFunc
-		ctx, cancel = withGrace(ctx, r.noVoterYet, downloadTimeout, unverifiedGrace)
+		ctx, cancel = withGrace(ctx, r.untilVoterResponds, downloadTimeout, unverifiedGrace)
 		defer cancel()
 	}
 

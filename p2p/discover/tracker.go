@@ -71,11 +71,11 @@ type VoterTracker struct {
 
 	verifyMu sync.Mutex // held while verifying a page, so that all downloads together use one CPU
 
-	mu         sync.Mutex
-	voterSets  map[string]voterSet           // by region; copy-on-write
-	expected   map[string][]federation.Voter // by region, from a ledger that disagrees; each has a worker
-	lastMerged map[string]string             // identifies the head that was last merged for each region
-	probing    map[string]bool               // addresses with a request in flight; see Found
+	mu             sync.Mutex
+	voterSets      map[string]voterSet           // by region; copy-on-write
+	ledgerVoters   map[string][]federation.Voter // by region, from a ledger that disagrees; each has a worker
+	lastMergedHead map[string]string             // identifies the head that was last merged for each region
+	addrsInFlight  map[string]bool               // addresses with a request in flight; see Found
 
 	unauthorizedClass, replicaClass, voterClass requestClass
 }
@@ -106,13 +106,13 @@ func (c *requestClass) hasRoom(by peer.ID) bool {
 		return len(c.inFlight) < sharedRequestsMax
 	}
 
-	caused := 0
-	for _, cause := range c.inFlight {
-		if cause == by {
-			caused++
+	triggered := 0
+	for _, trigger := range c.inFlight {
+		if trigger == by {
+			triggered++
 		}
 	}
-	return caused < requestsPerVoterMax
+	return triggered < requestsPerVoterMax
 }
 
 // OpenVoterTracker loads the stored voter sets and passes them to the access rules. It fails if their file is damaged.
@@ -124,9 +124,9 @@ func OpenVoterTracker(cfg VoterTrackerConfig) (*VoterTracker, error) {
 
 	t := &VoterTracker{
 		cfg:               cfg,
-		expected:          map[string][]federation.Voter{},
-		lastMerged:        map[string]string{},
-		probing:           map[string]bool{},
+		ledgerVoters:      map[string][]federation.Voter{},
+		lastMergedHead:    map[string]string{},
+		addrsInFlight:     map[string]bool{},
 		unauthorizedClass: newSharedClass(),
 		replicaClass:      newSharedClass(),
 		voterClass:        requestClass{inFlight: map[historyRequest]peer.ID{}},
@@ -193,11 +193,11 @@ func (t *VoterTracker) OnNodeFound(id peer.ID, addresses []string) {
 	defer t.mu.Unlock()
 
 	address := addresses[0]
-	if t.ctx.Err() != nil || t.probing[address] {
+	if t.ctx.Err() != nil || t.addrsInFlight[address] {
 		return
 	}
 
-	t.probing[address] = true
+	t.addrsInFlight[address] = true
 	p2p.AddressRecorder(t.cfg.Host)(id, addresses)
 	t.workers.Go(func() {
 		// One try is enough, because the peer manager searches until it has a voter.
@@ -213,7 +213,7 @@ func (t *VoterTracker) OnNodeFound(id peer.ID, addresses []string) {
 
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		delete(t.probing, address)
+		delete(t.addrsInFlight, address)
 	})
 }
 
@@ -287,12 +287,12 @@ func (t *VoterTracker) Expect(region string, voters []federation.Voter) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	_, running := t.expected[region]
+	_, running := t.ledgerVoters[region]
 	if t.ctx.Err() != nil || (!running && t.matchesKnownVoters(region, voters)) {
 		return
 	}
 
-	t.expected[region] = voters
+	t.ledgerVoters[region] = voters
 	if !running {
 		t.workers.Go(func() { t.syncUntilMatching(region) })
 	}
@@ -323,10 +323,10 @@ func (t *VoterTracker) matchesKnownVoters(region string, voters []federation.Vot
 func (t *VoterTracker) pollExpectedVoters(region string) []federation.Voter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.matchesKnownVoters(region, t.expected[region]) {
-		delete(t.expected, region)
+	if t.matchesKnownVoters(region, t.ledgerVoters[region]) {
+		delete(t.ledgerVoters, region)
 	}
-	return t.expected[region]
+	return t.ledgerVoters[region]
 }
 
 // syncUntilMatching is the worker that [VoterTracker.Expect] starts. It requests a region's history, with backoff,
@@ -423,7 +423,7 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 	// Skip a head that was already merged under this version of the document, for example from another peer.
 	headID := fmt.Sprintf("%d %x", document.Version, res.Head.Signature)
 	t.mu.Lock()
-	isMerged := t.lastMerged[region] == headID
+	isMerged := t.lastMergedHead[region] == headID
 	t.mu.Unlock()
 	if isMerged {
 		return nil
@@ -434,7 +434,7 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 	if err != nil {
 		return err
 	}
-	if !isKeyTrusted && !base.leadsToKey(res.Head.LogKey, verified) {
+	if !isKeyTrusted && !base.leadsToLogKey(res.Head.LogKey, verified) {
 		return errUnsigned
 	}
 	if err := t.mergeVoterSet(trusted, voterSetOf(verified, trusted, res.Voters), &sender); err != nil {
@@ -443,7 +443,7 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.lastMerged[region] = headID
+	t.lastMergedHead[region] = headID
 	return nil
 }
 
@@ -524,8 +524,8 @@ func (t *VoterTracker) mergeVoterSet(r *federation.Region, result *voterSet, sen
 	case sender != nil && len(result.Voters) > federation.VotersMax:
 		return fmt.Errorf("the history has %d voters (limit %d per region)",
 			len(result.Voters), federation.VotersMax)
-	case len(next.Voters)+len(next.Retired) > keysMax:
-		return fmt.Errorf("the region has had more than %d voters", keysMax)
+	case len(next.Voters)+len(next.Retired) > voterKeysMax:
+		return fmt.Errorf("the region has had more than %d voters", voterKeysMax)
 	case reflect.DeepEqual(prev, next):
 		return nil
 	}

@@ -80,11 +80,11 @@ func TestVoterTracker_EnforcesLimits(t *testing.T) {
 		}
 
 		oversized := &voterSet{}
-		for i := range keysMax {
+		for i := range voterKeysMax {
 			oversized.Retired = append(oversized.Retired, fmt.Sprintf("%064x", i))
 		}
 		if err := s.mergeVoterSet(&f.Document.Regions[0], oversized, nil); err == nil {
-			t.Errorf("a region has more than %d keys", keysMax)
+			t.Errorf("a region has more than %d keys", voterKeysMax)
 		}
 
 		for i := range sharedRequestsMax + 1 {

@@ -16,8 +16,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// keysMax limits the current and retired keys of one region, because a Byzantine region can sign any number of changes.
-const keysMax = 4096
+// voterKeysMax limits the current and retired keys of one region, because a Byzantine region can sign any number of
+// changes.
+const voterKeysMax = 4096
 
 // voterSet is the merged result of all histories that a node has verified for one region. It is immutable.
 type voterSet struct {
