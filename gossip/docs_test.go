@@ -121,7 +121,7 @@ func scoreTable() string {
 	for o := range numOffenses {
 		if o.penalty() > 0 {
 			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offense]string{
-				offenseSpam: "messages above the rate", offenseReplay: "replayed messages", offenseTrespass: "messages on topics that the peer may not use",
+				offenseSpam: "messages above the rate", offenseReplay: "replayed messages", offenseForbiddenTopic: "messages on topics that the peer may not use",
 				offenseIHaveFlood: "message IDs offered above the rate", offenseIWantFlood: "message IDs requested above the rate", offenseGraftFlood: "grafts, prunes and subscription changes above the rate",
 			}[o], o.penalty(), penaltyHalfLife)
 		}

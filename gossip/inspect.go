@@ -93,7 +93,7 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 		topic, ok := parseTopic(r.cfg.Federation, m.GetTopic())
 		switch {
 		case !ok || !sender.maySend(topic):
-			p.addOffense(offenseTrespass, 1)
+			p.addOffense(offenseForbiddenTopic, 1)
 			r.metrics.dropped.WithLabelValues("trespass").Inc()
 		case !r.takeTokens(p, messageBucket(topic.Kind, sender), now, 1):
 			p.addOffense(offenseSpam, 1)

@@ -84,7 +84,7 @@ func (r *Router) registerGauges(s *instrument.Set) {
 		func() bool { return r.LocalOnly().Local })
 	s.GaugeFuncs("peers_restrained", "Number of peers restricted by the circuit breaker, by state.", "state",
 		[]string{"muted", "probation"},
-		func(i int) float64 { return float64(r.countRestrained()[i]) })
+		func(i int) float64 { return float64(r.countMutedAndOnProbation()[i]) })
 	s.GaugeFuncs("peers_by_score", "Number of peers, by the lowest score threshold they fall below.", "level",
 		[]string{"good", "low", "no_gossip", "no_publish", "graylisted"}, func(i int) float64 {
 			return float64(r.countScores()[i])

@@ -16,13 +16,13 @@ import (
 type offense uint8
 
 const (
-	offenseSpam       offense = iota // messages above the rate
-	offenseInvalid                   // rejected messages
-	offenseReplay                    // the same message again and again
-	offenseTrespass                  // messages on topics that the peer may not use
-	offenseIHaveFlood                // message IDs offered above the rate
-	offenseIWantFlood                // message IDs requested above the rate
-	offenseGraftFlood                // grafts, prunes and subscription changes above the rate
+	offenseSpam           offense = iota // messages above the rate
+	offenseInvalid                       // rejected messages
+	offenseReplay                        // the same message again and again
+	offenseForbiddenTopic                // messages on topics that the peer may not use
+	offenseIHaveFlood                    // message IDs offered above the rate
+	offenseIWantFlood                    // message IDs requested above the rate
+	offenseGraftFlood                    // grafts, prunes and subscription changes above the rate
 	numOffenses
 )
 
@@ -30,13 +30,13 @@ const (
 // is 0 for an invalid message, because GossipSub itself penalizes those (P4).
 func (o offense) penalty() float64 {
 	penalties := [...]float64{
-		offenseSpam:       0.1,
-		offenseInvalid:    0,
-		offenseReplay:     0.1,
-		offenseTrespass:   1,
-		offenseIHaveFlood: 0.01,
-		offenseIWantFlood: 0.02,
-		offenseGraftFlood: 1,
+		offenseSpam:           0.1,
+		offenseInvalid:        0,
+		offenseReplay:         0.1,
+		offenseForbiddenTopic: 1,
+		offenseIHaveFlood:     0.01,
+		offenseIWantFlood:     0.02,
+		offenseGraftFlood:     1,
 	}
 	return penalties[o]
 }
@@ -57,13 +57,13 @@ func (o offense) String() string {
 // describe returns a phrase about a peer that has committed this offense count times, for [PeerStatus.Why].
 func (o offense) describe(count float64) string {
 	return fmt.Sprintf([...]string{ //nolint:gosec // these are no credentials
-		offenseSpam:       "sent about %.0f messages over its rate limit",
-		offenseInvalid:    "sent about %.0f invalid messages",
-		offenseReplay:     "repeated about %.0f messages",
-		offenseTrespass:   "sent about %.0f messages on topics it is not authorized to use",
-		offenseIHaveFlood: "offered about %.0f message IDs over its rate limit",
-		offenseIWantFlood: "requested about %.0f message IDs over its rate limit",
-		offenseGraftFlood: "joined and left meshes about %.0f times over its rate limit",
+		offenseSpam:           "sent about %.0f messages over its rate limit",
+		offenseInvalid:        "sent about %.0f invalid messages",
+		offenseReplay:         "repeated about %.0f messages",
+		offenseForbiddenTopic: "sent about %.0f messages on topics it is not authorized to use",
+		offenseIHaveFlood:     "offered about %.0f message IDs over its rate limit",
+		offenseIWantFlood:     "requested about %.0f message IDs over its rate limit",
+		offenseGraftFlood:     "joined and left meshes about %.0f times over its rate limit",
 	}[o], count)
 }
 
@@ -134,10 +134,10 @@ func (h *offenseHistory) decay(now time.Time) {
 // interval's offenses to the decaying totals and to counters, and advances the circuit breaker. distinct is the number
 // of distinct messages that the router has recently received. It reports whether the breaker's state has changed.
 func (p *peerRecord) endInterval(
-	now time.Time, distinct float64, counters *prometheus.CounterVec, breakerOff bool,
+	now time.Time, distinctMessages float64, counters *prometheus.CounterVec, breakerOff bool,
 ) (changed bool) {
 	// An honest peer sends a message once, and once more on request. Further duplicates are replays.
-	if excess := p.duplicates - (2*distinct + offensesMin); excess > 0 {
+	if excess := p.duplicates - (2*distinctMessages + offensesMin); excess > 0 {
 		p.addOffense(offenseReplay, excess)
 		p.duplicates -= excess
 	}

@@ -206,8 +206,8 @@ func (r *Router) penaltyReasons(s *pubsub.PeerScoreSnapshot) []string {
 	return reasons
 }
 
-// countRestrained returns how many peers are muted and how many are on probation.
-func (r *Router) countRestrained() (counts [2]int) {
+// countMutedAndOnProbation returns how many peers are muted and how many are on probation.
+func (r *Router) countMutedAndOnProbation() (counts [2]int) {
 	now := time.Now()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()

@@ -93,8 +93,8 @@ func (s *Store) digests() [][32]byte {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 
-	digests := make([][32]byte, len(s.ordered))
-	for i, stored := range s.ordered {
+	digests := make([][32]byte, len(s.byImpact))
+	for i, stored := range s.byImpact {
 		digests[i] = stored.env.Digest()
 	}
 	return digests

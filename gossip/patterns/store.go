@@ -94,7 +94,7 @@ type Store struct {
 	pendingParentList atomic.Pointer[[]outcome.ListedPattern] // from the parent federation; not shared yet
 
 	mu        sync.RWMutex
-	ordered   []*storedPattern   // sorted by compareByImpact
+	byImpact  []*storedPattern   // sorted by compareByImpact
 	summaries map[string]summary // the latest of each region
 }
 
@@ -215,13 +215,13 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	i, isStored := slices.BinarySearchFunc(s.ordered, added, compareByImpact)
+	i, isStored := slices.BinarySearchFunc(s.byImpact, added, compareByImpact)
 	if isStored {
 		return true, nil
 	}
 
-	s.ordered = slices.Insert(s.ordered, i, added)
-	ofAgent := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool {
+	s.byImpact = slices.Insert(s.byImpact, i, added)
+	ofAgent := slices.DeleteFunc(slices.Clone(s.byImpact), func(other *storedPattern) bool {
 		return !isSameAgent(added, other)
 	})
 	sameName := slices.DeleteFunc(slices.Clone(ofAgent), func(other *storedPattern) bool {
@@ -239,7 +239,7 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 		dropped = slices.MinFunc(ofAgent, compareByTime)
 	case len(ofAgent) > s.perAgentMax:
 		dropped = ofAgent[len(ofAgent)-1]
-	case len(s.ordered) > s.max:
+	case len(s.byImpact) > s.max:
 		dropped = s.evictionCandidate()
 	default:
 		if s.cfg.OnAdded != nil {
@@ -248,7 +248,7 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 		return true, nil
 	}
 
-	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })
+	s.byImpact = slices.DeleteFunc(s.byImpact, func(other *storedPattern) bool { return other == dropped })
 	s.evicted.Inc()
 	return dropped != added, nil
 }
@@ -256,12 +256,12 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 // evictionCandidate returns the pattern with the least impact that is not from a finder, or else the last one. Finders
 // are protected because any agent can claim a high impact. The caller must hold mu.
 func (s *Store) evictionCandidate() *storedPattern {
-	for _, stored := range slices.Backward(s.ordered) {
+	for _, stored := range slices.Backward(s.byImpact) {
 		if !s.isFromFinder(stored) {
 			return stored
 		}
 	}
-	return s.ordered[len(s.ordered)-1]
+	return s.byImpact[len(s.byImpact)-1]
 }
 
 // isFromFinder reports whether a pattern is signed by a finder: a key that the constitution trusts to report injected
@@ -290,7 +290,7 @@ func compareByTime(a, b *storedPattern) int {
 func (s *Store) Len() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return len(s.ordered)
+	return len(s.byImpact)
 }
 
 // Filter selects patterns. An empty field matches every pattern.
@@ -307,7 +307,7 @@ func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	isStored := map[content]bool{}
 
 	s.mu.RLock()
-	for _, stored := range s.ordered {
+	for _, stored := range s.byImpact {
 		if f.Name == "" || f.Name == stored.pattern.Name {
 			rows = append(rows, stored.toOutcome())
 			isStored[content{stored.pattern.Name, stored.pattern.Statement}] = true
@@ -339,7 +339,7 @@ func (f Filter) matches(p *outcome.Pattern) bool {
 func (s *Store) Get(digest [32]byte) (outcome.Pattern, *pci.Envelope, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, stored := range s.ordered {
+	for _, stored := range s.byImpact {
 		if stored.env.Digest() == digest {
 			return stored.toOutcome(), stored.env, true
 		}
