@@ -79,17 +79,21 @@ type savedState struct {
 	Voters  []addressHint `json:"voters"`
 }
 
-// NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
-// is empty or damaged, the finder starts from the seeds.
+// NewFinder returns a finder of a region's voters, for a client that trusts a federation document. seeds are the nodes
+// to query first. state is an earlier result of [Finder.State]. If it is empty or damaged, the finder starts from the
+// seeds.
 func NewFinder(h host.Host, trusted *federation.Document, region string, seeds []peer.AddrInfo, state []byte) *Finder {
 	return newFinder(h, newHistory(trusted, region), seeds, state)
 }
 
-// NewPinnedFinder returns a finder for a client that has only an invitation. It fetches the document from the seeds.
+// NewPinnedFinder returns a finder for a client that has only an invitation, whose pin holds the digest of a federation
+// document. It fetches that document from the seeds, the nodes to query first.
 func NewPinnedFinder(h host.Host, pin Pin, region string, seeds []peer.AddrInfo) *Finder {
 	return newFinder(h, newPinnedHistory(pin, region), seeds, nil)
 }
 
+// newFinder returns a finder that starts from trusted, a voter history with only what the client trusts from the
+// outset. It restores the changes and addresses in state, an earlier result of [Finder.State], unless that is damaged.
 func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byte) *Finder {
 	var s savedState
 	if json.Unmarshal(state, &s) != nil {
@@ -106,7 +110,7 @@ func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byt
 		history:   trusted,
 	}
 
-	// Use the saved changes only if they lead to the trusted document.
+	// withChanges verifies the saved changes again. Use them only if they lead to the trusted federation document.
 	if restored := f.history.withChanges(s.Changes); restored.reachesTrusted {
 		f.history = restored
 	}
@@ -116,8 +120,8 @@ func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byt
 	return f
 }
 
-// Document returns the latest federation document in the verified history, or else the trusted one. A pinned finder has
-// none until it has found a voter.
+// Document returns the latest federation document in the verified history, or else the trusted one. A finder that
+// started from an invitation has none until it has found a voter.
 func (f *Finder) Document() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -132,8 +136,9 @@ func (f *Finder) SignedDocument() *federation.Document {
 	return f.history.signedDocument
 }
 
-// PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter.
-// Unlike the later ones, it requires no trust in the region, so a light client starts from it.
+// PinnedDocument returns the federation document whose digest is in the client's invitation, or nil until the finder
+// has found a voter. Unlike the later ones, it requires no trust in the region, so verification of certificates starts
+// from it.
 func (f *Finder) PinnedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -147,13 +152,15 @@ func (f *Finder) PinnedDocument() *federation.Document {
 	return nil
 }
 
-// State returns the verified changes and the voters' addresses, encoded for a later call of [NewFinder].
+// State returns the verified changes of the region's voters and the voters' addresses, encoded for a later call of
+// [NewFinder].
 func (f *Finder) State() []byte {
 	data, _ := json.Marshal(f.currentState()) // bytes and strings always encode
 	return data
 }
 
-// currentState returns the verified changes, and the addresses of the current voters.
+// currentState returns what a client saves between runs: the verified changes of the region's voters, and the addresses
+// of the current ones.
 func (f *Finder) currentState() savedState {
 	f.mu.Lock()
 	s := savedState{Changes: f.history.changes}
@@ -178,7 +185,8 @@ func (f *Finder) stateSummary() string {
 	return fmt.Sprint(len(s.Changes), s.Voters)
 }
 
-// Run runs the rounds that [Finder.Use] requests, until ctx is done. It calls save whenever [Finder.State] has changed.
+// Run refreshes the list of voters with a round of queries whenever [Finder.Use] requests one, until ctx is done. It
+// calls save whenever [Finder.State] has changed.
 func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Logger) {
 	for savedSummary := f.initialSummary; ctx.Err() == nil; {
 		select {
@@ -208,10 +216,12 @@ func (f *Finder) isRoundDue() bool {
 	return f.roundDue
 }
 
-// Meet runs a round that starts from a single node. It queries that node, any other node at its addresses, and the
-// voters that they report, and fails unless one of them is a voter. Call it before any other method.
+// Meet finds the region's voters from a single node that the user has named. It queries that node, any other node at
+// its addresses, and the voters that they report, and fails unless one of them is a voter. Call it before any other
+// method.
 //
-// The user vouches for the node with that ID, so it may present a new log key, or none, as it does after a recovery.
+// The user vouches for the node with that ID, so it may present a new signing key for the region, or none, as it does
+// after a disaster recovery.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
 	f.vouchedPeer = node.ID
 	f.runRound(ctx, []peer.AddrInfo{node}, connectTimeout)
@@ -236,8 +246,8 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 			return // another call has connected meanwhile
 		}
 
-		// If a round has just found no voter, possibly while this call waited for the lock, return its error instead of
-		// starting another.
+		// If a round (a query of all known nodes) has just found no voter, possibly while this call waited for the
+		// lock, return its error instead of starting another.
 		hasJustFailed := len(f.liveVoters) == 0 && (f.rounds != rounds || time.Since(f.lastRound) < roundRetryDelay)
 
 		// Connecting to one known voter is enough, unless none responds or the list of voters may be stale.
@@ -254,7 +264,7 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 }
 
 // connectedVoter returns the current voter, or "" if it is not connected. It also returns the number of completed
-// rounds.
+// rounds of queries, by which a caller can tell later whether another has run.
 func (f *Finder) connectedVoter() (id peer.ID, rounds int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -265,8 +275,8 @@ func (f *Finder) connectedVoter() (id peer.ID, rounds int) {
 }
 
 // connectToNextVoter rotates through liveVoters until one responds, and makes it the current voter. It drops those that
-// fail. It returns false if a full round is needed, because none has responded or a response had new changes. The
-// caller must hold queryLock.
+// fail. It returns false if all known nodes must be queried instead, because none has responded or a response showed
+// that the voters or the federation document have changed. The caller must hold queryLock.
 func (f *Finder) connectToNextVoter(ctx context.Context) bool {
 	changes := len(f.history.changes)
 	for range len(f.liveVoters) {
@@ -292,7 +302,8 @@ func (f *Finder) connectToNextVoter(ctx context.Context) bool {
 	return false
 }
 
-// queryVoter connects to one known voter, fetches its history, and applies it. The caller must hold queryLock.
+// queryVoter connects to one known voter, fetches the changes of the region's voters that the client lacks, and applies
+// them. The caller must hold queryLock.
 func (f *Finder) queryVoter(ctx context.Context, id peer.ID) error {
 	single := &round{finder: f, dialCtx: ctx}
 	got, err := single.queryNode(ctx, peer.AddrInfo{ID: id, Addrs: f.book.Addresses(id)}, viaKnown)
@@ -302,8 +313,8 @@ func (f *Finder) queryVoter(ctx context.Context, id peer.ID) error {
 	return err
 }
 
-// selectedVoter returns the voter that connectToNextVoter or a round has selected, or else the errors of the last
-// round. The caller must hold queryLock.
+// selectedVoter returns the voter that connectToNextVoter or a round of queries has selected, which both put last in
+// liveVoters, or else the errors of the last round. The caller must hold queryLock.
 func (f *Finder) selectedVoter() (peer.ID, error) {
 	if len(f.liveVoters) > 0 {
 		return f.liveVoters[len(f.liveVoters)-1], nil
@@ -342,7 +353,8 @@ func (f *Finder) withQueryLock(ctx context.Context, query func()) bool {
 	}
 }
 
-// knownNodes returns the seeds and the nodes in the address book, each once, with all their addresses.
+// knownNodes returns the seeds, which come from the user or the invitation, and the nodes in the address book, each
+// once, with all their addresses.
 func (f *Finder) knownNodes() (nodes []peer.AddrInfo) {
 	addresses := map[peer.ID][]ma.Multiaddr{}
 	for _, id := range f.book.Peers() {
@@ -358,8 +370,8 @@ func (f *Finder) knownNodes() (nodes []peer.AddrInfo) {
 	return nodes
 }
 
-// runRound queries nodes for the voter history, applies their responses, disconnects from those that are not voters,
-// and selects the current voter. The caller must hold queryLock.
+// runRound queries nodes for the voter history (the signed changes of the region's voters), applies their responses,
+// disconnects from those that are not voters, and selects the current voter. The caller must hold queryLock.
 //
 // It waits for all pending responses, because one may prove that the sender of another was removed. But once a majority
 // of the voters has responded, it gives the remaining dials only the time grace.
@@ -429,7 +441,7 @@ func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time
 	f.roundDue = false
 }
 
-// learnAddresses stores the addresses in hints, but only those of verified voters.
+// learnAddresses stores the addresses in hints, which another node has reported, but only those of verified voters.
 func (f *Finder) learnAddresses(hints []addressHint) {
 	for _, h := range hints[:min(len(hints), hintsMax)] {
 		if len(h.Node) != len(federation.Key{}) {

@@ -53,7 +53,7 @@ type head struct {
 	Signature []byte         `cbor:"3,keyasint,omitempty"`
 }
 
-// headOf returns an unsigned head for changes.
+// headOf returns an unsigned head for the changes of a voter history: the concatenation of their digests.
 func headOf(changes []change) head {
 	var h head
 	for _, c := range changes {
@@ -68,12 +68,13 @@ func (h *head) len() int { return len(h.Digests) / sha256.Size }
 
 func (h *head) digestAt(position int) [32]byte { return [32]byte(h.Digests[position*sha256.Size:]) }
 
-// signedMessage returns the message that the log key signs. It is a single line, so it cannot be mistaken for a
-// checkpoint, which the same key signs.
+// signedMessage returns what the region's log key signs for this list of changes. It is a single line, so it cannot be
+// mistaken for a ledger checkpoint, which the same key signs.
 func (h *head) signedMessage(region string) []byte {
 	return fmt.Appendf(nil, "bizra-voters/v1 %s %x\n", region, sha256.Sum256(h.Digests))
 }
 
+// sign signs this list of changes with the region's signing key, and stores the signature and the public key in it.
 func (h *head) sign(region string, logKey pci.Signer) error {
 	signature, err := logKey.Sign(h.signedMessage(region))
 	if err != nil {
@@ -91,8 +92,9 @@ func (h *head) isSigned(region string) bool {
 	return ed25519.Verify(h.LogKey[:], h.signedMessage(region), h.Signature)
 }
 
-// fetchHead fetches a node's head and the addresses of the voters. known introduces this host, also for later page
-// requests. It does not verify the head's signature.
+// fetchHead fetches the head of a node's voter history, which lists the digests of all changes, and the addresses of
+// the voters. known proves that this host knows the federation; the node remembers that for later page requests. It
+// does not verify the head's signature.
 func fetchHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
@@ -106,8 +108,9 @@ func fetchHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) 
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
 }
 
-// fetchPages downloads the changes that peerHead lists, starting at position from, and passes each page to handlePage.
-// It fails if the changes don't match the head's digests, or exceed the limits for one history.
+// fetchPages downloads the changes of a voter history, starting at position from, and passes each page to handlePage.
+// peerHead is the node's list of their digests. It fails if the changes don't match those, or exceed the limits for one
+// history.
 func fetchPages(
 	ctx context.Context, h host.Host, node peer.ID, peerHead *head, from int, handlePage func([]change) error,
 ) error {
@@ -141,8 +144,8 @@ func fetchPages(
 	return nil
 }
 
-// fetchPage fetches the page of changes that starts at position from. It retries, because nodes limit the request rate,
-// and close an unauthorized peer's connection after a while.
+// fetchPage fetches the page of a node's voter history that starts at position from. It retries, because nodes limit
+// the request rate, and close an unauthorized peer's connection after a while.
 func fetchPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
 	ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()

@@ -37,7 +37,8 @@ type change struct {
 	Decision []byte `cbor:"3,keyasint,omitempty" json:"decision,omitempty"`
 }
 
-// id identifies a change for deduplication. A document has the same ID whichever proofs come with it.
+// id identifies a change of the voters or the federation document, for deduplication. A document has the same ID
+// whichever operator proofs come with it.
 func (c change) id() [32]byte {
 	if len(c.Document) > 0 {
 		return federation.DigestOf(c.Document)
@@ -53,8 +54,8 @@ func (c change) size() int {
 	return n
 }
 
-// digest returns the hash by which a head lists the change. It covers all parts, so that nobody can attach other proofs
-// to a document in a signed head.
+// digest returns the hash by which a region's signed list of changes (its head) names this one. It covers all parts, so
+// that nobody can attach other operator proofs to a listed federation document.
 func (c change) digest() [32]byte {
 	var parts []byte
 	for _, part := range append([][]byte{c.Document, c.Decision}, c.Proofs...) {
@@ -92,7 +93,8 @@ type history struct {
 	recoveredAt      time.Time               // when the region was last recovered
 }
 
-// newPinnedHistory returns an empty history that trusts only the digests in pin.
+// newPinnedHistory returns an empty voter history that trusts only the digests in an invitation's pin: that of a
+// federation document, and that of the removals of voters so far.
 func newPinnedHistory(pin Pin, region string) *history {
 	return &history{
 		region:         region,
@@ -103,7 +105,7 @@ func newPinnedHistory(pin Pin, region string) *history {
 	}
 }
 
-// newHistory returns a history that starts from a trusted document.
+// newHistory returns a region's voter history that starts from a trusted federation document.
 func newHistory(trusted *federation.Document, region string) *history {
 	h := newPinnedHistory(Pin{Document: trusted.Digest()}, region)
 	h.signedDocument = trusted
@@ -111,15 +113,16 @@ func newHistory(trusted *federation.Document, region string) *history {
 		h.logKeys = []federation.Key{r.LogKey}
 	}
 
-	// Version 1 has no predecessors, so its bootstrap voters count at once. A later version needs the changes that lead
-	// to it.
+	// Version 1 has no predecessors, so the initial voters that it lists count at once. A later version needs the
+	// changes that lead to it.
 	if trusted.Version == 1 {
 		h.applyChange(change{Document: trusted.Canonical()})
 	}
 	return h
 }
 
-// withChanges returns a copy of h with changes applied. It skips those that are duplicates or fail verification.
+// withChanges returns a copy of h with further changes of the voters or the federation document applied. It skips those
+// that are duplicates or fail verification.
 func (h *history) withChanges(changes []change) *history {
 	next := *h
 	next.changes = slices.Clone(h.changes)
@@ -132,11 +135,13 @@ func (h *history) withChanges(changes []change) *history {
 	return &next
 }
 
-// introduction returns the values with which a client that has this history introduces itself to a node.
+// introduction returns the values with which a client proves that it knows the federation, so that a node responds even
+// if it does not know the client's key. They are digests of federation documents, and the region's public key.
 func (h *history) introduction() p2p.Known {
 	known := append(p2p.Known{h.trustedDigest}, p2p.KnownFrom(h.signedDocument, h.region)...)
 
-	// A restored region may have lost the later documents, but never the one with which its ledger begins.
+	// A region that was restored from a backup may have lost the later documents, but never the one with which its
+	// ledger begins.
 	if len(h.changes) > 0 {
 		known = append(known, h.changes[0].id())
 	}
@@ -144,7 +149,8 @@ func (h *history) introduction() p2p.Known {
 }
 
 // isVoter reports whether a node is a current voter. It returns false for all nodes until the history has reached the
-// trusted document and contains the pinned removals.
+// federation document that the client trusts, and contains the removals of voters that its invitation requires.
+// pinnedRemovals is zero from then on.
 func (h *history) isVoter(node federation.Key) bool {
 	return h.reachesTrusted && h.pinnedRemovals == [32]byte{} && h.voters[node]
 }
@@ -165,8 +171,8 @@ func (h *history) voterCount() (count int) {
 	return count
 }
 
-// firstUnseen returns the position of the first change in peerHead that this history lacks, or peerHead.len() if it has
-// all of them.
+// firstUnseen returns the position of the first change that this history lacks in peerHead, a peer's list of the
+// digests of its changes, or peerHead.len() if it has all of them.
 func (h *history) firstUnseen(peerHead *head) (position int) {
 	for position < peerHead.len() && h.seen[peerHead.digestAt(position)] {
 		position++
@@ -174,33 +180,36 @@ func (h *history) firstUnseen(peerHead *head) (position int) {
 	return position
 }
 
-// acceptsLogKey reports whether a head that is signed with key may extend this history to next.
+// acceptsLogKey reports whether changes whose list is signed with key may extend this voter history to next. logKeys
+// holds the region's signing key from each federation document, starting with the trusted one.
 //
-// Normally, key must be the log key of this history's latest document. A later key is not enough, because the operators
-// alone can sign a document that introduces one. It is accepted only if isVouchedFor is set, which means that the
-// sender is a known voter, or that the user has named it. A key from before the trusted document is never accepted. For
-// other senders with a later key, see [history.leadsToLogKey].
+// Normally, key must be that of this history's latest document. A later key is not enough, because the operators alone
+// can sign a document that introduces one. It is accepted only if isVouchedFor is set, which means that the sender is a
+// known voter, or that the user has named it. A key from before the trusted document is never accepted. For other
+// senders with a later key, see [history.leadsToLogKey].
 func (h *history) acceptsLogKey(key federation.Key, next *history, isVouchedFor bool) bool {
 	if isVouchedFor {
 		return slices.Contains(next.logKeys, key)
 	}
 
-	// With only a pin, the trusted document itself arrives among the changes.
+	// A client with only an invitation has no key yet, because the trusted document itself arrives among the changes.
 	current := max(len(h.logKeys)-1, 0)
 	return current < len(next.logKeys) && next.logKeys[current] == key
 }
 
-// leadsToLogKey reports whether key is the latest log key of next, and the light client accepts every document that
-// next adds to this history. In a federation, that proves that a quorum of the regions has chosen the key. A single
-// region's operators choose it alone, so the caller must accept it only from a sender at a known address.
+// leadsToLogKey reports whether key is the region's signing key in the latest federation document of next, and every
+// document that next adds to this history is a valid successor of the one before it. In a federation, that proves that
+// a quorum of the regions has chosen the key. A single region's operators choose it alone, so the caller must accept it
+// only from a sender at a known address.
 func (h *history) leadsToLogKey(key federation.Key, next *history) bool {
 	current := max(len(h.logKeys)-1, 0)
 	latest := len(next.logKeys) - 1
 	return latest > current && next.logKeys[latest] == key && next.rejectedKeyIndex <= current
 }
 
-// applyChange verifies a change and appends it to the history. It silently skips a change that is already known, has an
-// invalid proof, or is not authorized.
+// applyChange verifies a change of the voters, the federation document or both, and appends it to the history. It
+// silently skips a change that is already known, has a proof (a signed operator command) that is invalid, or is not
+// authorized.
 func (h *history) applyChange(next change) {
 	if h.seen[next.id()] {
 		return
@@ -227,18 +236,19 @@ func (h *history) applyChange(next change) {
 		h.applyVoterProof(proofs[0])
 	}
 
+	// The ID detects duplicates, and the digest is how a peer lists the change.
 	h.seen[next.id()] = true
 	h.seen[next.digest()] = true
 	h.changes = append(h.changes, next)
 	h.size += next.size()
 }
 
-// adoptDocument makes the document of a change the latest one, and records its log key. It reports whether the document
-// was accepted.
+// adoptDocument makes the federation document in a change the latest one, and records the region's signing key (log
+// key) in it. proofs are the signed operator commands that came with it. It reports whether the document was accepted.
 //
-// The documents before a known one must lead to it by their digests. A later one needs the operators' signatures if it
-// changes the region's operators. It need not be the direct successor of the latest one, which a restored region may
-// have lost.
+// The documents before a known one, which the client already trusts, must lead to it by their digests. A later one
+// needs the operators' signatures if it changes the region's operators. It need not be the direct successor of the
+// latest one, which a region that was restored from a backup may have lost.
 func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	next, err := federation.Parse(offered.Document)
 	if err != nil || !next.HasCanonicalForm(offered.Document) {
@@ -273,7 +283,7 @@ func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 		return false
 	}
 
-	// If the light client rejects the document, it cannot prove a new log key; see leadsToLogKey.
+	// A document that is not a valid successor still counts, but it cannot prove a new log key; see leadsToLogKey.
 	if h.seen[h.trustedDigest] && !h.isSuccessor(offered, proofs) {
 		h.rejectedKeyIndex = len(h.logKeys)
 	}
@@ -289,7 +299,9 @@ func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	return true
 }
 
-// isSuccessor reports whether the light client accepts the document of a change as the successor of the latest one.
+// isSuccessor reports whether the federation document in a change validly follows the latest one, by the rules of the
+// light client, [certificate.Client]. The evidence is the regions' joint decision or, if there is none, an operator's
+// proof.
 func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
 	adoption := &entry.Adoption{Document: c.Document}
 	if len(c.Decision) > 0 {
@@ -304,7 +316,8 @@ func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
 	return certificate.NewClient(h.document).Adopt(adoption) == nil
 }
 
-// resetToBootstrapVoters makes the voters that a document lists for a region its only voters, and forgets all removals.
+// resetToBootstrapVoters makes the initial voters that a federation document lists for a region its only voters, and
+// forgets all removals.
 func (h *history) resetToBootstrapVoters(r *federation.Region) {
 	clear(h.voters)
 	for _, v := range r.Voters {
@@ -312,16 +325,18 @@ func (h *history) resetToBootstrapVoters(r *federation.Region) {
 	}
 }
 
-// startsNewLedger reports whether the next document, which contains newRegion, replaces the region with an empty one of
-// the same name. That is a new generation that keeps no entries, and is not the result of a signed recovery.
+// startsNewLedger reports whether the next federation document, which contains newRegion, replaces the region with an
+// empty one of the same name. That is so if the region's generation, which changes when it is replaced or recovered,
+// differs, it keeps no entries of its old ledger, and proofs is not a disaster recovery that its operators have signed.
 func (h *history) startsNewLedger(newRegion *federation.Region, proofs []*pci.Envelope) bool {
 	oldRegion, _ := h.document.Region(h.region)
 	isRecovery := len(proofs) == 1 && proofs[0].Payload.Action == action.RegionRecover && h.isSignedByOperators(proofs)
 	return newRegion.Generation != oldRegion.Generation && newRegion.Keeps.Entries == 0 && !isRecovery
 }
 
-// keepsOperators reports whether next is a later version of the latest document, and leaves the region's operators,
-// their threshold and the recovery key unchanged. The other regions can adopt such a document without those operators.
+// keepsOperators reports whether next is a later version of the latest federation document, and leaves the region's
+// operators, the number that must sign and the recovery key unchanged. The other regions can adopt such a document
+// without those operators.
 func (h *history) keepsOperators(next *federation.Document) bool {
 	oldRegion, _ := h.document.Region(h.region)
 	newRegion, _ := next.Region(h.region)
@@ -330,8 +345,9 @@ func (h *history) keepsOperators(next *federation.Document) bool {
 	return isLater && sameKeys && oldRegion.OperatorsNeeded == newRegion.OperatorsNeeded
 }
 
-// isSignedByOperators reports whether the proofs for this region are together signed or cosigned by enough of the
-// operators in the latest document, or by its recovery key. The caller must have verified each proof's own signature.
+// isSignedByOperators reports whether proofs, which are signed commands, are together signed or cosigned by enough of
+// the region's operators in the latest federation document, or by the region's recovery key, which is enough alone.
+// Proofs for other regions are ignored. The caller must have verified each proof's own signature.
 func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 	if h.document == nil {
 		return false
@@ -359,8 +375,9 @@ func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 	return int64(len(operators)) >= max(r.OperatorsNeeded, 1)
 }
 
-// applyVoterProof updates the voters according to an authorized proof that adds, removes or replaces a voter, or that
-// recovers the region with a single survivor. It ignores other actions.
+// applyVoterProof updates the voters according to an authorized operator command that adds, removes or replaces a
+// voter, or that recovers the region from a disaster with a single surviving voter. It ignores other actions. In
+// h.voters, false marks a removed voter.
 func (h *history) applyVoterProof(p *pci.Envelope) {
 	keyField := func(name string) federation.Key {
 		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
@@ -392,8 +409,9 @@ func (h *history) applyVoterProof(p *pci.Envelope) {
 	}
 }
 
-// recordRemoval extends the hash chain of removals with a proof. Once the chain reaches the digest in the invitation,
-// the history is known to contain all removals up to that invitation.
+// recordRemoval extends the hash chain of the operator commands that removed voters. An invitation contains the chain's
+// digest at the time it was issued. Once the chain reaches that digest, no earlier removal can have been withheld, and
+// the requirement is cleared.
 func (h *history) recordRemoval(p *pci.Envelope) {
 	digest := p.Digest()
 	h.removalsDigest = sha256.Sum256(slices.Concat(h.removalsDigest[:], digest[:]))

@@ -23,8 +23,8 @@ type connHold struct {
 }
 
 // Use keeps the connection to a voter open until done is called, and a little longer. active is false for the
-// background requests that a client sends while its user is idle. If the last round was too long ago, Use makes
-// [Finder.Run] start another.
+// background requests that a client sends while its user is idle. If the list of voters was last refreshed too long
+// ago, Use makes [Finder.Run] start a round of queries.
 func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 	linger := lingerIdle
 	roundInterval := periodic.Vary(roundIntervalIdle)

@@ -88,11 +88,13 @@ type nodeResponse struct {
 	addresses []ma.Multiaddr // at which it was queried
 }
 
-// queryAll runs a [round] that starts from nodes, and returns the result for each node that it has queried. The caller
-// must hold queryLock.
+// queryAll runs a [round]: it requests the voter history from nodes, and from the voters that they report. It returns
+// the result for each node that it has queried. grace is the time left for dials once a majority has responded. The
+// caller must hold queryLock.
 //
-// If shouldSearch is set, it also searches DNS names and the addresses of removed voters, even if all nodes respond. A
-// removed voter may still respond at its IP address, while the DNS name leads to its successors.
+// If shouldSearch is set, it also looks for unknown nodes behind DNS names and at the addresses of removed voters, even
+// if all nodes respond. A removed voter may still respond at its IP address, while the DNS name leads to its
+// successors.
 func (f *Finder) queryAll(
 	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, shouldSearch bool,
 ) map[peer.ID]*contact {
@@ -131,8 +133,9 @@ func (f *Finder) queryAll(
 	return current.contacts
 }
 
-// addNode adds a node's new addresses to the round, and starts to query it unless that is already under way. It does
-// nothing if the node has responded, or if all these addresses are already known.
+// addNode adds a node's new addresses to this round of queries, and starts to query it unless that is already under
+// way. via is how the round has learned of the node. It does nothing if the node has responded, or if all these
+// addresses are already known.
 func (r *round) addNode(ctx context.Context, node peer.AddrInfo, via provenance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,8 +169,8 @@ func subtractAddrs(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
 	return rest
 }
 
-// searchAddresses identifies the nodes that listen at addresses, in the background, and adds them to the round. It
-// searches each address at most once per round.
+// searchAddresses identifies the nodes that listen at addresses, in the background, and adds them to this round of
+// queries, because they may have replaced the known voters. It searches each address at most once per round.
 func (r *round) searchAddresses(ctx context.Context, addresses []ma.Multiaddr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -193,8 +196,8 @@ func withGrace(
 	}
 }
 
-// queryContact queries a node at each group of its addresses in turn, until it responds or none are left. After a
-// response, it adds the voters that the node reports to the round.
+// queryContact queries a node for the voter history, at each group of its addresses (one per source) in turn, until it
+// responds or none are left. After a response, it adds the voters that the node reports to the round.
 func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 	for first := true; ; first = false {
 		addresses, ok := r.popAddresses(c)
@@ -218,8 +221,8 @@ func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 	}
 }
 
-// searchIfSlow searches addresses for other nodes if the caller's query fails, or takes longer than searchDelay. The
-// caller passes the query's result to the returned function.
+// searchIfSlow looks for other nodes that have taken over a known node's addresses, if the caller's query of that node
+// fails, or takes longer than searchDelay. The caller passes the query's result to the returned function.
 func (r *round) searchIfSlow(ctx context.Context, addresses []ma.Multiaddr) (reportResult func(error)) {
 	result := make(chan error, 1)
 	r.workers.Go(func() {
@@ -252,27 +255,30 @@ func (r *round) popAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
 	return addresses, true
 }
 
-// recordAttempt stores the result of a query. A response from a verified voter also starts the timers that limit how
-// long the round waits for the other nodes.
+// recordAttempt stores the result of querying a node for the voter history. A response from a verified voter also
+// starts the timers that limit how long the round waits for the other nodes.
 func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	c.response = got
 	c.err = err
+
+	// next is nil unless the response proves that its sender is a voter.
 	if got == nil || got.next == nil {
 		return
 	}
 
 	r.signalVoterResponded()
 
-	// Don't shorten the round for a response with a new log key. The known voters need their time to contradict it.
+	// Don't shorten the round for a response that is signed with a new key of the region. It may be forged, and the
+	// known voters need their time to contradict it.
 	if got.hasNewLogKey {
 		return
 	}
 
-	// Limit the wait even if no majority responds. Otherwise an unresponsive address would cost one timeout each for
-	// the dial, the search and the hint.
+	// Limit the wait even if no majority responds. Otherwise an unresponsive address would cost three timeouts: to dial
+	// it, to search it for other nodes, and to dial it again when a voter reports it.
 	time.AfterFunc(connectTimeout, r.cancelDials)
 
 	r.voterResponses++
@@ -281,11 +287,11 @@ func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	}
 }
 
-// followHints adds the voters that a response lists to the round. This is how a read replica leads a client to its
-// voters. sender is how the round has learned of the responding node.
+// followHints adds the voters that a response lists to this round of queries. This is how a read replica leads a client
+// to its voters. sender is how the round has learned of the responding node.
 func (r *round) followHints(ctx context.Context, got *nodeResponse, sender provenance) {
 	via := viaNonVoter
-	if got.next != nil {
+	if got.next != nil { // the sender has proved that it is a voter
 		via = viaVoter
 	} else if sender == viaNonVoter {
 		// Non-voters could keep referring to each other, and the round would never end.
@@ -299,8 +305,9 @@ func (r *round) followHints(ctx context.Context, got *nodeResponse, sender prove
 	}
 }
 
-// queryNode connects to a node, fetches its head and the changes that the client lacks, and evaluates them against the
-// finder's history. It does not modify that history.
+// queryNode connects to a node, and fetches the head of its voter history (the signed list of all changes) and the
+// changes that the client lacks. It evaluates them against the finder's history, but does not modify that. via is how
+// the round has learned of the node.
 func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenance) (*nodeResponse, error) {
 	finder := r.finder
 	defer finder.holdConn(node.ID, lingerIdle)()
@@ -313,6 +320,7 @@ func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenanc
 		defer cancel()
 	}
 
+	// Dials to known nodes are canceled soon after a majority of the voters has responded.
 	dialCtx := ctx
 	if via == viaKnown {
 		dialCtx = r.dialCtx
@@ -356,8 +364,8 @@ func (f *Finder) dial(ctx context.Context, node peer.AddrInfo) error {
 	return err
 }
 
-// downloadChanges downloads the changes that peerHead lists, starting at the first one that the client lacks.
-// isUnverified means that neither the user nor a voter vouches for the node.
+// downloadChanges downloads the changes of the voters whose digests a node has listed in peerHead, starting at the
+// first one that the client lacks. isUnverified means that neither the user nor a voter vouches for the node.
 func (r *round) downloadChanges(
 	ctx context.Context, id peer.ID, peerHead *head, isUnverified bool,
 ) (changes []change, err error) {
@@ -378,7 +386,7 @@ func (r *round) downloadChanges(
 				size += c.size()
 			}
 
-			// Anybody can sign a head with a key of their own, so unverified nodes share the memory limit of one
+			// Anybody can sign such a list with a key of their own, so unverified nodes share the memory limit of one
 			// history equally.
 			if isUnverified && int64(size) > historyBytesMax/r.unverifiedDownloads.Load() {
 				return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)

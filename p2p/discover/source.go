@@ -65,8 +65,9 @@ type ledgerHistory struct {
 	verified func() *history
 }
 
-// Respond implements [p2p.VoterSource]. If from is negative, it returns the head and the voters' addresses, and
-// otherwise the page of changes that starts at from.
+// Respond serves the voter history, the signed changes of this region's voters, as a [p2p.VoterSource]. If from is
+// negative, it returns the head, which lists the digests of all changes, and the voters' addresses. Otherwise it
+// returns the page of changes that starts at from.
 func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, error) {
 	h, err := s.currentHistory()
 	if err != nil {
@@ -85,8 +86,8 @@ func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, 
 	return cbor.Marshal(res)
 }
 
-// pageOf returns the changes from position from on, up to and including the one with which their size reaches
-// pageBytes.
+// pageOf returns one page of a voter history: the changes from position from on, up to and including the one with which
+// their size reaches pageBytes.
 func pageOf(changes []change, from int64) []change {
 	rest := changes[min(from, int64(len(changes))):]
 	count := 0
@@ -104,7 +105,7 @@ func (h *ledgerHistory) addressHints(addresses func(peer.ID) []string) (hints []
 	return hints
 }
 
-// documentDigests returns the digests of all documents that have been active. h may be nil.
+// documentDigests returns the digests of all federation documents that have been active. h may be nil.
 func (h *ledgerHistory) documentDigests() (digests [][32]byte) {
 	if h == nil {
 		return nil
@@ -117,23 +118,28 @@ func (h *ledgerHistory) documentDigests() (digests [][32]byte) {
 	return digests
 }
 
-// Documents implements [p2p.PeerManagerConfig.Documents].
+// Documents returns the digests of all federation documents that have been active in the node's ledger. A peer that
+// proves that it knows one may query this node; see [p2p.PeerManagerConfig.Documents].
 func (s *Source) Documents() p2p.Known {
 	h, _ := s.currentHistory() // without a ledger, a node recognizes only its current document
 	return h.documentDigests()
 }
 
-// Digest returns the value for [Pin.History] in hexadecimal, or "" if the region has never removed a voter.
+// Digest returns a hash of all removals of voters in hexadecimal, or "" if there has been none. An invitation carries
+// it as [Pin.History], so that a removed voter cannot hide its removal from the invitee.
 func (s *Source) Digest() (string, error) {
 	h, err := s.currentHistory()
+
+	// A single change is the region's first federation document, so there is nothing to verify.
 	if h == nil || len(h.changes) == 1 || h.verified().removalsDigest == [32]byte{} {
 		return "", err
 	}
 	return fmt.Sprintf("%x", h.verified().removalsDigest), nil
 }
 
-// signedHead returns the head of h, which it signs on first use if this node has the region's log key. Otherwise the
-// head is unsigned, and its receiver can use only the addresses that come with it.
+// signedHead returns the head of h, the list of the digests of its changes. It signs it on first use if this node has
+// the region's signing key (log key). Otherwise the head is unsigned, and its receiver can use only the addresses that
+// come with it.
 func (s *Source) signedHead(h *ledgerHistory) head {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +155,8 @@ func (s *Source) signedHead(h *ledgerHistory) head {
 	return h.head
 }
 
-// currentHistory returns the voter history in the node's ledger, or nil if the ledger is missing or empty.
+// currentHistory returns the changes of the voters and the federation document in the node's ledger, or nil if the
+// ledger is missing or empty.
 func (s *Source) currentHistory() (*ledgerHistory, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,8 +171,9 @@ func (s *Source) currentHistory() (*ledgerHistory, error) {
 	return s.cached, nil
 }
 
-// refreshCache rereads the voter history from the ledger, unless the document, the voter changes and the generation are
-// the same as in the cached one. The caller must hold mu.
+// refreshCache rereads the voter history from the ledger, unless the federation document, the entries that changed the
+// voters, and the generation, which changes with each disaster recovery, are the same as in the cached one. The caller
+// must hold mu.
 func (s *Source) refreshCache(ledger Ledger) error {
 	voters, err := ledger.Voters()
 	if err != nil || len(voters) == 0 {
@@ -203,8 +211,8 @@ func (s *Source) refreshCache(ledger Ledger) error {
 	return nil
 }
 
-// readChanges returns the changes of a ledger in order: its document activations, and the proofs at indexes, which
-// changed the voters.
+// readChanges returns a ledger's voter history in order: the entries that activated a federation document, and those at
+// indexes, which changed the voters.
 func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
 	byIndex, err := readDocumentChanges(ledger)
 	if err != nil {
@@ -231,8 +239,9 @@ func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
 	return changes, nil
 }
 
-// readDocumentChanges returns a change for each entry that has activated a document, by the entry's index. Each
-// includes the operators' proofs that have named that document so far.
+// readDocumentChanges returns a change for each entry that has activated a federation document, by the entry's index.
+// Each includes the operators' proofs that have named that document so far, because operators may approve it in
+// separate entries.
 func readDocumentChanges(ledger Ledger) (map[int64]change, error) {
 	changes := map[int64]change{}
 	proofs := map[[32]byte][][]byte{}
@@ -258,8 +267,9 @@ func readDocumentChanges(ledger Ledger) (map[int64]change, error) {
 	}
 }
 
-// activationChange returns the change for an entry that activates a document. If the regions have chosen the document,
-// it includes their decision, which the light client needs.
+// activationChange returns the item of the voter history for an entry that activates a federation document. If the
+// regions have chosen the document jointly, it includes their decision, without which a client cannot verify that the
+// document follows the previous one.
 func activationChange(ledger Ledger, e *entry.Entry, digest [32]byte, proofs [][]byte) (change, error) {
 	document, err := ledger.DocumentText(digest)
 	if err != nil {

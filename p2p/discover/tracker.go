@@ -46,7 +46,7 @@ var (
 	errDiverged = errors.New("the history is from a different recovery of this voter's region")
 )
 
-// VoterTrackerConfig configures a [VoterTracker]. All fields but Named are required.
+// VoterTrackerConfig configures a [VoterTracker]. All fields but JoinPeers are required.
 type VoterTrackerConfig struct {
 	Host      host.Host
 	Access    *p2p.Access // receives the results; it must have a document
@@ -75,7 +75,7 @@ type VoterTracker struct {
 	voterSets      map[string]voterSet           // by region; copy-on-write
 	ledgerVoters   map[string][]federation.Voter // by region, from a ledger that disagrees; each has a worker
 	lastMergedHead map[string]string             // identifies the head that was last merged for each region
-	addrsInFlight  map[string]bool               // addresses with a request in flight; see Found
+	addrsInFlight  map[string]bool               // addresses with a request in flight; see OnNodeFound
 
 	unauthorizedClass, replicaClass, voterClass requestClass
 }
@@ -99,10 +99,10 @@ func newSharedClass() requestClass {
 	return requestClass{inFlight: map[historyRequest]peer.ID{}, downloadSlots: make(chan struct{}, downloadsMax)}
 }
 
-// hasRoom reports whether a peer may trigger one more history request. Voters each have their own limit, while the
-// peers of any other class share one. The caller must hold the tracker's mu.
+// hasRoom reports whether a peer may trigger one more download of a region's voter history. Voters each have their own
+// limit, while the peers of any other class share one. The caller must hold the tracker's mu.
 func (c *requestClass) hasRoom(by peer.ID) bool {
-	if c.downloadSlots != nil {
+	if c.downloadSlots != nil { // not the class of voters
 		return len(c.inFlight) < sharedRequestsMax
 	}
 
@@ -115,7 +115,8 @@ func (c *requestClass) hasRoom(by peer.ID) bool {
 	return triggered < requestsPerVoterMax
 }
 
-// OpenVoterTracker loads the stored voter sets and passes them to the access rules. It fails if their file is damaged.
+// OpenVoterTracker loads the stored current and removed voters of each region, and passes them to the access rules. It
+// fails if their file is damaged.
 func OpenVoterTracker(cfg VoterTrackerConfig) (*VoterTracker, error) {
 	voterSets, err := readVoterSets(cfg.Path)
 	if err != nil {
@@ -148,8 +149,8 @@ func (t *VoterTracker) Close() error {
 	return nil
 }
 
-// Summary implements [p2p.Histories]. It returns a digest of this region's voter set, or nil if the voters have never
-// changed or this node is not a voter.
+// Summary implements [p2p.Histories]. It returns a digest of this region's voters, which peers compare with their own
+// to notice a change. It returns nil if the voters have never changed or this node is not a voter.
 func (t *VoterTracker) Summary() []byte {
 	t.mu.Lock()
 	own, hasHistory := t.voterSets[t.cfg.Access.Region()]
@@ -160,8 +161,8 @@ func (t *VoterTracker) Summary() []byte {
 	return own.summary()
 }
 
-// OnSummary implements [p2p.Histories]. If a peer's summary differs from the known voter set of its region, it requests
-// that peer's history in the background.
+// OnSummary implements [p2p.Histories]. summary is a peer's digest of its region's voters. If it differs from that of
+// the voters that this node knows, the peer's voter history is requested in the background.
 func (t *VoterTracker) OnSummary(by peer.ID, region string, summary []byte) {
 	r, listed := t.cfg.Access.Document().Region(region)
 	if !listed || bytes.Equal(summary, t.knownVoterSet(r).summary()) {
@@ -171,16 +172,17 @@ func (t *VoterTracker) OnSummary(by peer.ID, region string, summary []byte) {
 	t.startRequest(by, historyRequest{peer: by, region: region}, nil)
 }
 
-// OnUnknownVoter implements [p2p.Histories]. It requests the history from the alleged voter in the background, and
-// charges the request to the peer that has mentioned it.
+// OnUnknownVoter implements [p2p.Histories]. Peer by has named a voter that this node does not know. The tracker
+// requests the region's voter history from that alleged voter in the background, and counts the request against the
+// limits of by.
 func (t *VoterTracker) OnUnknownVoter(by, voter peer.ID, region string, addresses []string) {
 	if _, listed := t.cfg.Access.Document().Region(region); listed {
 		t.startRequest(by, historyRequest{peer: voter, region: region}, addresses)
 	}
 }
 
-// OnNodeFound implements [p2p.Histories]. On a read replica, it requests the history from a node that was found at a
-// voter's address, in case that node has replaced the voter.
+// OnNodeFound implements [p2p.Histories]. On a read replica, it requests the region's voter history from a node that
+// was found at a voter's address, in case that node has replaced the voter.
 //
 // Each address has one request at a time, which never waits for another. So a node that has taken over one address
 // cannot keep this node from the voters at the others.
@@ -217,8 +219,8 @@ func (t *VoterTracker) OnNodeFound(id peer.ID, addresses []string) {
 	})
 }
 
-// classOf returns the class whose limits apply to the history requests that a peer triggers. The nodes passed to --join
-// count as voters.
+// classOf returns the class whose limits apply to the downloads of voter histories that a peer triggers. The nodes
+// passed to --join count as voters.
 func (t *VoterTracker) classOf(id peer.ID) *requestClass {
 	switch role := t.cfg.Access.Role(id); {
 	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(t.cfg.JoinPeers, id):
@@ -230,8 +232,9 @@ func (t *VoterTracker) classOf(id peer.ID) *requestClass {
 	}
 }
 
-// startRequest runs a history request in the background. It does nothing if by, the peer that has triggered it, is at
-// its limit, or if the same request is already in flight. addresses are hints for dialing request.peer.
+// startRequest downloads and merges a region's voter history in the background. It does nothing if by, the peer that
+// has triggered it, is at its limit, or if the same request is already in flight. addresses are hints for dialing
+// request.peer.
 func (t *VoterTracker) startRequest(by peer.ID, request historyRequest, addresses []string) {
 	class := t.classOf(by)
 
@@ -258,8 +261,8 @@ func (t *VoterTracker) startRequest(by peer.ID, request historyRequest, addresse
 	})
 }
 
-// syncWithRetries calls [VoterTracker.syncFromPeer] up to triesMax times, because the peer may still be starting. It
-// gives up early if the peer is not connected.
+// syncWithRetries tries to download and merge a peer's voter history up to triesMax times, because the peer may still
+// be starting. It gives up early if the peer is not connected.
 func (t *VoterTracker) syncWithRetries(class *requestClass, request historyRequest) {
 	for tries := 1; ; tries++ {
 		err := t.syncFromPeer(class, request)
@@ -281,8 +284,8 @@ func (t *VoterTracker) waitBackoff(failures int) bool {
 }
 
 // Expect reports which voters this node's copy of a region's ledger lists. If they differ from the verified ones, a
-// background worker requests the history from them until both match. The ledger copy alone retires nobody, because it
-// may be forged.
+// background worker requests the region's signed voter history from them until both match. The ledger copy alone
+// removes no voter, because it may be forged.
 func (t *VoterTracker) Expect(region string, voters []federation.Voter) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -313,6 +316,7 @@ func (t *VoterTracker) matchesKnownVoters(region string, voters []federation.Vot
 		return slices.EqualFunc(voters, r.Voters, same)
 	}
 
+	// KeysSince is the version of the federation document that introduced the region's signing keys.
 	isNew := func(v federation.Voter) bool { return !known.hasVoter(v.NodeKey.String()) }
 	return known.KeysSince == r.KeysSince() && len(known.Voters) == len(voters) && !slices.ContainsFunc(voters, isNew)
 }
@@ -329,8 +333,8 @@ func (t *VoterTracker) pollExpectedVoters(region string) []federation.Voter {
 	return t.ledgerVoters[region]
 }
 
-// syncUntilMatching is the worker that [VoterTracker.Expect] starts. It requests a region's history, with backoff,
-// until the verified voters match those in the ledger, or the tracker is closed.
+// syncUntilMatching is the worker that [VoterTracker.Expect] starts. It requests a region's voter history, with
+// backoff, until the verified voters match those in this node's copy of its ledger, or the tracker is closed.
 func (t *VoterTracker) syncUntilMatching(region string) {
 	for failures := 0; failures == 0 || t.waitBackoff(failures); failures++ {
 		voters := t.pollExpectedVoters(region)
@@ -347,8 +351,8 @@ func (t *VoterTracker) syncUntilMatching(region string) {
 	}
 }
 
-// syncFromAnyVoter tries voters in random order, until one serves a valid history. For its own region, a voter reads
-// its own ledger instead.
+// syncFromAnyVoter updates the verified voters of a region. It tries voters in random order, until one serves a valid
+// voter history. For its own region, a voter reads its own ledger instead.
 func (t *VoterTracker) syncFromAnyVoter(region string, voters []federation.Voter) (errs error) {
 	if region == t.cfg.Access.Region() && t.cfg.IsVoter() {
 		return t.mergeOwnHistory()
@@ -370,8 +374,8 @@ func (t *VoterTracker) syncFromAnyVoter(region string, voters []federation.Voter
 	return errs
 }
 
-// mergeOwnHistory merges the history in this voter's own ledger, which needs no signed head. It does nothing if there
-// is no ledger.
+// mergeOwnHistory updates the verified voters of this node's region from the changes in this voter's own ledger. That
+// is authoritative, so it needs no signature of the region. It does nothing if there is no ledger.
 func (t *VoterTracker) mergeOwnHistory() error {
 	own, err := t.cfg.Source.currentHistory()
 	if own == nil {
@@ -385,9 +389,10 @@ func (t *VoterTracker) mergeOwnHistory() error {
 	return t.mergeVoterSet(r, voterSetOf(own.verified(), r, own.addressHints(t.cfg.Access.ListedAddresses)), nil)
 }
 
-// syncFromPeer downloads a region's voter history from a peer, verifies it, and merges the result into the known voter
-// set. The head must be signed by the region's log key in this node's document, or by a later key under the conditions
-// below.
+// syncFromPeer downloads a region's voter history from a peer, verifies it, and merges the result into the known
+// voters. The history's head, which lists the digests of its changes, must be signed by the region's log key (its
+// signing key) in this node's federation document, or by a later key under the conditions below. class limits
+// concurrent downloads.
 func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest) error {
 	id, region := request.peer, request.region
 	document := t.cfg.Access.Document()
@@ -403,8 +408,8 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 	}
 
 	// A read replica accepts a newer log key for its own region from a node passed to --join. It also accepts one from
-	// a node at a voter's address, but only if the light client confirms the key after the download. See "Voter
-	// history" in docs/reference/protocol.md.
+	// a node at a voter's address, but only if the downloaded documents validly lead to that key. See "Voter history"
+	// in docs/reference/protocol.md.
 	isVouchedFor := region == t.cfg.Access.Region() && !t.cfg.IsVoter() && slices.Contains(t.cfg.JoinPeers, id)
 	isKeyTrusted := isVouchedFor || res.Head.LogKey == trusted.LogKey
 	if mayTrustKey := isKeyTrusted || request.atVotersAddress; !mayTrustKey || !res.Head.isSigned(region) {
@@ -447,9 +452,9 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 	return nil
 }
 
-// downloadHistory downloads the changes that peerHead lists, and returns the history that results from applying them to
-// base, which has only this node's document. It fails unless the result reaches a known document, and the head's log
-// key is that of the trusted document or a later one.
+// downloadHistory downloads the changes of a region's voters whose digests peerHead lists, and returns the history that
+// results from applying them to base, which has only this node's federation document. It fails unless the result
+// reaches a known document, and peerHead names the region's signing key from this node's document or a later one.
 func (t *VoterTracker) downloadHistory(id peer.ID, base *history, peerHead *head) (*history, error) {
 	own, err := t.cfg.Source.currentHistory()
 	if err != nil {
@@ -498,7 +503,8 @@ func (t *VoterTracker) downloadHistory(id peer.ID, base *history, peerHead *head
 	return next, nil
 }
 
-// knownVoterSet returns the verified voter set of a region, or its bootstrap voters if no change is known.
+// knownVoterSet returns the verified voter set of a region, or its initial voters in the federation document if no
+// change is known.
 func (t *VoterTracker) knownVoterSet(r *federation.Region) *voterSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -508,8 +514,9 @@ func (t *VoterTracker) knownVoterSet(r *federation.Region) *voterSet {
 	return bootstrapVoterSet(r)
 }
 
-// mergeVoterSet merges the result of a verified history into a region's voter set, saves it, and passes it to the
-// access rules. sender is the node that has served the history, or nil for this node's own ledger.
+// mergeVoterSet merges the current and removed voters from a verified voter history into those known for a region,
+// saves them, and passes them to the access rules. sender is the node that has served the history, or nil for this
+// node's own ledger.
 func (t *VoterTracker) mergeVoterSet(r *federation.Region, result *voterSet, sender *federation.Key) error {
 	t.mergeMu.Lock()
 	defer t.mergeMu.Unlock()
@@ -518,8 +525,8 @@ func (t *VoterTracker) mergeVoterSet(r *federation.Region, result *voterSet, sen
 	next := prev.merge(result)
 	switch {
 	case sender != nil && !prev.hasVoter(sender.String()) && !next.hasVoter(sender.String()):
-		// The sender must be a voter before or after the changes. A removed voter still has the log key, and could
-		// send proofs that the region has rejected.
+		// The sender must be a voter before or after the changes. A removed voter still has the region's signing key,
+		// and could send operator commands that the region has rejected.
 		return fmt.Errorf("the sender %w", ErrNotVoter)
 	case sender != nil && len(result.Voters) > federation.VotersMax:
 		return fmt.Errorf("the history has %d voters (limit %d per region)",
@@ -544,8 +551,8 @@ func (t *VoterTracker) mergeVoterSet(r *federation.Region, result *voterSet, sen
 	return t.publishVoterSets(voterSets)
 }
 
-// publishVoterSets makes voterSets the current ones, and passes them to the access rules. It does nothing if there are
-// none.
+// publishVoterSets stores the verified current and removed voters of each region in the tracker, and passes them to the
+// access rules. It does nothing if there are none.
 func (t *VoterTracker) publishVoterSets(voterSets map[string]voterSet) error {
 	changes, err := voterChangesByRegion(voterSets)
 	if err != nil || len(voterSets) == 0 {

@@ -32,7 +32,8 @@ type voterSet struct {
 	RecoveredMicros int64 `json:"recovered_us,omitempty"` // when its last recovery was signed
 }
 
-// bootstrapVoterSet returns the voter set of a region whose voters have never changed.
+// bootstrapVoterSet returns the voter set of a region whose voters have never changed: the initial voters that the
+// federation document lists.
 func bootstrapVoterSet(r *federation.Region) *voterSet {
 	set := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
 	for _, v := range r.Voters {
@@ -41,8 +42,8 @@ func bootstrapVoterSet(r *federation.Region) *voterSet {
 	return set
 }
 
-// voterSetOf returns the current and removed voters of one history, with their addresses from hints. r is the region in
-// the node's document.
+// voterSetOf returns the current and removed voters that result from one verified voter history, with their addresses
+// from hints. r is the region in the node's federation document.
 func voterSetOf(h *history, r *federation.Region, hints []addressHint) *voterSet {
 	result := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
 	if !h.recoveredAt.IsZero() {
@@ -59,8 +60,8 @@ func voterSetOf(h *history, r *federation.Region, hints []addressHint) *voterSet
 	return result
 }
 
-// hintedAddresses returns the distinct addresses that hints list for a node, within the limits on their number and
-// length.
+// hintedAddresses returns the distinct addresses that a peer's hints list for a node, within the limits on their number
+// and length.
 func hintedAddresses(node federation.Key, hints []addressHint) (addresses []string) {
 	for _, h := range hints {
 		if !slices.Equal(h.Node, node[:]) {
@@ -76,12 +77,12 @@ func hintedAddresses(node federation.Key, hints []addressHint) (addresses []stri
 	return addresses
 }
 
-// merge returns the voter set that results from adding other, the result of another history, to s.
+// merge returns the voter set that results from adding other, the result of another verified voter history, to s.
 //
-// A node cannot tell which of two histories is later, because a removed voter can sign one that omits changes. So it
-// takes the union of both the voters and the removals, and an old history undoes nothing. Only new keys or a later
-// recovery replace the voters: new keys invalidate what was signed with stolen ones, and a recovery may have lost
-// changes.
+// A node cannot tell which of two histories is later, because a removed voter still has the region's key, and can sign
+// one that omits changes. So it takes the union of both the voters and the removals (Retired), and an old history
+// undoes nothing. Only a rotation of the region's keys (a higher KeysSince) or a later disaster recovery replaces the
+// voters: new keys invalidate what was signed with stolen ones, and a recovery may have lost changes.
 func (s *voterSet) merge(other *voterSet) *voterSet {
 	supersedes := other.KeysSince > s.KeysSince || other.RecoveredMicros > s.RecoveredMicros
 
@@ -119,8 +120,8 @@ func (s *voterSet) hasVoter(key string) bool {
 	return ok
 }
 
-// summary returns a digest of the voters, the key version and the last recovery. Nodes with equal summaries need not
-// exchange histories.
+// summary returns a digest of the voters, the version of the region's keys and the time of its last disaster recovery.
+// Nodes with equal summaries need not exchange their voter histories.
 func (s *voterSet) summary() []byte {
 	sum := sha256.Sum256(fmt.Append(nil, s.KeysSince, s.RecoveredMicros, slices.Sorted(maps.Keys(s.Voters))))
 	return sum[:]
