@@ -239,7 +239,8 @@ func NewAccess(cfg AccessConfig) *Access {
 // Region returns this node's region.
 func (a *Access) Region() string { return a.cfg.Region }
 
-// SetDocument replaces the document, which the caller must not change afterward.
+// SetDocument replaces the federation document, which lists the regions and their initial voters, and which the caller
+// must not change afterward.
 func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
 		return fmt.Errorf("access: federation document %q version %d has no region %q", d.Name, d.Version, a.cfg.Region)
@@ -250,7 +251,7 @@ func (a *Access) SetDocument(d *federation.Document) error {
 	return nil
 }
 
-// Document returns the current document, or nil.
+// Document returns the current federation document, or nil.
 func (a *Access) Document() *federation.Document {
 	if directory := a.directory.Load(); directory != nil {
 		return directory.document
@@ -258,8 +259,9 @@ func (a *Access) Document() *federation.Document {
 	return nil
 }
 
-// Role returns the current role of a peer. The Raft configuration and the document take precedence over the other
-// sources: voter histories, mirrors and this region's ledger.
+// Role returns the current role of a peer. The Raft configuration and the federation document take precedence over the
+// other sources: the verified changes of each region's voters, this node's copies of other regions' ledgers, and this
+// region's ledger.
 func (a *Access) Role(id peer.ID) Role {
 	directory := a.directory.Load()
 
@@ -268,8 +270,8 @@ func (a *Access) Role(id peer.ID) Role {
 		return role
 	}
 
-	// A retired key must not come back as a read replica or client below. But a region retires a key only for itself:
-	// if another region lists it, it is still a voter there.
+	// A key that this region has retired, by removing it from its voters, must not come back as a read replica or
+	// client below. But if another region lists it, it is still a voter there.
 	if directory.isRetiredBy(id, a.cfg.Region) && len(a.claimingRegions(id)) == 0 {
 		return Unauthorized
 	}
@@ -326,6 +328,7 @@ func (a *Access) Place(p peer.ID) Place {
 		place.Regions = a.localRegions
 	case Foreign:
 		if directory := a.directory.Load(); directory != nil {
+			// The region in the federation document comes first, and then any that have added the peer since.
 			place.Regions = directory.peers[p].regions
 		}
 		for _, region := range a.claimingRegions(p) {
@@ -356,8 +359,8 @@ func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
 	attrs := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
 
-	// Log this without a warning, because a new node knows only the bootstrap voters until it has the ledger. The
-	// refused peers will retry.
+	// Don't warn while this node's ledger is behind: a new node knows only the initial voters, and so refuses
+	// legitimate peers. They will retry.
 	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
 		a.cfg.Logger.Info("peer refused", append(attrs, "this node is not up to date and may not know it yet")...)
 		return
@@ -412,8 +415,8 @@ func (a *Access) mayBeUnknownClient(proto protocol.ID, refusal error) bool {
 	return forClients && errors.Is(refusal, ErrUnauthorized) && a.isBehind()
 }
 
-// ListedAddresses returns the peer's dialable addresses from the document, the voter histories and the mirrors. The
-// caller must not modify the result.
+// ListedAddresses returns the peer's dialable addresses from the federation document, from the verified changes of each
+// region's voters, and from this node's copies of other regions' ledgers. The caller must not modify the result.
 func (a *Access) ListedAddresses(p peer.ID) []string {
 	added := slices.Concat(a.cfg.Foreign()[p].Addresses, a.directory.Load().votersFromHistories()[p].Addresses)
 	return append(slices.Clip(a.documentAddresses(p)), filterDialable(added, nil)...)

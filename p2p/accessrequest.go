@@ -47,8 +47,8 @@ type AccessResponse struct {
 	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
 }
 
-// RequestAccess sends an access request to a peer. A refusal is returned in the response, not as an error. After an
-// error, the caller may retry.
+// RequestAccess asks a peer about this host's own access to the region: for its status, or to join, renew or release
+// it. A refusal is returned in the response, not as an error. After an error, the caller may retry.
 func RequestAccess(ctx context.Context, h host.Host, p peer.ID, accessRequest AccessRequest) (AccessResponse, error) {
 	var response joinResponse
 	request := &joinRequest{AccessRequest: &accessRequest, Known: accessRequest.Known.tags(h.ID())}
@@ -78,8 +78,9 @@ type AccessRequester struct {
 	Introduced bool       // it may read the federation document; see [Known]
 }
 
-// handleAccessRequest adds the caller's identity and address to an access request, and passes it to
-// [PeerManagerConfig.AccessRequests].
+// handleAccessRequest handles a caller's request to gain, renew, release or look up its own access. It adds the
+// caller's identity and address, and passes it to [PeerManagerConfig.AccessRequests]. introduced says that the caller
+// may read the federation document; see [Known].
 func (j *joinServer) handleAccessRequest(
 	ctx context.Context, caller peer.ID, request AccessRequest, introduced bool,
 ) (*joinResponse, error) {

@@ -230,7 +230,8 @@ func abbreviate(text string) string {
 	return text[:abbreviatedBytes] + "…"
 }
 
-// AddressRecorder returns a function that stores the addresses of a voter in the host's peerstore.
+// AddressRecorder returns a function that stores a voter's addresses in the host's peerstore for a short time, so that
+// libp2p can dial it when a stream is opened.
 func AddressRecorder(h host.Host) func(peer.ID, []string) {
 	return func(p peer.ID, addresses []string) {
 		for _, a := range addresses {

@@ -58,6 +58,7 @@ func OpenAddressBook(path string, logger *slog.Logger) *AddressBook {
 	return b
 }
 
+// load reads the book's file, up to its size limit, and adds the peers in it.
 func (b *AddressBook) load() error {
 	f, err := os.Open(b.path)
 	if err != nil {

@@ -116,7 +116,7 @@ func assembleHost(
 	}, nil
 }
 
-// addTransports adds QUIC, and TCP with TLS or Noise.
+// addTransports adds a node's two transports to a swarm: QUIC, and TCP with TLS or Noise.
 func addTransports(conns *swarm.Swarm, key crypto.PrivKey, sockets *quicreuse.ConnManager) error {
 	resources := conns.ResourceManager()
 	muxers := []upgrader.StreamMuxer{{ID: yamux.ID, Muxer: yamux.DefaultTransport}}
@@ -183,7 +183,8 @@ func newUDPSockets(key crypto.PrivKey, resources network.ResourceManager) (*quic
 		quicreuse.ConnContext(reserve), quicreuse.VerifySourceAddress(resources.VerifySourceAddress))
 }
 
-// limitServices gives identify and ping the stream limits of libp2p.SetDefaultServiceLimits.
+// limitServices gives identify and ping the stream limits of libp2p.SetDefaultServiceLimits. That function is in
+// libp2p's root package, which would link unused transports into the binary.
 func limitServices(limits *rcmgr.ScalingLimitConfig) {
 	limitService(limits, identify.ServiceName,
 		rcmgr.BaseLimit{StreamsInbound: 64, StreamsOutbound: 64, Streams: 128, Memory: 4 << 20},

@@ -102,6 +102,7 @@ func Call(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, reques
 func CallLimit(
 	parent context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
+	// This timeout is extended as data is transferred, so that a long message also arrives on a slow link.
 	ctx, cancel := progress.WithTimeout(parent, CallTimeout)
 	defer cancel()
 	s, err := h.NewStream(ctx, p, proto)
@@ -228,7 +229,8 @@ func replaceUnprintable(text string) string {
 // messageBytesMax limits requests on the sending side. The server has its own, lower limit.
 const messageBytesMax = 16 << 20
 
-// wrapOpenError turns libp2p's error from opening a stream into a readable one.
+// wrapOpenError turns libp2p's error from opening a stream into a readable one: either the peer could not be dialed, or
+// the stream failed as [StreamError] describes.
 func wrapOpenError(ctx context.Context, p peer.ID, proto protocol.ID, err error) error {
 	if _, ok := errors.AsType[*swarm.DialError](err); ok {
 		return &unreachableError{p, err}
@@ -270,7 +272,7 @@ func StreamError(ctx context.Context, err error) error {
 	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamRateLimited, Remote: true}):
 		return ErrBusy
 	case errors.Is(err, &network.ConnError{ErrorCode: network.ConnGated, Remote: true}):
-		return ErrBusy // see [UnauthorizedLimiter]
+		return ErrBusy // the peer limits the number and duration of unauthorized connections
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	default:

@@ -43,7 +43,8 @@ type clientConn struct {
 	subnet netip.Prefix // see [Subnet]; zero for loopback, which has no limit
 }
 
-// NewClientLimiter starts to watch the host's new connections.
+// NewClientLimiter starts to watch the host's new connections. It tracks those of clients (agents and people, as
+// opposed to nodes), and closes some whenever they would leave too little room for nodes.
 func NewClientLimiter(h host.Host, a *Access) *ClientLimiter {
 	l := &ClientLimiter{host: h, access: a, limits: defaultHostLimits()}
 	l.notify = &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
@@ -89,8 +90,8 @@ func Subnet(address netip.Addr) (subnet netip.Prefix) {
 
 func subnetOf(c network.Conn) netip.Prefix { return Subnet(remoteIP(c)) }
 
-// closeExcessConns evicts clients until both the total and each subnet are within their limits. It runs after each new
-// connection, and returns the delay until the next periodic run.
+// closeExcessConns closes connections of clients (agents and people, as opposed to nodes) until both the total and each
+// subnet are within their limits. It runs after each new connection, and returns the delay until the next periodic run.
 func (l *ClientLimiter) closeExcessConns() time.Duration {
 	l.mu.Lock()
 	l.clients = slices.DeleteFunc(l.clients, clientConn.IsClosed)
@@ -121,8 +122,8 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 
 		perSubnet[c.subnet]--
 
-		// Check the role again. With open registration, a read replica counts as a client until the ledger lists it.
-		// From then on it keeps its connection, and is only dropped from the list.
+		// Check the role again. If the region lets unknown agents submit, a new read replica counts as a client until
+		// the ledger lists it. From then on it keeps its connection, and is only dropped from the list.
 		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--
 			_ = c.CloseWithError(network.ConnRateLimited)

@@ -36,7 +36,7 @@ func NewConn(s network.Stream) *Conn {
 	return &Conn{s, ctx, cancel}
 }
 
-// Read implements [net.Conn].
+// Read implements [net.Conn]. It translates the peer's reset codes into errors such as [ErrCallRefused].
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Stream.Read(b)
 	if err != nil && err != io.EOF { //nolint:errorlint // net/http compares with it, so it must not be wrapped

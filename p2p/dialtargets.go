@@ -52,8 +52,9 @@ type dialTargets struct {
 	weightMax     uint64
 }
 
-// currentTargets returns the dial targets. It recomputes them after targetsTTL, when new addresses have arrived, or
-// when this node enters or leaves standby. The caller must hold mu.
+// currentTargets returns the peers that this node may want to connect to. It recomputes them after targetsTTL, when new
+// addresses have arrived, or when this node enters or leaves standby. A standby voter needs few connections to other
+// regions, because another voter of its region connects to all of them. The caller must hold mu.
 func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 	standby := pm.cfg.Standby()
 	if last := pm.targets; last != nil {
@@ -98,8 +99,8 @@ func (pm *PeerManager) ownVoters() []peer.ID { return pm.access.ownRegionNodes()
 // pruneAndListReplicas returns the other read replicas of this region that have a known address, sorted by ID.
 //
 // A voter keeps all of them. A region can be large, so a read replica keeps only replicaPeersMax: its successors in ID
-// order, and the others with the lowest rendezvous weights. It removes the rest from the replica cache and the address
-// book, unless they are connected, and records the cutoffs in t.
+// order, because the read replicas connect in a ring, and the others with the lowest rendezvous hashes. It removes the
+// rest from the replica cache and the address book, unless they are connected, and records the cutoffs in t.
 func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
 	self := pm.network.self()
 	var replicas []peer.ID
@@ -135,9 +136,10 @@ func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
 	return replicas
 }
 
-// wouldPruneReplica reports whether [PeerManager.pruneAndListReplicas] would drop this read replica right away, so that
-// it is not worth a ledger lookup. That is so if the cache is full, and the replica is neither connected, nor one of
-// this node's successors in ID order, nor within the cutoff for rendezvous weights.
+// wouldPruneReplica reports whether [PeerManager.pruneAndListReplicas] would drop this read replica from the cache
+// right away, so that it is not worth a ledger lookup. That is so if the cache is full, and the replica is neither
+// connected, nor one of this node's successors in ID order, nor within the cutoff for rendezvous hashes, by which a
+// node picks the others that it keeps.
 func (pm *PeerManager) wouldPruneReplica(id peer.ID) bool {
 	pm.mu.Lock()
 	t := pm.targets
@@ -174,15 +176,15 @@ func (pm *PeerManager) chooseNeighbor(replicas []peer.ID, now time.Time) []peer.
 	return []peer.ID{replicas[next%len(replicas)]}
 }
 
-// shouldKeepNeighbor reports whether to keep the current neighbor even if a nearer read replica is known. That is so
-// while the connection is being set up, and for up to neighborTTL after a successful handshake. The caller must hold
-// mu.
+// shouldKeepNeighbor reports whether to keep the current neighbor, this node's successor in the ring of read replicas,
+// even if one with a nearer ID is known. That is so while the connection is being set up, and for up to neighborTTL
+// after a successful handshake. The caller must hold mu.
 func (pm *PeerManager) shouldKeepNeighbor(id peer.ID, now time.Time) bool {
 	state := pm.peers[id]
 	switch {
 	case state == nil:
 		return false
-	case state.busy:
+	case state.busy: // a dial, handshake, exchange or ping is running
 		return true
 	case !pm.network.isConnected(id):
 		return false
@@ -237,8 +239,8 @@ func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID)
 		return rendezvousOrder(self, ids)
 	}
 
-	// With many regions, only leaders connect to every region. They prefer the voter with the lowest ID, which is
-	// usually the region's initial leader.
+	// With many regions, only leaders connect to every region, and the other voters are on standby. Leaders prefer the
+	// voter with the lowest ID, which is usually the region's initial leader.
 	if !pm.cfg.Standby() && pm.access.foreignRegionCount() > manyRegions {
 		return ids
 	}
@@ -264,7 +266,8 @@ func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID)
 	return ordered
 }
 
-// connsPerForeignRegion returns how many voters of each other region this node connects to.
+// connsPerForeignRegion returns how many voters of each other region this node connects to. It is fewer in a large
+// federation, and on a standby voter, which leaves most links between regions to another voter.
 func (t *dialTargets) connsPerForeignRegion() int {
 	if t.isStandby || len(t.foreignVoters) > manyRegions {
 		return foreignIfMany
@@ -273,7 +276,7 @@ func (t *dialTargets) connsPerForeignRegion() int {
 }
 
 // wantedPeers returns the set of peers that this node should be connected to now: voters of other regions and of its
-// own, its neighbor among the read replicas, and the bootstrap peers. The caller must hold mu.
+// own, the next read replica in ID order, and the bootstrap peers from --join. The caller must hold mu.
 func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 	t := pm.currentTargets(now)
 	wanted := make(map[peer.ID]bool)
@@ -306,9 +309,10 @@ func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 		}
 	}
 
+	// Don't dial voters that their region has removed.
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return pm.access.isRetired(id) })
 
-	// The voters that a recovery has removed are retired too, but if they still run, the region exists twice.
+	// The exception is those that a disaster recovery has removed. If they still run, the region exists twice.
 	for _, id := range pm.removedVotersToDial() {
 		wanted[id] = true
 	}
@@ -331,9 +335,9 @@ func (pm *PeerManager) spareVoters() []peer.ID {
 	return nil
 }
 
-// closeSurplusConns closes a read replica's connections to spare voters once they have been unused for surplusTTL.
-// Otherwise each voter would eventually be connected to all read replicas, and send every message to each. The caller
-// must hold mu.
+// closeSurplusConns closes a read replica's connections to spare voters, those beyond the one that it needs, once they
+// have been unused for surplusTTL. Otherwise each voter would eventually be connected to all read replicas, and send
+// every message to each. The caller must hold mu.
 func (pm *PeerManager) closeSurplusConns(now time.Time) {
 	spare := pm.spareVoters()
 	for _, id := range pm.targets.voters {
@@ -357,11 +361,12 @@ func (pm *PeerManager) closeSurplusConns(now time.Time) {
 	}
 }
 
-// isSpareVoterInUse reports whether a read replica still needs its connection to a spare voter, for something that the
-// preferred voter cannot take over. A gossip stream never counts. The caller must hold mu.
+// isSpareVoterInUse reports whether a read replica still needs its connection to a voter other than its preferred one,
+// for something that the preferred one cannot take over. A gossip stream never counts. The caller must hold mu.
 func (pm *PeerManager) isSpareVoterInUse(voter peer.ID, state *peerState) bool {
-	// If the peer manager dialed this voter, it was only a fallback, and entries can now come from the preferred voter.
-	// If the ledger follower dialed it, the preferred voter is full or behind, and the follower would only dial again.
+	// If the peer manager dialed this voter, it was only a fallback, and ledger entries can now come from the preferred
+	// voter. If the code that replicates the ledger dialed it, the preferred voter is full or behind, and that code
+	// would only dial again.
 	if state.dialed {
 		return pm.network.isInUse(voter, ProtocolGossip, ProtocolEntries)
 	}
@@ -406,6 +411,7 @@ func (pm *PeerManager) hasMissingConns(now time.Time) bool {
 		return connected < min(want, len(ids))
 	}
 
+	// In its own region, a read replica wants one voter, and a voter wants all others.
 	want := 1
 	if t.isVoter {
 		want = len(t.voters)

@@ -27,7 +27,8 @@ type listedPeer struct {
 	addresses []string // only dialable ones
 }
 
-// NewDirectory indexes a document. The caller must not change the document afterward.
+// NewDirectory indexes the voters in a federation document, by peer ID and by region. The caller must not change the
+// document afterward.
 func NewDirectory(d *federation.Document) *Directory {
 	directory := &Directory{
 		document: d,
@@ -56,19 +57,22 @@ func (d *Directory) votersOf(region string) []peer.ID {
 	return d.voters[region]
 }
 
-// isRetiredBy reports whether a region has retired the peer's key. The directory may be nil.
+// isRetiredBy reports whether a region has retired the peer's key, by removing it from its voters. The directory may be
+// nil.
 func (d *Directory) isRetiredBy(p peer.ID, region string) bool {
 	return d != nil && slices.Contains(d.retired[p], region)
 }
 
-// isRetired reports whether a peer is unauthorized because some region has retired its key.
+// isRetired reports whether a peer is unauthorized because some region has retired its key, by removing it from its
+// voters.
 func (a *Access) isRetired(p peer.ID) bool {
 	directory := a.directory.Load()
 	return directory != nil && len(directory.retired[p]) > 0 && a.Role(p) == Unauthorized
 }
 
-// claimingRegions returns the other regions that list the peer as a voter, in their voter histories or in this node's
-// mirrors of their ledgers. The caller must not modify the result.
+// claimingRegions returns the other regions that list the peer as a voter, in their voter histories (the verified
+// changes of their voters) or in this node's mirrors (its copies of their ledgers). There can be several, because a
+// region can list any key. The caller must not modify the result.
 func (a *Access) claimingRegions(p peer.ID) []string {
 	directory := a.directory.Load()
 	regions := directory.votersFromHistories()[p].Regions
@@ -78,7 +82,7 @@ func (a *Access) claimingRegions(p peer.ID) []string {
 			continue
 		}
 
-		// A mirror's claim counts only if the key is not retired and the region has room for another voter. That check
+		// A mirror's claim counts only if the region has not removed that voter, and has room for another. That check
 		// scans all mirrored voters, so skip it in the common case that the directory lists the peer too.
 		inDirectory := slices.Contains(directory.votersOf(region), p)
 		if inDirectory || slices.Contains(directory.votersWithMirrors(mirrored, region)[region], p) {
@@ -88,9 +92,9 @@ func (a *Access) claimingRegions(p peer.ID) []string {
 	return regions
 }
 
-// votersWithMirrors returns the sorted voters of each given region. Voters that only a mirror lists fill the slots that
-// the document and the history leave free, up to [federation.VotersMax]. The directory may be nil. The caller must not
-// modify the lists.
+// votersWithMirrors returns the sorted voters of each given region: those in the directory, and then those in mirrored,
+// which come from this node's mirrors (its copies of other regions' ledgers). The latter only fill free slots, up to
+// [federation.VotersMax]. The directory may be nil. The caller must not modify the lists.
 func (d *Directory) votersWithMirrors(mirrored map[peer.ID]ForeignVoter, regions ...string) map[string][]peer.ID {
 	voters := make(map[string][]peer.ID, len(regions))
 	for _, region := range regions {
@@ -101,7 +105,7 @@ func (d *Directory) votersWithMirrors(mirrored map[peer.ID]ForeignVoter, regions
 	for id, voter := range mirrored {
 		for _, region := range voter.Regions {
 			known, isRequested := voters[region]
-			// A mirror that is behind, or that was forged with stolen keys, may still list a retired key.
+			// A mirror that is behind, or that was forged with stolen keys, may still list a removed voter.
 			if isRequested && !slices.Contains(known, id) && !d.isRetiredBy(id, region) {
 				onlyInMirror[region] = append(onlyInMirror[region], id)
 			}
@@ -127,8 +131,8 @@ type regionNodes struct {
 	replicaCacheVersion uint64
 }
 
-// isCurrent reports whether n was computed from these inputs and a's current replica cache. n may be nil. The caller
-// must hold a.mu.
+// isCurrent reports whether n, the cached list of this region's nodes, was computed from these inputs and a's current
+// cache of read replicas. n may be nil. The caller must hold a.mu.
 func (n *regionNodes) isCurrent(a *Access, directory *Directory, raft RaftPeers, hasRaft bool) bool {
 	if n == nil || n.directory != directory || n.replicaCacheVersion != a.replicaCacheVersion {
 		return false
@@ -137,12 +141,13 @@ func (n *regionNodes) isCurrent(a *Access, directory *Directory, raft RaftPeers,
 		maps.Equal(n.raft.Voters, raft.Voters) && maps.Equal(n.raft.NonVoters, raft.NonVoters)
 }
 
-// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and the
-// cached read replicas. The caller must not modify the result.
+// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the federation
+// document, and the cached read replicas. The caller must not modify the result.
 func (a *Access) OwnRegion() []peer.ID { return a.ownRegionNodes().all }
 
-// ownRegionNodes returns the nodes of this region by role. It merges the Raft configuration, the document and the
-// replica cache, and recomputes the result only if one of them has changed. The caller must not modify the result.
+// ownRegionNodes returns the nodes of this region by role. It merges the Raft configuration, the federation document
+// and the cache of read replicas, and recomputes the result only if one of them has changed. The caller must not modify
+// the result.
 func (a *Access) ownRegionNodes() *regionNodes {
 	raft, hasRaft := a.cfg.Raft()
 	a.mu.Lock()
@@ -163,7 +168,7 @@ func (a *Access) ownRegionNodes() *regionNodes {
 	own.all = slices.AppendSeq(own.all, maps.Keys(raft.Voters))
 	own.all = slices.AppendSeq(own.all, maps.Keys(raft.NonVoters))
 
-	// Drop duplicates, and retired keys unless Raft still needs them.
+	// Drop duplicates, and voters that the region has removed, unless the Raft configuration still lists them.
 	slices.Sort(own.all)
 	own.all = slices.DeleteFunc(slices.Compact(own.all), func(id peer.ID) bool {
 		return directory.isRetiredBy(id, a.cfg.Region) && a.configuredRole(id, directory, raft, hasRaft) < ReadReplica
@@ -182,8 +187,8 @@ func (a *Access) ownRegionNodes() *regionNodes {
 	return own
 }
 
-// configuredRole returns a peer's role according to the Raft configuration and the document alone, or [Unauthorized] if
-// neither lists it. Without a Raft configuration, the voters in the document count as current.
+// configuredRole returns a peer's role according to the Raft configuration and the federation document alone, or
+// [Unauthorized] if neither lists it. Without a Raft configuration, the voters in the document count as current.
 func (a *Access) configuredRole(p peer.ID, directory *Directory, raft RaftPeers, hasRaft bool) Role {
 	if hasRaft {
 		if _, ok := raft.Voters[p]; ok {
@@ -222,7 +227,7 @@ type ForeignVoter struct {
 	Addresses []string // multiaddrs without /p2p
 }
 
-// ForeignRegions returns all other regions in the document, in its order.
+// ForeignRegions returns all other regions in the federation document, in its order.
 func (a *Access) ForeignRegions() (names []string) {
 	if d := a.Document(); d != nil {
 		for i := range d.Regions {
@@ -242,20 +247,21 @@ func (a *Access) foreignRegionCount() int {
 	return 0
 }
 
-// ForeignVoters returns the voters of another region according to the document, its history and its ledger, sorted.
-// There are at most [federation.VotersMax].
+// ForeignVoters returns the voters of another region according to the federation document, the verified changes of its
+// voters, and this node's copy of its ledger, sorted. There are at most [federation.VotersMax].
 func (a *Access) ForeignVoters(region string) []peer.ID {
 	return a.foreignVotersByRegion(region)[region]
 }
 
-// foreignVotersByRegion is like [Access.ForeignVoters] for several regions, but scans the voters of all mirrors only
-// once.
+// foreignVotersByRegion returns the sorted voters of several other regions, like [Access.ForeignVoters]. It is cheaper
+// than one call per region, because it scans the voters in this node's copies of their ledgers only once.
 func (a *Access) foreignVotersByRegion(regions ...string) map[string][]peer.ID {
 	directory := a.directory.Load()
 	voters := directory.votersWithMirrors(a.cfg.Foreign(), regions...)
 	delete(voters, a.cfg.Region)
 
-	// Another region's history or ledger can list a node of this region. That node keeps its own role, so drop it here.
+	// Another region can list any key as its voter, even a node of this region. That node keeps its own role, so drop
+	// it here.
 	for region, ids := range voters {
 		voters[region] = slices.DeleteFunc(slices.Clone(ids), func(id peer.ID) bool {
 			inDocument := directory != nil && slices.Contains(directory.peers[id].regions, region)

@@ -39,8 +39,8 @@ type VoterChanges struct {
 	Retired    []peer.ID            // the removed voters
 }
 
-// SetVoterChanges replaces the known voter changes of all regions. The caller must not modify byRegion afterward. A
-// document must have been set.
+// SetVoterChanges replaces what this node knows about the voters that each region has added or removed, and so changes
+// their roles. The caller must not modify byRegion afterward. A federation document must have been set.
 func (a *Access) SetVoterChanges(byRegion map[string]VoterChanges) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,7 +48,8 @@ func (a *Access) SetVoterChanges(byRegion map[string]VoterChanges) {
 	a.directory.Store(a.buildDirectory(a.Document()))
 }
 
-// OwnVoterChanges returns the known voter changes of this node's region. The caller must not modify them.
+// OwnVoterChanges returns the current and the removed voters of this node's region, as last passed to
+// [Access.SetVoterChanges]. The caller must not modify them.
 func (a *Access) OwnVoterChanges() VoterChanges {
 	if directory := a.directory.Load(); directory != nil {
 		return directory.ownChanges
@@ -56,7 +57,8 @@ func (a *Access) OwnVoterChanges() VoterChanges {
 	return VoterChanges{}
 }
 
-// buildDirectory indexes a document, and applies the known voter changes to the index. The caller must hold mu.
+// buildDirectory indexes the voters in a federation document, which lists only each region's initial ones, and applies
+// the additions and removals that this node has verified since. The caller must hold mu.
 func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	shared := a.cfg.Directory(document)
 	if len(a.voterChanges) == 0 {
@@ -75,9 +77,9 @@ func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	for _, r := range document.Regions {
 		changes := a.voterChanges[r.Name]
 
-		// The history is outdated: the other regions have since replaced or readmitted this region, and the document
-		// lists its new voters. Ignore the history's voters, and keep only the retirements of keys that the document
-		// omits.
+		// A higher generation in the document means that the other regions have replaced this region, or accepted it
+		// again after a disaster recovery, and that the document lists its new voters. The changes are older, so ignore
+		// their voters, and keep only the removals of keys that the document omits.
 		if changes.Generation < r.Generation && len(document.Regions) > 1 {
 			isBootstrapVoter := func(id peer.ID) bool { return slices.Contains(shared.voters[r.Name], id) }
 			changes.Voters = nil
@@ -88,9 +90,9 @@ func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	return directory
 }
 
-// applyVoterChanges applies the result of a region's voter history to a directory that is being built. It drops the
-// retired voters, and records the current ones with their addresses. Voters of this node's own region get no role here,
-// because the Raft configuration determines those.
+// applyVoterChanges applies the verified changes of a region's voters to a directory that is being built. It drops the
+// removed (retired) voters, and records the current ones with their addresses. Voters of this node's own region get no
+// role here, because the Raft configuration determines those.
 func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwnRegion bool) {
 	for _, id := range changes.Retired {
 		d.retired[id] = append(d.retired[id], region)
@@ -122,8 +124,8 @@ func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwn
 // insertVoterIfRoom returns the sorted voters of another region with id added, unless there are already
 // [federation.VotersMax]. It does not modify voters.
 //
-// Every voter that the document does not list passes through here. Each voter has a reserved share of this node's
-// streams and connections, so a region must not be able to name any number of them.
+// Every voter that the federation document does not list passes through here. Each voter has a reserved share of this
+// node's streams and connections, so a region must not be able to name any number of them.
 func insertVoterIfRoom(voters []peer.ID, id peer.ID) []peer.ID {
 	at, listed := slices.BinarySearch(voters, id)
 	if listed || len(voters) >= federation.VotersMax {
@@ -132,7 +134,8 @@ func insertVoterIfRoom(voters []peer.ID, id peer.ID) []peer.ID {
 	return slices.Insert(slices.Clone(voters), at, id)
 }
 
-// votersFromHistories returns the voters according to the voter histories. The directory may be nil.
+// votersFromHistories returns the voters according to the voter histories, the verified changes of each region's
+// voters. The directory may be nil.
 func (d *Directory) votersFromHistories() map[peer.ID]ForeignVoter {
 	if d == nil {
 		return nil
@@ -145,8 +148,9 @@ func (a *Access) IsRemoved(p peer.ID) bool {
 	return a.directory.Load().isRetiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }
 
-// DisconnectRetired closes the connections to keys that were retired since its last call, which ends their streams in
-// both directions. It disconnects each key only once, so that the node can reconnect to learn of its removal.
+// DisconnectRetired closes the connections to voters that their region has removed (retired) since its last call, which
+// ends their streams in both directions. It disconnects each key only once, so that the node can reconnect to learn of
+// its removal.
 func (pm *PeerManager) DisconnectRetired() {
 	for id := range pm.access.directory.Load().retired {
 		if !pm.access.isRetired(id) {
@@ -163,8 +167,9 @@ func (pm *PeerManager) VotersChanged() {
 	pm.wake()
 }
 
-// removedVotersToDial returns the removed voters with a known address, if this node is a voter of a recovered region.
-// The node keeps dialing them, because if they still run, the region exists twice. The caller must hold mu.
+// removedVotersToDial returns the removed voters with a known address, if this node is a voter of a region that was
+// recovered from one surviving disk. The node keeps dialing them, because if the supposedly lost voters still run, the
+// region exists twice. The caller must hold mu.
 func (pm *PeerManager) removedVotersToDial() []peer.ID {
 	own := pm.access.OwnVoterChanges()
 	if !own.Recovered || !pm.targets.isVoter {
@@ -173,8 +178,9 @@ func (pm *PeerManager) removedVotersToDial() []peer.ID {
 	return slices.DeleteFunc(slices.Clone(own.Retired), func(id peer.ID) bool { return !pm.hasAddress(id) })
 }
 
-// reportUnknownVoter handles a peer record that does not match this node's view of id. If the record lists it as a
-// voter, and its key is not retired, it notifies [Histories], which can then check the region's voter history.
+// reportUnknownVoter handles a record in which peer from describes node id differently than this node knows it. If the
+// record calls it a voter, it may have been added recently, so [Histories] is told to check the changes of that
+// region's voters. A voter that is known to be removed is ignored.
 func (pm *PeerManager) reportUnknownVoter(from, id peer.ID, record *PeerRecord) {
 	if record.Role != Voter.String() && record.Role != Foreign.String() {
 		return

@@ -48,6 +48,7 @@ type hostLimits struct {
 	memory          int64 // bytes that libp2p may reserve for buffers and messages
 }
 
+// defaultHostLimits returns the resource limits of a node's libp2p host.
 func defaultHostLimits() *hostLimits {
 	// A voter has room for more than 1,000 read replicas, because it takes over those of voters that fail. Each has two
 	// streams for gossip, and libp2p reserves 256 KiB for a stream over TCP.
@@ -58,7 +59,7 @@ func defaultHostLimits() *hostLimits {
 		connsPerAddress: 64,
 		streams:         8192,
 		streamsPerPeer:  512,
-		files:           filelimit.Share(conns, 4),
+		files:           filelimit.Share(conns, 4), // at most a quarter of the process's limit
 		memory:          1 << 30,
 	}
 }

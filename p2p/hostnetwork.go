@@ -43,6 +43,7 @@ func (n hostNetwork) sortObservedFirst(p peer.ID, addresses []string) []string {
 	return sortObservedFirst(n.host, p, addresses)
 }
 
+// addTempAddresses gives libp2p addresses to dial when a stream to p is opened, unless it already knows some.
 func (n hostNetwork) addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) {
 	if len(n.host.Peerstore().Addrs(p)) == 0 {
 		n.host.Peerstore().AddAddrs(p, addrs(), peerstore.TempAddrTTL)
@@ -73,7 +74,8 @@ func (n hostNetwork) identify(ctx context.Context, addresses []ma.Multiaddr, fou
 
 func (n hostNetwork) isConnected(p peer.ID) bool { return Connected(n.host, p) }
 
-// isInUse reports whether the peer has dialed this node, or a stream is open whose protocol is not in except.
+// isInUse reports whether a connection to a peer is still needed: the peer has dialed this node, or a stream is open
+// whose protocol is not in except.
 func (n hostNetwork) isInUse(p peer.ID, except ...protocol.ID) bool {
 	for _, conn := range n.host.Network().ConnsToPeer(p) {
 		if conn.Stat().Direction == network.DirInbound {

@@ -47,7 +47,8 @@ func IsName(address ma.Multiaddr) bool {
 	return len(address) > 0 && slices.Contains([]int{ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, address[0].Code())
 }
 
-// Identify implements [Identifier].
+// Identify implements [Identifier]. It resolves an address, and calls found for each other node that listens at one of
+// its IP addresses. The result lists that IP address first, and then the DNS name, if any.
 func (h *assembledHost) Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo)) {
 	// Ignore the error: the failed dial that led to this call already reports a name that does not resolve.
 	resolved, _ := h.resolver.ResolveDNSComponent(ctx, address, dnsAddressesMax)
@@ -121,7 +122,8 @@ func (pm *PeerManager) startVoterSearch() {
 }
 
 // onNodeIdentified handles a node that was found at a voter's address. If it is a known voter, its addresses are
-// stored. Otherwise [Histories] checks whether it has become one. Retired keys are ignored.
+// stored. Otherwise it may have replaced that voter, and [Histories] checks the changes of the region's voters. Removed
+// (retired) voters are ignored.
 func (pm *PeerManager) onNodeIdentified(node peer.AddrInfo) {
 	switch {
 	case pm.access.isRetired(node.ID):

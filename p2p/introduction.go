@@ -26,8 +26,9 @@ const (
 // regions. A node that recognizes one of them sends the caller its document and its voters.
 type Known [][32]byte
 
-// KnownFrom returns the values with which the holder of a document introduces itself. The other node may have an
-// earlier version, so they include the previous document's digest and the region's log key. d may be nil.
+// KnownFrom returns the values with which the holder of a federation document introduces itself: by proving that it
+// knows one, it may query a node that does not know its key. That node may have an earlier version, so besides the
+// document's digest, they include the previous one's, and the region's public signing key (its log key). d may be nil.
 func KnownFrom(d *federation.Document, region string) Known {
 	if d == nil {
 		return nil
@@ -60,9 +61,10 @@ func (k Known) tags(self peer.ID) (tags []Tag) {
 	return tags
 }
 
-// tryIntroduce reports whether a peer without a role may read the document and the voters. That is so if one of its
-// tags proves that it knows the federation, or if it is a bootstrap login. The result is remembered, so later requests
-// need no tags.
+// tryIntroduce reports whether a peer without a role, such as an invitee, may read the federation document and the
+// voters. That is so if one of its tags, which are hashes of a value and its own ID, proves that it already knows this
+// federation, or if the document lists its key as an operator's login. The result is remembered, so later requests need
+// no tags.
 func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if j.access.introducedPeers.Contains(caller) {
 		return true
@@ -75,15 +77,16 @@ func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federati
 	return true
 }
 
-// isBootstrapLogin reports whether the document lists a peer as a login of a region. Such a login has bootstrapped the
-// region, and requests the document before the ledger has any entry.
+// isBootstrapLogin reports whether the federation document lists a peer's key as a login (a person's key) of a region.
+// That person has bootstrapped the region, and requests the document before the ledger has any entry.
 func isBootstrapLogin(id peer.ID, document *federation.Document, region string) bool {
 	own, listed := document.Region(region)
 	return listed && slices.ContainsFunc(own.Logins, func(l federation.Login) bool { return PeerID(l.Key) == id })
 }
 
-// recognizesAnyTag reports whether one of the caller's tags proves knowledge of the digest of the current or an earlier
-// federation document, or of any region's log key.
+// recognizesAnyTag reports whether the caller proves that it already knows this federation. Each tag is a hash of the
+// caller's ID and a value. The value must be the digest of the current or an earlier federation document, or any
+// region's public signing key (its log key).
 func (j *joinServer) recognizesAnyTag(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if len(tags) == 0 || len(tags) > knownMax {
 		return false
@@ -107,7 +110,7 @@ type documentCache struct {
 }
 
 // currentDigests returns the digests of the federation documents in the ledger. It reads them at most once per
-// documentCacheTTL.
+// documentCacheTTL, because any unauthorized peer can trigger a call.
 func (c *documentCache) currentDigests() Known {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -56,8 +56,8 @@ type Joined struct {
 	Refusal  string       // why the peer rejects this node, if it belongs to JoinConfig.Region
 }
 
-// Join fetches the federation document and a list of peers from the first peer that sends a valid document: one that
-// has this node's region and matches the pin, if any.
+// Join is a new node's first contact with a federation. It fetches the federation document and a list of peers from the
+// first peer that sends a valid document: one that has this node's region, and the digest cfg.Pin if that is set.
 //
 // It tries the peers at short intervals, and retries with exponential backoff until ctx is done. It gives up early if
 // every peer has failed with a permanent error.
@@ -111,7 +111,8 @@ func joinWithRetries(
 	}
 }
 
-// isRetryable reports whether joining through the same peer may succeed later. A wrong document is permanent.
+// isRetryable reports whether joining through the same peer may succeed later. A wrong federation document is
+// permanent.
 func isRetryable(err error) bool {
 	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument)
 }
@@ -162,7 +163,8 @@ func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target pe
 		return nil, err
 	}
 
-	// The pin is a document's digest, so it can also introduce this node.
+	// A peer that does not know this node's key requires proof that it knows the federation. The pin, the expected
+	// digest of the document, serves as such a proof.
 	known := cfg.Known
 	if cfg.Pin != nil {
 		known = slices.Concat(Known{*cfg.Pin}, known)
@@ -173,7 +175,7 @@ func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target pe
 	if err := CallLimit(ctx, h, target.ID, ProtocolJoin, JoinResponseBytesMax, &request, &response); err != nil {
 		return nil, err
 	}
-	// A peer withholds the document from a caller that has no role and is not introduced.
+	// A peer withholds the document if it accepts neither this node's key nor that proof.
 	if len(response.Document) == 0 {
 		return nil, fmt.Errorf("%v: %w", target.ID, ErrUnknownCaller)
 	}
@@ -212,8 +214,9 @@ func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target pe
 // the voters before it joins. It only has to be introduced; see [Known].
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 
-// FetchVoters calls a peer's [VoterSource], and decodes the result into response. It leaves response unchanged if the
-// peer recognizes neither this host's key nor any of known.
+// FetchVoters requests the voter history of a peer's region, the signed changes of its voters, from position from on;
+// see [VoterSource]. It decodes the result into response. known proves that this host knows the federation. If the peer
+// recognizes neither that nor this host's key, response is left unchanged.
 func FetchVoters(ctx context.Context, h host.Host, p peer.ID, known Known, from int64, response any) error {
 	var joined joinResponse
 	request := &joinRequest{VotersFrom: &from, NoDocument: true, Known: known.tags(h.ID())}

@@ -174,6 +174,8 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 	return pm, nil
 }
 
+// newPeerManager returns a peer manager with defaults applied and its address book loaded. It does not serve or dial
+// yet.
 func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerManager {
 	if cfg.Standby == nil {
 		cfg.Standby = func() bool { return false }
@@ -199,6 +201,7 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 	}
 }
 
+// setBootstrap stores the addresses from --join, of the peers that this node stays connected to.
 func (pm *PeerManager) setBootstrap(addresses []string) error {
 	targets, err := ParseAddresses(pm.network.self(), addresses)
 	for _, t := range targets {
@@ -208,8 +211,8 @@ func (pm *PeerManager) setBootstrap(addresses []string) error {
 }
 
 // Learn stores the addresses in records, which the node from has sent. The records are only hints, so it stores one
-// only if the document, the Raft configuration or a ledger confirms that the peer is a node of the region that the
-// record names.
+// only if the federation document, the Raft configuration or a ledger confirms that the peer is a node of the region
+// that the record names.
 func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
@@ -222,13 +225,15 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 				continue
 			}
 
-			// If the ledger does not list the peer, Place would only repeat the lookup. But a node in the document
-			// needs no grant, whatever role the record gives it.
+			// If the ledger does not list the peer as a read replica, skip it, because Place would only repeat the
+			// lookup. But a node that is known otherwise, such as a voter, needs no such listing, whatever the record
+			// calls it.
 			if err := pm.access.cacheReplica(id); err != nil && !pm.access.isKnownNode(id) {
 				continue
 			}
 		}
 
+		// The peer is not a node (a role below Foreign), or not of that region. It may be a new voter.
 		if place := pm.access.Place(id); place.Role < Foreign || !place.IsInRegion(r.Region) {
 			pm.reportUnknownVoter(from, id, &r)
 			continue
@@ -260,7 +265,7 @@ func (pm *PeerManager) Close() error {
 func (pm *PeerManager) wake() { pm.connTask.RunWithin(wakeDelay) }
 
 // onNewAddress clears the dial backoff of a peer for which a new address is known, so that it is dialed soon if it is
-// wanted.
+// wanted. It also makes the manager recompute its dial targets, and return to its normal rate of address exchanges.
 func (pm *PeerManager) onNewAddress(p peer.ID) {
 	pm.targetsStale.Store(true)
 	pm.learnedAddresses.Store(true)
@@ -273,7 +278,8 @@ func (pm *PeerManager) onNewAddress(p peer.ID) {
 	pm.wake()
 }
 
-// onDisconnect resets a peer's state after its last connection has closed, and schedules the next dial.
+// onDisconnect resets a peer's state after its last connection has closed, and schedules the next dial. The handshake
+// is the first address exchange on a connection.
 func (pm *PeerManager) onDisconnect(p peer.ID) {
 	if pm.network.isConnected(p) {
 		return
@@ -359,9 +365,9 @@ func (pm *PeerManager) saveAddressBook() (wrote bool) {
 	return wrote
 }
 
-// startDueOperations reconciles the connections with the wanted peers. It starts the dials, handshakes and pings that
-// are due, at most one per peer, and drops the state of peers that are no longer needed. It returns the delay until its
-// next run.
+// startDueOperations reconciles the connections with the wanted peers. It starts the dials, handshakes (the first
+// address exchange on a connection) and pings that are due, at most one per peer, and drops the state of peers that are
+// no longer needed. It returns the delay until its next run.
 func (pm *PeerManager) startDueOperations() time.Duration {
 	now := time.Now()
 	pm.mu.Lock()
@@ -386,12 +392,12 @@ func (pm *PeerManager) startDueOperations() time.Duration {
 		switch {
 		case !isWanted && !state.busy && !pm.targets.isCandidate(id):
 			delete(pm.peers, id)
-			// This read replica was this node's neighbor in the ring, and is now another node's. Close the connection,
-			// unless the replica opened it.
+			// This node dialed that read replica as its successor in the ring of read replicas, and now has another.
+			// Close the connection, unless the replica opened it.
 			if state.dialed && pm.access.Role(id) == ReadReplica && pm.network.isConnected(id) {
 				pm.wg.Go(func() { pm.network.disconnect(id) })
 			}
-		case !isWanted: // a candidate: keep its dial backoff
+		case !isWanted: // it may be wanted later, so keep its dial backoff
 		case state.busy: // wait for the running operation
 		case !pm.network.isConnected(id):
 			nextDue = earlier(nextDue, state.nextDial)
@@ -503,6 +509,8 @@ func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
 			s.dialFailures = 0
 			s.nextDial = time.Time{}
 			s.connError = ""
+
+			// Backdate the last ping at random, to spread the pings of connections that opened together.
 			s.lastPing = now.Add(-periodic.Jitter(pm.timing.pingInterval / 2))
 			return
 		}
@@ -513,8 +521,9 @@ func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
 	}
 }
 
-// exchangePeers sends this node's addresses and history summary to a peer, and stores the addresses in the response. It
-// returns an error if the call fails, or if the peer rejects this node.
+// exchangePeers sends this node's addresses to a peer, and stores the addresses in the response. Both sides also send a
+// summary, a digest of their region's voters, so that the other notices a change. It returns an error if the call
+// fails, or if the peer rejects this node.
 func (pm *PeerManager) exchangePeers(id peer.ID) error {
 	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.dialTimeout)
 	defer cancel()
@@ -550,13 +559,15 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 	pm.Learn(id, others)
 	refusal := response.refusalError()
 	role := pm.access.Role(id)
+
+	// Only a voter is trusted to name read replicas that this node's ledger lacks, and to say why this node is refused.
 	if role == Voter {
 		pm.storePendingReplicas(others)
 		pm.setRefusal(refusal)
 	}
 
 	// Don't warn in two expected cases: a read replica that is still catching up knows no other read replica, and a
-	// peer that has just received a history summary needs a moment to verify it.
+	// peer that has just received a summary needs a moment to verify the changed voters.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
 		reason := cmp.Or(refusal, errors.New("peer is in another federation or has a different federation document"))
 		pm.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
@@ -565,7 +576,7 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 		return fmt.Errorf("peer rejected this node: %w", refusal)
 	}
 
-	_ = pm.access.cacheReplica(id) // fails for a voter, which needs no grant
+	_ = pm.access.cacheReplica(id) // fails harmlessly if the peer is a voter
 	if pm.access.Role(id) >= Foreign && pm.book.Confirm(id, pm.network.sortObservedFirst(id, peerAddresses)) {
 		pm.wake()
 	}

@@ -49,11 +49,12 @@ func (pm *PeerManager) Connecting() bool {
 	defer pm.mu.Unlock()
 
 	for _, s := range pm.peers {
+		// Exactly the wanted peers are protected.
 		if s.protected && !s.hasHandshake() && s.dialFailures == 0 && s.handshakeFailures == 0 {
 			return true
 		}
 	}
-	return pm.targets == nil
+	return pm.targets == nil // the manager has not chosen its peers yet
 }
 
 // startupTime is how long a voter may need after its handshake until it can serve requests.

@@ -31,6 +31,7 @@ const (
 // resetCode returns the stream reset code that tells a peer why [Access.Allow] has refused it. [StreamError] decodes it
 // on the other side.
 func (a *Access) resetCode(p peer.ID, proto protocol.ID, refusal error) network.StreamErrorCode {
+	// A peer that is not a node may have had access that was revoked or has expired.
 	var endReason error
 	if a.cfg.Ended != nil && a.Role(p) <= Client {
 		endReason = a.cfg.Ended(p)

@@ -249,7 +249,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	place := srv.access.Place(id)
 	from := streamOpener{id: id, role: place.Role}
 
-	// Treat an approved recovery as a client, so that a flood of unauthorized peers cannot stop it.
+	// A region that recovers from a disaster has no known nodes. If an operator has approved this peer for that, treat
+	// it as a client, so that a flood of unauthorized peers cannot stop the recovery.
 	if from.role == Unauthorized && srv.proto == ProtocolRecover && srv.access.cfg.Recovery(id) {
 		from.role = Client
 	}
@@ -260,7 +261,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	// A read replica can open streams without the peer manager's handshake. Cache it anyway, because only cached
 	// replicas are rechecked and disconnected after a revocation.
 	if from.role == ReadReplica {
-		_ = srv.access.cacheReplica(id) // fails for a Raft non-voter, which has no grant
+		_ = srv.access.cacheReplica(id) // fails harmlessly for a Raft non-voter
 	}
 
 	// A reset can block on the connection, so defer it until mu is released.
@@ -276,6 +277,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 
 	srv.allocateTables()
 	from.region = srv.chargedRegion(place)
+
+	// Some roles have a few streams reserved for each peer. All other streams share one limit.
 	from.isReserved = srv.reservedStreams[id] < srv.reservedStreamsFor(from.role)
 	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedStreamLimit(from.role)
 	mayDisplace := from.role == Unauthorized && len(srv.displaceable) > 0
@@ -301,6 +304,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	srv.addStreamCounts(from, 1)
 	srv.wg.Add(1)
 
+	// While streams are open, check periodically that their peers still have access.
 	srv.rechecks.Start(srv.limits.RecheckInterval, srv.recheckAccess) // only the first call has an effect
 	srv.rechecks.RunWithin(srv.limits.RecheckInterval)
 
@@ -311,7 +315,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	return ctx, done, true
 }
 
-// reservedStreamsFor returns how many streams each peer of this role may open outside [Limits.ConcurrentMax].
+// reservedStreamsFor returns how many streams each peer of this role may open outside [Limits.ConcurrentMax]. These are
+// for streams that stay open, such as those that replicate a ledger, so that other peers cannot crowd them out.
 func (srv *Server) reservedStreamsFor(role Role) int {
 	switch role {
 	case Foreign:
@@ -323,7 +328,8 @@ func (srv *Server) reservedStreamsFor(role Role) int {
 	}
 }
 
-// limitFactor returns the multiplier for the per-peer limits: [Limits.ClientFactor] for a client, and otherwise 1.
+// limitFactor returns the multiplier for the per-peer limits: [Limits.ClientFactor] for a client (an agent or a person,
+// not a node), and otherwise 1.
 func (srv *Server) limitFactor(from streamOpener) int {
 	if from.role == Client {
 		return srv.limits.ClientFactor
@@ -363,8 +369,9 @@ func (srv *Server) takeToken(from streamOpener) bool {
 		return true
 	}
 
-	// An introduced peer gets the rate of a client. A container releases its lease when its program exits, so it is
-	// unauthorized again at each start, and a script may start it many times a second.
+	// An introduced peer, one that has proved that it knows the federation, gets the rate of a client. An agent in a
+	// container gives up its access when it exits, so it is unauthorized again at each start, and a script may start it
+	// many times a second.
 	factor := srv.limitFactor(from)
 	if from.role == Unauthorized && srv.access.introducedPeers.Contains(from.id) {
 		factor = srv.limits.ClientFactor
@@ -383,7 +390,7 @@ func (srv *Server) releaseStream(from streamOpener, stream network.Stream) {
 }
 
 // markRequestRead records that the server is no longer waiting for the stream's request, so that a new stream cannot
-// displace it.
+// displace it. Only streams of unauthorized peers can be displaced, when the server is full.
 func (srv *Server) markRequestRead(stream network.Stream) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
@@ -413,9 +420,9 @@ func addCount[K comparable](counts map[K]int, key K, delta int) {
 	}
 }
 
-// chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the
-// one with the fewest open streams. That way, a region that has exhausted its own limit cannot block another region's
-// voters by claiming them too. The caller must hold mu.
+// chargedRegion returns the region whose limit a peer's stream counts against. Any region can list any key as its
+// voter, so there may be several, and it picks the one with the fewest open streams. That way, a region that has
+// exhausted its own limit cannot block another region's voters by listing them too. The caller must hold mu.
 func (srv *Server) chargedRegion(p Place) string {
 	region := p.Region()
 	for _, other := range p.Regions {
@@ -429,9 +436,9 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// sharedStreamLimit returns the number of open shared streams at which a peer of this role is rejected. Peers can hold
-// streams without using them, so each higher role that may use the protocol has 1/reservedShare of
-// [Limits.ConcurrentMax] set aside.
+// sharedStreamLimit returns the number of open streams, not counting reserved ones, at which a peer of this role is
+// rejected. Peers can hold streams without using them, so each more privileged role that may use the protocol has
+// 1/reservedShare of [Limits.ConcurrentMax] set aside.
 func (srv *Server) sharedStreamLimit(role Role) int {
 	higherRoles := 0
 	for _, r := range srv.access.rules {

@@ -41,6 +41,8 @@ type tlsTransport struct {
 	muxers   []string // offered in the handshake, which saves a round trip
 }
 
+// newTLSTransport returns a TLS security transport for a node's key, which offers muxers through ALPN. It replaces
+// libp2p's own, which has no option for a certificate that is valid regardless of the peers' clocks.
 func newTLSTransport(key crypto.PrivKey, muxers []upgrader.StreamMuxer) (*tlsTransport, error) {
 	self, err := peer.IDFromPrivateKey(key)
 	if err != nil {

@@ -54,6 +54,8 @@ func NewUnauthorizedLimiter(h host.Host, a *Access) *UnauthorizedLimiter {
 	return newUnauthorizedLimiter(h, a, unauthorizedConnsMax, unauthorizedAdmitTimeout)
 }
 
+// newUnauthorizedLimiter starts a limiter that allows connsMax inbound connections from unauthorized peers, each for
+// timeout. It checks them at once, and soon after each new one.
 func newUnauthorizedLimiter(h host.Host, a *Access, connsMax int, timeout time.Duration) *UnauthorizedLimiter {
 	l := &UnauthorizedLimiter{host: h, access: a, connsMax: connsMax, timeout: timeout}
 	l.notify = &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
@@ -74,7 +76,7 @@ func (l *UnauthorizedLimiter) Close() error {
 }
 
 // isUnauthorized reports whether c is an inbound connection from an unauthorized peer. Peers that an operator has
-// approved for a recovery are exempt.
+// approved for the disaster recovery of a region are exempt.
 func (l *UnauthorizedLimiter) isUnauthorized(c network.Conn) bool {
 	isInbound := c.Stat().Direction == network.DirInbound
 	return isInbound && l.access.Role(c.RemotePeer()) == Unauthorized && !l.access.cfg.Recovery(c.RemotePeer())
@@ -102,7 +104,8 @@ func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 		}
 		next = min(next, remaining)
 
-		// Protect introduced peers, such as invitees, from being displaced by a flood.
+		// Introduced peers, such as invitees, have proved that they know the federation. Protect them from being
+		// displaced by a flood.
 		conn := unauthorizedConn{Conn: c, subnet: subnetOf(c)}
 		if l.access.introducedPeers.Contains(c.RemotePeer()) {
 			introducedPerSubnet[conn.subnet]++
@@ -126,7 +129,8 @@ type unauthorizedConn struct {
 
 // nextToClose returns the index of the connection to close next, or -1 if the total and all subnets are within their
 // limits. It picks the oldest unprotected connection of the subnet with the most connections, so that a flood displaces
-// itself. open must be sorted oldest first.
+// itself. Protected connections are those of peers that have proved that they know the federation. open must be sorted
+// oldest first.
 func nextToClose(open []unauthorizedConn, connsMax int) int {
 	perSubnet := map[netip.Prefix]int{}
 	for _, c := range open {
@@ -145,8 +149,8 @@ func nextToClose(open []unauthorizedConn, connsMax int) int {
 		}
 	}
 
-	// All connections are protected, so close the most recent. The older ones may be reading a long voter history, and
-	// must be able to finish.
+	// All connections are protected, so close the most recent. The older ones may be downloading a long history of the
+	// region's voters, and must be able to finish.
 	if chosen < 0 && isFull {
 		return len(open) - 1
 	}
@@ -160,8 +164,8 @@ type joinRateLimiter struct {
 	introduced, others subnetRateLimiter
 }
 
-// allow counts a request from a subnet, and reports whether it is within the limits. Introduced peers have separate
-// limits, so that a flood from others does not delay an invitee.
+// allow counts a request from a subnet, and reports whether it is within the limits. Introduced peers, which have
+// proved that they know the federation, have separate limits, so that a flood from others does not delay an invitee.
 func (r *joinRateLimiter) allow(subnet netip.Prefix, introduced bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
