@@ -44,7 +44,8 @@ type Region struct {
 	StateVersion int64 `json:"state_version,omitempty"`
 }
 
-// Regions returns the node counts of this node's region and of all regions that have sent a digest, sorted by name.
+// Regions returns how many nodes are alive, suspect and gone in each region, sorted by name. The counts of another
+// region come from its digest, the liveness summary that its leader sends to the voters of all regions.
 func (s *Service) Regions() []Region {
 	now := time.Now()
 	isVoter := s.isVoter()
@@ -70,7 +71,8 @@ func (s *Service) Regions() []Region {
 		})
 	}
 
-	// A read replica receives no digests. It learns of the other regions from its leader's roster.
+	// A read replica receives no digests. It learns of the other regions from the roster, the summary that its own
+	// leader sends to its region.
 	if r := s.table.currentRoster(now); r != nil && !isVoter {
 		for _, other := range r.roster.OtherRegions {
 			list = append(list, Region{
@@ -90,8 +92,9 @@ type Summary struct {
 	Voters, VotersAlive int
 }
 
-// Summaries returns the summaries by region, without stale ones. Those of other regions come from digests, which only
-// voters receive. That of this node's region comes from its leader's roster.
+// Summaries returns each region's leader and how many of its voters are alive, according to that leader's latest
+// liveness summary. Stale ones are omitted. The summaries of other regions are digests, which only voters receive. That
+// of this node's region is the roster.
 func (s *Service) Summaries() map[string]Summary {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,7 +139,8 @@ func (s *Service) Neighbors() (list []Peer) {
 // Neighbor describes a node of this region, which need not be connected to this one.
 func (s *Service) Neighbor(id peer.ID) Peer { return s.describePeer(id, s.cfg.Access.Region()) }
 
-// Peers returns the other nodes of this region, all connected peers, and the nodes that digests list, sorted by ID.
+// Peers returns the other nodes of this region, all connected peers, and the nodes that the leaders' liveness summaries
+// (digests and the roster) list, sorted by ID.
 func (s *Service) Peers() []Peer {
 	listedIn := make(map[peer.ID]string) // the region whose digest lists the node, or ""
 	for _, id := range slices.Concat(s.cfg.Access.OwnRegion(), s.cfg.Host.Network().Peers()) {
@@ -178,7 +182,7 @@ func (s *Service) Peers() []Peer {
 }
 
 // describePeer combines what the access rules, the host, the router and the liveness table know about a node. listedIn
-// is the region whose digest lists it, or empty.
+// is the region whose liveness summary (digest) lists it, or empty.
 func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 	info := Peer{
 		ID:            id.String(),
@@ -217,6 +221,8 @@ func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 	return info
 }
 
+// registerMetrics registers the number of this region's nodes by state, and the delivery latency of the leaders'
+// liveness summaries: rosters from this region, and digests from others.
 func (s *Service) registerMetrics() {
 	m := instrument.New(s.cfg.Metrics, "bizra_gossip", nil)
 	states := []string{Alive.String(), Suspect.String(), Left.String()}
@@ -238,8 +244,9 @@ func (s *Service) registerMetrics() {
 	s.digestLatency = latency.WithLabelValues("other_regions")
 }
 
-// observeLatency records how long another node's digest or roster took to arrive, using its sequence number as the time
-// of sending. Heartbeats are not measured, because any read replica could falsify them.
+// observeLatency records how long a leader's liveness summary took to arrive, using its sequence number as the time of
+// sending. Heartbeats are not measured, because any read replica could falsify them. Neither are this node's own
+// summaries.
 func (s *Service) observeLatency(latency prometheus.Observer, d *digest, received time.Time) {
 	if d.Node != s.nodeKey {
 		latency.Observe(max(0, received.Sub(time.UnixMilli(int64(d.Seq)))).Seconds()) //nolint:gosec // close to this node's clock

@@ -80,7 +80,8 @@ type Service struct {
 	seq   uint64 // of this node's last message
 }
 
-// New registers the service's handlers with the router. Call it before the router starts.
+// New returns a service that tracks which nodes are alive. It registers handlers with the router for the nodes'
+// heartbeats, and for the leaders' summaries of them (rosters and digests). Call it before the router starts.
 func New(cfg Config) (*Service, error) {
 	cfg = cfg.withDefaults()
 	if len(cfg.Version) > versionBytesMax {
@@ -101,8 +102,8 @@ func New(cfg Config) (*Service, error) {
 	return s, nil
 }
 
-// Start starts the periodic heartbeats, and the digests and rosters that this node sends while it is the leader. Start
-// the router first.
+// Start starts the periodic heartbeats, and the two liveness summaries that this node sends while it is the leader: a
+// digest for the voters of other regions, and a roster for the nodes of its own. Start the router first.
 func (s *Service) Start() {
 	first := true
 	started := time.Now()
@@ -114,7 +115,8 @@ func (s *Service) Start() {
 			return time.Second
 		}
 
-		next := s.sendHeartbeat(false)
+		const leaving = false
+		next := s.sendHeartbeat(leaving)
 
 		// Spread the heartbeats of nodes that started together.
 		if first {
@@ -156,7 +158,11 @@ func (s *Service) Close() error {
 	s.heartbeatTask.Stop()
 	s.digestTask.Stop()
 	s.rosterTask.Stop()
-	s.sendHeartbeat(true)
+
+	const leaving = true
+	s.sendHeartbeat(leaving)
+
+	// GossipSub does not report when it has sent a message, so give it some time.
 	_ = periodic.Sleep(context.Background(), leaveDelay)
 	return nil
 }
@@ -175,8 +181,9 @@ func (s *Service) nextSeq() uint64 {
 	return s.seq
 }
 
-// sendHeartbeat publishes a heartbeat to the region's voters, and records it in this node's own table. It returns the
-// delay until the next one, which grows with the size of the region.
+// sendHeartbeat publishes a heartbeat to the region's voters, and records it in this node's own table. leaving
+// announces that this node is shutting down. It returns the delay until the next one, which grows with the size of the
+// region.
 func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	now := time.Now()
 	s.mu.Lock()
@@ -202,7 +209,8 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	return interval
 }
 
-// buildDigest returns a new digest of this region, and the node counts of the other regions for a roster.
+// buildDigest returns a new digest, the summary of which of this region's nodes are alive. It also returns the node
+// counts of the other regions, which the leader adds when it sends the summary to its own region as a roster.
 func (s *Service) buildDigest() (digest, []regionCounts) {
 	now := time.Now()
 	version := s.cfg.StateVersion()
@@ -218,8 +226,8 @@ func (s *Service) buildDigest() (digest, []regionCounts) {
 	return d, s.table.otherRegions(now)
 }
 
-// dropFormerMembers drops the heartbeats of nodes whose key is retired or whose access has ended, so that they no
-// longer count as alive. The caller must hold mu.
+// dropFormerMembers drops the heartbeats of nodes that were removed from the voters or whose access has ended, so that
+// they no longer count as alive. The caller must hold mu.
 func (s *Service) dropFormerMembers() {
 	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {
 		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.ReadReplica
@@ -273,8 +281,8 @@ func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload [
 	})
 }
 
-// validateDigest accepts a digest if it is from a voter of the region that it describes, and newer than that region's
-// last one.
+// validateDigest accepts a digest, a region's summary of which of its nodes are alive, if it is from a voter of the
+// region that it describes, and newer than that region's last one.
 func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var d digest
 	return s.validateMessage(t, payload, &d, func(sender peer.ID, now time.Time) bool {
@@ -284,7 +292,8 @@ func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []by
 	})
 }
 
-// validateRoster accepts a roster if it is from a voter of this region, and newer than the last one.
+// validateRoster accepts a roster, the leader's liveness summary for its own region, if it is from a voter of this
+// region, and newer than the last one.
 func (s *Service) validateRoster(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var r roster
 	return s.validateMessage(t, payload, &r, func(sender peer.ID, now time.Time) bool {
@@ -309,7 +318,7 @@ func (s *Service) deliverHeartbeat(m gossip.Message) {
 	s.deliverMessage(m, &h, func(sender peer.ID) { s.table.addHeartbeat(sender, &h, m.Received) })
 }
 
-// deliverDigest stores the digest of another region.
+// deliverDigest stores another region's digest, its summary of which of its nodes are alive.
 func (s *Service) deliverDigest(m gossip.Message) {
 	var d digest
 	s.deliverMessage(m, &d, func(peer.ID) {
@@ -320,15 +329,15 @@ func (s *Service) deliverDigest(m gossip.Message) {
 	})
 }
 
-// deliverRoster stores a roster. On a read replica, it also reports the leader's contact with other regions to the
-// router, which needs that to detect isolation.
+// deliverRoster stores a roster, the leader's liveness summary for its own region. On a read replica, it also reports
+// the leader's contact with other regions to the router, which needs that to detect isolation.
 func (s *Service) deliverRoster(m gossip.Message) {
 	var r roster
 	s.deliverMessage(m, &r, func(peer.ID) {
 		s.table.addRoster(&r, m.Received)
 		s.observeLatency(s.rosterLatency, &r.digest, m.Received)
 	})
-	if s.isVoter() { // a voter receives the other regions' digests itself
+	if s.isVoter() { // a voter receives the other regions' summaries itself
 		return
 	}
 
@@ -337,5 +346,6 @@ func (s *Service) deliverRoster(m gossip.Message) {
 	}
 }
 
-// isVoter reports whether this node receives heartbeats and digests, and not only rosters.
+// isVoter reports whether this node is a voter. Only voters receive heartbeats and the liveness summaries of other
+// regions.
 func (s *Service) isVoter() bool { return s.cfg.Access.Role(s.cfg.Host.ID()) == p2p.Voter }

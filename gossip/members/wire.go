@@ -114,7 +114,8 @@ func (d *digest) sender() federation.Key    { return d.Node }
 func (h *heartbeat) origin() (region string, seq uint64) { return h.Region, h.Seq }
 func (d *digest) origin() (region string, seq uint64)    { return d.Region, d.Seq }
 
-// encodeAndSign returns the wire form of a message, signed with key under the message's domain.
+// encodeAndSign returns the wire form of a message, signed with key. The signature covers a prefix for the message's
+// type (its domain), so that one type cannot pass for another.
 func encodeAndSign(m message, key crypto.PrivKey) ([]byte, error) {
 	b, err := p2p.Marshal(m)
 	if err != nil {
@@ -173,6 +174,8 @@ func decodeMessage(payload []byte, m message) (outer signedMessage, err error) {
 	return outer, nil
 }
 
+// validateFields checks that a heartbeat is for this federation and region, and that its fields are within their
+// limits.
 func (h *heartbeat) validateFields(fed, region string) error {
 	switch {
 	case h.Federation != fed || h.Region != region:
@@ -187,6 +190,8 @@ func (h *heartbeat) validateFields(fed, region string) error {
 	return nil
 }
 
+// validateFields checks that a roster, a leader's liveness summary for its own region, is for this federation and
+// region, and that its lists are within their limits.
 func (r *roster) validateFields(fed, region string) error {
 	switch {
 	case r.Region != region:
@@ -201,6 +206,8 @@ func (r *roster) validateFields(fed, region string) error {
 	return r.digest.validateFields(fed, region)
 }
 
+// validateFields checks that a digest, a leader's liveness summary, is for this federation, and that its list of nodes
+// is valid. It may be from any region, because all share one topic.
 func (d *digest) validateFields(fed, _ string) error {
 	switch {
 	case d.Federation != fed || d.Region == "" || len(d.Region) > nameBytesMax:
