@@ -44,8 +44,8 @@ type response struct {
 	Envelopes [][]byte   `cbor:"2,keyasint,omitempty"` // the wanted ones that the peer still has
 }
 
-// Serve serves the store to the [Fetcher] of other nodes. The same roles may fetch patterns that receive them by
-// gossip.
+// Serve lets other nodes fetch the stored patterns (statements that agents share with all nodes) that gossip has not
+// delivered to them; see [Fetcher]. The same roles may fetch patterns that receive them by gossip.
 func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  requestBytesMax,
@@ -58,8 +58,9 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.handleRequest)
 }
 
-// handleRequest returns the envelopes of the wanted patterns. If none are wanted, it returns the digests of all stored
-// patterns, unless the caller's fingerprint shows that it has the same ones.
+// handleRequest serves a node that fetches missing patterns, the statements that agents share with all nodes. It
+// returns the signed envelopes of the wanted ones. If none are wanted, it returns the digests of all stored patterns,
+// unless the caller's fingerprint, a hash of its own digests, shows that it has the same ones.
 func (s *Store) handleRequest(_ context.Context, _ peer.ID, req *request) (*response, error) {
 	if len(req.Wanted) > wantedMax {
 		detail := fmt.Sprintf("request at most %d patterns at a time", wantedMax)
@@ -126,10 +127,13 @@ type offerKey struct {
 	digest [32]byte
 }
 
-// Fetch fetches missing patterns from one of the voters among region, a list of this region's nodes, and rotates to the
-// next one with each call. It also fetches from a random connected voter of another region, because this whole region
-// may have been partitioned. It opens no connection.
+// Fetch fetches the patterns (statements that agents share with all nodes) that gossip has not delivered. It queries
+// one of the voters among region, a list of this region's nodes, and rotates to the next one with each call. It also
+// queries a random connected voter of another region, because this whole region may have been partitioned. It opens no
+// connection.
 func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
+	// attempts limits the downloads of each pattern from each peer. Reset it from time to time, to retry them and to
+	// bound its size.
 	if f.fetchCount%resetAttemptsEvery == 0 || len(f.attempts) > attemptEntriesMax {
 		f.attempts = map[offerKey]int{}
 	}
@@ -160,8 +164,8 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 	return errors.Join(failures...)
 }
 
-// fetchFrom requests a peer's list of digests, and downloads the patterns that the store lacks, in batches of
-// wantedMax.
+// fetchFrom requests the digests of a peer's patterns (statements that agents share), and downloads those that the
+// store lacks, in batches of wantedMax.
 func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 	ctx, cancel := progress.WithTimeout(network.WithNoDial(parent, "patterns justify no connection"), fetchTimeout)
 	defer cancel()

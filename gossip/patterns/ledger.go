@@ -18,8 +18,9 @@ const (
 	sharingMax  = 256              // committed patterns that are shared at the same time
 )
 
-// Registered returns a [Validator] that accepts a pattern if its agent is registered with that key in the pattern's
-// region. read calls fn with this node's copy of a region's ledger. If there is none, the valid signature is enough.
+// Registered returns a [Validator] that accepts a pattern, a statement that an agent shares with all nodes, if that
+// agent is registered with the signing key in the pattern's region. document returns the federation document. read
+// calls fn with this node's copy of a region's ledger. If there is none, the valid signature is enough.
 func Registered(
 	document func() *federation.Document, read func(region string, fn func(*fsm.View) error) error,
 ) Validator {
@@ -45,7 +46,8 @@ func Registered(
 	}
 }
 
-// ShareResult shares the patterns that a voter has just applied. It does not block.
+// ShareResult stores the patterns (statements that agents share with all nodes) that a voter has just applied, and
+// announces them if it is the leader. It skips denied proofs and retries. It does not block.
 func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 	for i := range res.Receipts {
 		if r := &res.Receipts[i]; r.Action == action.PatternElevate && r.Accepted() && !r.Repeated {
@@ -54,7 +56,8 @@ func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 	}
 }
 
-// ShareEntries shares the patterns that a read replica has just applied. It does not block.
+// ShareEntries stores the patterns (statements that agents share with all nodes) in the ledger entries that a read
+// replica has just applied. It skips denied proofs, and does not block.
 func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	for _, e := range entries {
 		if e.Envelope != nil && e.Envelope.Payload.Action == action.PatternElevate && e.Outcome.Code == pci.Success {
@@ -63,8 +66,8 @@ func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	}
 }
 
-// shareInBackground runs [Store.shareEntry] in a new goroutine. If sharingMax are already running, it skips the
-// pattern, which then remains only in the ledger.
+// shareInBackground stores and shares the pattern (an agent's statement) at a ledger index, in a new goroutine. If
+// sharingMax are already running, it skips the pattern, which then remains only in the ledger.
 func (s *Store) shareInBackground(ctx context.Context, index int64) {
 	select {
 	case s.shareSlots <- struct{}{}:
@@ -79,8 +82,8 @@ func (s *Store) shareInBackground(ctx context.Context, index int64) {
 	})
 }
 
-// shareEntry stores the pattern in a committed entry of this region's ledger. If this node is the leader, it also
-// announces the pattern to all nodes.
+// shareEntry stores the pattern (an agent's statement for all nodes) in a committed entry of this region's ledger. If
+// this node is the leader, it also announces the pattern to all nodes.
 func (s *Store) shareEntry(index int64) error {
 	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*entry.Entry, error) { return v.Entry(index) })
 	if err != nil {

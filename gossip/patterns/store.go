@@ -76,7 +76,7 @@ type storedPattern struct {
 	impact  float64
 }
 
-// compareByImpact orders patterns by impact, greatest first, then by digest.
+// compareByImpact orders patterns by impact, a score computed from the agent's claims, greatest first, then by digest.
 func compareByImpact(a, b *storedPattern) int {
 	x := a.env.Digest()
 	y := b.env.Digest()
@@ -98,7 +98,8 @@ type Store struct {
 	summaries map[string]summary // the latest of each region
 }
 
-// New creates an empty store and registers its handler with the router. Call it before the router starts.
+// New creates an empty store of patterns, the statements that agents share with all nodes, and registers its handler
+// with the router. Call it before the router starts.
 func New(cfg Config) *Store {
 	s := &Store{
 		cfg:         cfg,
@@ -116,7 +117,8 @@ func New(cfg Config) *Store {
 	return s
 }
 
-// parsePattern extracts the pattern from an envelope, and computes its impact. Errors wrap [ErrNotPattern].
+// parsePattern extracts the pattern, a statement that an agent shares with all nodes, from its signed envelope. It also
+// computes the impact, the score by which the store ranks patterns. Errors wrap [ErrNotPattern].
 func parsePattern(env *pci.Envelope) (*storedPattern, error) {
 	if env.Payload.Action != action.PatternElevate {
 		return nil, fmt.Errorf("%w: the action is %q", ErrNotPattern, env.Payload.Action)
@@ -149,8 +151,9 @@ func (s *Store) decodeEnvelope(open func([]byte) (*pci.Envelope, error), payload
 	return open(payload)
 }
 
-// validateMessage is the gossip validator for patterns and summaries. It rejects a payload with a bad encoding,
-// signature or action. [Config.Validate] decides about a well-formed pattern.
+// validateMessage is the gossip validator for patterns (statements that agents share with all nodes), and for each
+// region's summary of them. It rejects a payload with a bad encoding, signature or action. [Config.Validate] decides
+// about a well-formed pattern.
 func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
 	env, err := s.decodeEnvelope(Open, payload)
 	if err != nil {
@@ -169,7 +172,8 @@ func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []b
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 
-	// A finder has a separate relay limit, so that a flood from other agents cannot exhaust it.
+	// A finder, a key that is trusted to report prompt injections, has a separate rate limit for relaying, so that a
+	// flood from other agents cannot exhaust it.
 	result := s.cfg.Validate(ctx, env, &parsed.pattern)
 	if result.Result == gossip.Accept && s.isFromFinder(parsed) {
 		result.RelayLimit = "finder/" + parsed.pattern.Region
@@ -177,8 +181,8 @@ func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []b
 	return result
 }
 
-// deliverMessage stores an accepted pattern or summary. It ignores errors, because validateMessage has already parsed
-// the payload and verified its signature.
+// deliverMessage stores an accepted gossip message: an agent's pattern, or a region's summary of its patterns. It
+// ignores errors, because validateMessage has already parsed the payload and verified its signature.
 func (s *Store) deliverMessage(m gossip.Message) {
 	env, err := s.decodeEnvelope(pci.DecodeCanonical, m.Payload)
 	if err != nil {
@@ -192,7 +196,8 @@ func (s *Store) deliverMessage(m gossip.Message) {
 	}
 }
 
-// Share stores a committed pattern and announces it to all nodes until the given time.
+// Share stores a pattern, an agent's statement that its region has committed, and announces it to all nodes until the
+// given time.
 func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 	if _, err := s.Add(env); err != nil {
 		return err
@@ -203,9 +208,9 @@ func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 	return nil
 }
 
-// Add stores a pattern, and evicts another if a limit is exceeded. It reports whether the pattern is in the store
-// afterward, which it is not if it was itself the one to evict. The caller must have checked the signature and the
-// agent.
+// Add stores a pattern, a statement that an agent shares with all nodes, in the order of its impact score, and evicts
+// another if a limit is exceeded. It reports whether the pattern is in the store afterward, which it is not if it was
+// itself the one to evict. The caller must have checked the signature and the agent.
 func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	added, err := parsePattern(env)
 	if err != nil {
@@ -235,7 +240,8 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	case len(sameName) > 1:
 		dropped = slices.MinFunc(sameName, compareByTime)
 	case len(ofAgent) > s.perAgentMax && s.isFromFinder(added):
-		// A finder keeps repeating the passages that are current, so its oldest is obsolete, whatever its impact.
+		// A finder, a key that is trusted to report prompt injections, keeps repeating the ones that are current. So
+		// its oldest pattern is obsolete, whatever its impact.
 		dropped = slices.MinFunc(ofAgent, compareByTime)
 	case len(ofAgent) > s.perAgentMax:
 		dropped = ofAgent[len(ofAgent)-1]
@@ -253,8 +259,9 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	return dropped != added, nil
 }
 
-// evictionCandidate returns the pattern with the least impact that is not from a finder, or else the last one. Finders
-// are protected because any agent can claim a high impact. The caller must hold mu.
+// evictionCandidate returns the pattern to drop from a full store: the one with the least impact that is not from a
+// finder, or else the last one. Impact is a score computed from the agent's own claims, so any agent could otherwise
+// displace the finders, the keys that are trusted to report prompt injections. The caller must hold mu.
 func (s *Store) evictionCandidate() *storedPattern {
 	for _, stored := range slices.Backward(s.byImpact) {
 		if !s.isFromFinder(stored) {
@@ -264,8 +271,8 @@ func (s *Store) evictionCandidate() *storedPattern {
 	return s.byImpact[len(s.byImpact)-1]
 }
 
-// isFromFinder reports whether a pattern is signed by a finder: a key that the constitution trusts to report injected
-// passages.
+// isFromFinder reports whether a pattern is signed by a finder: a key that the federation's policy (its constitution)
+// trusts to report prompt injections.
 func (s *Store) isFromFinder(stored *storedPattern) bool {
 	if s.cfg.Document == nil || s.cfg.Document() == nil {
 		return false
@@ -278,8 +285,7 @@ func isSameAgent(a, b *storedPattern) bool {
 	return sameSender && a.pattern.Region == b.pattern.Region
 }
 
-// compareByTime orders patterns by when they were elevated according to the agent's clock, oldest first, then by
-// digest.
+// compareByTime orders patterns by the agent's timestamp, oldest first, then by digest.
 func compareByTime(a, b *storedPattern) int {
 	x := a.env.Digest()
 	y := b.env.Digest()
@@ -298,9 +304,10 @@ type Filter struct {
 	Region, Agent, Name string
 }
 
-// List returns the patterns that match the filter, from both the store and the regions' summaries. They are sorted by
-// the number of child federations that report them, and then by impact, which only stored patterns have. It skips the
-// first offset ones and returns at most limit, and never more than [ListMax].
+// List returns the patterns (statements that agents share) that match the filter, from both the store and the summaries
+// in which regions list theirs. They are sorted by the number of federations below this one in the tree (children) that
+// report them, and then by the impact score, which only stored patterns have. It skips the first offset ones and
+// returns at most limit, and never more than [ListMax].
 func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	type content struct{ name, statement string }
 	rows := s.mergeSummaries("")

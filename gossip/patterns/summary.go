@@ -31,7 +31,8 @@ type summary struct {
 	parent   []outcome.ListedPattern // from the parent federation
 }
 
-// readSummary parses the summary in an envelope. It does not check who has signed it.
+// readSummary parses a region's summary from an envelope. It has two lists of patterns (statements that agents share):
+// the region's own, and the one from the parent federation. It does not check who has signed it.
 func readSummary(env *pci.Envelope) (summary, error) {
 	data := pci.ReadObject(env.Payload.Data)
 	parsed := summary{
@@ -43,15 +44,16 @@ func readSummary(env *pci.Envelope) (summary, error) {
 	return parsed, data.Done()
 }
 
-// isCurrent reports whether a summary has not expired, and is at most summaryAheadMax ahead of this node's clock.
+// isCurrent reports whether a region's list of patterns (its summary) has not expired, and is at most summaryAheadMax
+// ahead of this node's clock. A summary from the future would block later ones.
 func (s *Store) isCurrent(sum *summary) bool {
 	age := s.cfg.Wall().Sub(sum.signedAt)
 	return age >= -summaryAheadMax && age <= summaryTTL
 }
 
-// validateSummary accepts a current summary that is signed with its region's cosign key. The caller has verified the
-// envelope's signature. It ignores any other summary instead of rejecting it, because another version of the program or
-// of the document may accept it.
+// validateSummary accepts a region's list of patterns (its summary) if it is current, and signed with that region's
+// cosign key in the federation document. The caller has verified the envelope's signature. It ignores any other summary
+// instead of rejecting it, because another version of the program or of the document may accept it.
 func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	received, err := readSummary(env)
 	region, known := s.cfg.Document().Region(received.region)
@@ -59,11 +61,12 @@ func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	if err != nil || !signedByRegion || !s.isCurrent(&received) {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
-	// Summaries have a separate relay limit, so that a flood from agents cannot exhaust it.
+	// Summaries have a separate rate limit for relaying, so that a flood of patterns from agents cannot exhaust it.
 	return gossip.Validation{Result: gossip.Accept, Origin: received.region, RelayLimit: "summary/" + received.region}
 }
 
-// addSummary stores a validated summary if it is its region's latest, and drops expired ones.
+// addSummary stores a validated summary, a region's list of patterns, if it is its region's latest, and drops expired
+// ones.
 func (s *Store) addSummary(env *pci.Envelope) error {
 	received, err := readSummary(env)
 	s.mu.Lock()
@@ -75,8 +78,9 @@ func (s *Store) addSummary(env *pci.Envelope) error {
 	return err
 }
 
-// mergeSummaries merges the current summaries of all regions but exceptRegion into one list. The patterns that the most
-// child federations report come first.
+// mergeSummaries merges the current summaries of all regions but exceptRegion into one list. Federations form a tree,
+// and a summary lists the patterns (shared statements) from a region's agents and child federations, and those from the
+// parent federation, each with the number of children that report it. The most reported come first.
 //
 // Each child is registered in only one region, so the regions' own counts are added up. All regions receive the same
 // list from the parent, so its counts are taken only once.
@@ -128,7 +132,8 @@ func (s *Store) mergeSummaries(exceptRegion string) (rows []outcome.Pattern) {
 	return rows
 }
 
-// ForChildren returns the list that this federation sends to its children.
+// ForChildren returns the patterns (shared statements) that this federation sends to its children in the tree of
+// federations: the most reported ones of all regions, as many as fit into one list.
 func (s *Store) ForChildren() (list []outcome.ListedPattern) {
 	for _, row := range s.mergeSummaries("") {
 		list = append(list, outcome.ListedPattern{Name: row.Name, Statement: row.Statement, Children: row.Children})
@@ -136,9 +141,9 @@ func (s *Store) ForChildren() (list []outcome.ListedPattern) {
 	return pattern.Fit(list)
 }
 
-// ForParent returns the list that this region reports to the parent federation. It comes from the region's state, which
-// contains nothing from the parent, so the parent's patterns are never echoed back. The counts of the other regions
-// affect only its order.
+// ForParent returns the patterns (shared statements) that this region reports to its parent in the tree of federations.
+// They come from the region's state, which contains nothing from the parent, so the parent's patterns are never echoed
+// back. How many child federations report a pattern to the other regions affects only the order.
 func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 	childrenElsewhere := map[string]int64{}
 	for _, row := range s.mergeSummaries(s.cfg.Region) {
@@ -151,7 +156,8 @@ func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 	})
 }
 
-// FromParent receives the parent federation's list, and triggers a new summary immediately if the list has changed.
+// FromParent receives the patterns (shared statements) from the parent in the tree of federations. If they have
+// changed, it immediately triggers a new summary, in which the leader passes them on to all nodes.
 func (s *Store) FromParent(list []outcome.ListedPattern) {
 	list = pattern.Fit(list)
 	if !slices.Equal(list, s.lastSummary().parent) {
@@ -160,14 +166,15 @@ func (s *Store) FromParent(list []outcome.ListedPattern) {
 	}
 }
 
-// lastSummary returns the latest summary of this node's region, or the zero value.
+// lastSummary returns the latest list of patterns (summary) that this region's leader has shared, or the zero value.
 func (s *Store) lastSummary() summary {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.summaries[s.cfg.Region]
 }
 
-// Start starts the periodic task that shares the region's summary while this node is the leader.
+// Start starts the periodic task that shares the region's list of patterns (its summary) with all nodes while this node
+// is the leader.
 func (s *Store) Start() {
 	s.summaryTask.Start(periodic.Vary(summaryInterval), func() time.Duration {
 		if err := s.shareSummaryIfDue(); err != nil && s.cfg.Leading() {
@@ -183,8 +190,9 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// shareSummaryIfDue shares the region's summary if this node is the leader and the summary has changed. It also
-// rebroadcasts an unchanged one once per digest interval, for nodes that have restarted or missed it.
+// shareSummaryIfDue shares the region's summary if this node is the leader and the summary has changed. It lists the
+// region's own patterns (shared statements), and those from the parent federation. An unchanged one is rebroadcast as
+// often as the region's liveness digest, for nodes that have restarted or missed it.
 func (s *Store) shareSummaryIfDue() error {
 	last := s.lastSummary()
 	parent := s.pendingParentList.Swap(nil)
@@ -215,7 +223,9 @@ func (s *Store) shareSummaryIfDue() error {
 	return s.shareSummary(own, *parent)
 }
 
-// shareSummary signs a summary of both lists with the region's cosign key, announces it, and stores it.
+// shareSummary broadcasts and stores the region's summary, which lists its own patterns (shared statements) and those
+// from the parent federation. It signs it with the region's cosign key, which every node knows from the federation
+// document.
 func (s *Store) shareSummary(own, parent []outcome.ListedPattern) error {
 	key, err := s.cfg.CosignKey()
 	if err != nil {
