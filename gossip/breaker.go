@@ -42,6 +42,8 @@ type breaker struct {
 	tripShare        float64 // of offenses in the interval that tripped the breaker
 }
 
+// newBreaker returns a closed circuit breaker for one peer. Its NTU (see package ntu) is a filter that smooths the
+// share of offenses in recent intervals into a belief that the peer is misbehaving.
 func newBreaker() breaker {
 	u, err := ntu.New(ntu.Config{Window: breakerWindow, Alpha: breakerAlpha, Beta: breakerBeta, Gamma: breakerGamma})
 	if err != nil {
@@ -54,8 +56,8 @@ func newBreaker() breaker {
 	return b
 }
 
-// observe feeds one interval's share of offenses to the NTU, and returns its belief, from 0 to 1, that the peer is
-// misbehaving.
+// observe feeds the share of a peer's actions in one interval that were offenses to the NTU, a smoothing filter. It
+// returns the filter's belief, from 0 to 1, that the peer is misbehaving.
 func (b *breaker) observe(share float64) (belief float64) {
 	s, err := b.unit.Observe(share)
 	if err != nil {
@@ -73,10 +75,12 @@ func offenseShare(bad, good float64) float64 {
 	return bad / (bad + good)
 }
 
-// endInterval advances the breaker by one interval with the given share of offenses, and reports whether its state has
-// changed. It opens (mutes the peer) when the belief reaches breakerTripBelief, or after one bad interval on probation.
-// When the mute ends, it becomes half-open, and after a clean probation it closes.
+// endInterval advances a peer's circuit breaker by one interval with the given share of offenses, and reports whether
+// its state has changed. It opens (mutes the peer) when the belief, a smoothed share of offenses, reaches
+// breakerTripBelief, or after one bad interval on probation. When the mute ends, it becomes half-open, which is the
+// probation, and after a clean probation it closes.
 func (b *breaker) endInterval(now time.Time, share float64) (changed bool) {
+	// Strikes count recent mutes. Each doubles the next mute, and they expire one at a time.
 	if b.strikes > 0 && now.Sub(b.strikesChangedAt) >= strikeTTL {
 		b.strikes--
 		b.strikesChangedAt = now

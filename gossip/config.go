@@ -71,8 +71,8 @@ const (
 	patternsPerSecond   = 4    // in the whole federation
 )
 
-// DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it
-// grows with n, so that a voter's incoming traffic stays constant.
+// DigestInterval returns the interval between a region's digests, its liveness summaries for the other regions, in a
+// federation of n regions. Above 25 regions it grows with n, so that a voter's incoming traffic stays constant.
 func DigestInterval(n int) time.Duration {
 	return digestIntervalMin * time.Duration((max(n, 1)+fullRateRegions-1)/fullRateRegions)
 }
@@ -142,6 +142,8 @@ type Config struct {
 // defenses names the defenses that a test can switch off, to show that an attack then succeeds.
 type defenses struct{ scoring, breaker, rates, peerFilter, resultCache, relayLimits bool }
 
+// withDefaults fills in unset fields. GossipSub's heartbeat is fastest on a voter, slower on a read replica to save
+// traffic, and slowest on a node that never has peers.
 func (c Config) withDefaults() Config {
 	if c.Share == nil {
 		c.Share = func(_ string, data []byte) []byte { return data }
@@ -161,7 +163,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// deliveryShares returns among how many peers the first deliveries of messages to this node are expected to be split.
+// deliveryShares returns among how many peers the first deliveries of messages to this node are expected to be split. A
+// peer's score rewards it relative to that share.
 func (c *Config) deliveryShares() int {
 	if c.Voter {
 		return voterDeliveryShares
@@ -178,7 +181,8 @@ func (c *Config) validationLimits() (workers, queue int) {
 }
 
 // silenceLimit returns how long a node may receive nothing from other regions before it counts as isolated. The limit
-// is at least one and a half digest intervals, and longer while the node is still connected to another region.
+// is at least one and a half times the interval between the liveness digests that each region sends even when idle, and
+// longer while the node is still connected to another region.
 func (c *Config) silenceLimit(hasForeignConn bool) time.Duration {
 	limit := max(silenceMin, 3*DigestInterval(c.Regions)/2)
 	if hasForeignConn {

@@ -57,7 +57,7 @@ func (r *Router) enqueueDelivery(m Message) bool {
 // deliverMessages is the delivery worker. It passes the queued messages to their handlers in order, and exits when the
 // queue is empty or the router is closed.
 func (r *Router) deliverMessages() {
-	periodic.GrowStack()
+	periodic.GrowStack() // one step is cheaper than growing repeatedly inside the handlers
 
 	q := &r.deliveries
 	for r.ctx.Err() == nil {

@@ -56,8 +56,8 @@ func contentHash(topic string, content []byte) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(b))
 }
 
-// Wire returns the GossipSub message with which a router of the federation publishes a payload. It is exported for the
-// simulator's attackers.
+// Wire returns the GossipSub message with which a router of the federation publishes a payload. attempt numbers the
+// retransmissions, so that each has a new message ID. It is exported for the simulator's attackers.
 func Wire(federation string, t Topic, attempt uint8, payload []byte) *pb.Message {
 	name := t.fullName(federation)
 	return &pb.Message{Topic: &name, Data: encodeFrame(attempt, payload)}

@@ -22,7 +22,7 @@ var (
 
 // inspectRPC filters an incoming RPC before GossipSub processes it. It removes what the peer may not send, or sends
 // above its rate limits, and records those offenses. It returns an error, which drops the whole RPC, if the peer is
-// muted or cannot be tracked.
+// muted for earlier offenses, or if the table of peers is full.
 //
 // This cannot wait until validation. By then GossipSub has marked a message as seen, and would drop an honest peer's
 // copy as a duplicate. A muted peer could thus suppress messages by sending them first.
@@ -77,8 +77,8 @@ func graftSubscriptions(rpc *pubsub.RPC) {
 
 // messageBucket returns the index of the sender's token bucket that a message of this kind is charged to.
 func messageBucket(kind Kind, sender affiliation) int {
-	// The regular rate lets a voter relay the heartbeats of a whole region. A read replica sends only its own, and at
-	// that rate could crowd out all others.
+	// The topic Members carries heartbeats, and its regular rate lets a voter relay those of a whole region. A read
+	// replica sends only its own, and at that rate could crowd out all others.
 	if kind == Members && !sender.isVoter {
 		return ownHeartbeatBucket
 	}
@@ -190,9 +190,9 @@ type relayKey struct {
 
 const relayLimitsSweepMin = 8
 
-// takeRelayToken reports whether this node may relay another message of a kind and an origin, and if so, takes a token
-// from their limit. Peers charge relayed messages to this node, so without the limit, a flood from one region could get
-// it muted.
+// takeRelayToken reports whether this node may relay another message of a kind and an origin, usually the region that
+// signed it, and if so, takes a token from their limit. Peers charge relayed messages to this node, so without the
+// limit, a flood from one region could get it muted.
 func (r *Router) takeRelayToken(kind Kind, origin string, now time.Time) bool {
 	if r.cfg.disabled.relayLimits {
 		return true
@@ -235,6 +235,7 @@ type subscriptionFilter struct{ r *Router }
 
 var _ pubsub.SubscriptionFilter = subscriptionFilter{}
 
+// CanSubscribe implements [pubsub.SubscriptionFilter]. It accepts any well-formed topic of this federation.
 func (f subscriptionFilter) CanSubscribe(topic string) bool {
 	_, ok := parseTopic(f.r.cfg.Federation, topic)
 	return ok
@@ -263,7 +264,8 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(
 	// The peer may gain the permission later, and will not resend its subscription then.
 	f.r.inbound.recordRefused(from, refused)
 
-	// A new subscriber has missed this node's announcements, so retransmit them.
+	// A new subscriber has missed the messages that this node has announced. Counting a loss triggers their
+	// retransmission.
 	if slices.ContainsFunc(kept, (*pb.RPC_SubOpts).GetSubscribe) {
 		f.r.lossEvents.Add(1)
 	}

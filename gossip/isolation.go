@@ -62,8 +62,8 @@ func (i *isolation) recordContact(region string, at time.Time) {
 	}
 }
 
-// SeenRegion records that another region was active at a given time, as reported by a source that this node trusts. It
-// ignores this node's own region, and times in the future.
+// SeenRegion records that another region was active at a given time, as reported by a source that this node trusts.
+// Such contact shows that this node is not isolated. It ignores this node's own region, and times in the future.
 func (r *Router) SeenRegion(region string, at time.Time) {
 	if region != "" && region != r.access.Region() && !at.After(time.Now()) {
 		r.isolation.recordContact(region, at)
@@ -71,7 +71,7 @@ func (r *Router) SeenRegion(region string, at time.Time) {
 }
 
 // recordMessageOrigin records an accepted message as contact with the region that signed it or, if there is none, with
-// the region of the peer that sent it.
+// the region of the peer that sent it. A node without such contact reports that it is isolated.
 func (r *Router) recordMessageOrigin(from peer.ID, origin string, now time.Time) {
 	if origin == "" {
 		origin = r.access.RegionOf(from)
@@ -97,7 +97,8 @@ func (i *isolation) update(now time.Time, connsByRegion map[string]int, silenceM
 	return true
 }
 
-// LocalOnly reports whether this node is isolated from the other regions.
+// LocalOnly reports whether this node is isolated from the other regions, and lists its last contact and its
+// connections with each.
 func (r *Router) LocalOnly() LocalStatus {
 	i := &r.isolation
 	i.mu.Lock()
@@ -116,8 +117,8 @@ func (r *Router) LocalOnly() LocalStatus {
 	return st
 }
 
-// checkIsolation enters or leaves local-only mode, depending on how long other regions have been silent, and logs the
-// change.
+// checkIsolation marks this node as isolated (local-only mode) if the other regions have been silent for too long, or
+// clears that mark, and logs the change.
 func (r *Router) checkIsolation(now time.Time) {
 	connsByRegion := make(map[string]int)
 	for _, p := range r.host.Network().Peers() {

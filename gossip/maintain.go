@@ -14,7 +14,9 @@ import (
 // updateTopicsEvery is the number of samples between two calls of updateTopics.
 const updateTopicsEvery = 5
 
-// runMaintenance does the router's periodic work, and returns the delay until its next run.
+// runMaintenance does the router's periodic work: it evaluates the peers' behavior, applies changed permissions,
+// reopens missing streams, detects isolation from other regions, and schedules retransmissions. It returns the delay
+// until its next run.
 func (r *Router) runMaintenance() time.Duration {
 	now := time.Now()
 	r.samplePeers(now)
@@ -33,14 +35,15 @@ func (r *Router) runMaintenance() time.Duration {
 	return sampleInterval
 }
 
-// samplePeers ends the current interval for each peer, which may mute or readmit it. It deletes the records of peers
-// that have been silent for peerRecordTTL.
+// samplePeers evaluates each peer's offenses since the last call, which may mute the peer or end its mute. It deletes
+// the records of peers that have been silent for peerRecordTTL.
 func (r *Router) samplePeers(now time.Time) {
 	distinct := r.distinctMessages.Load()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
 
-	// Count the distinct messages of the last two intervals, because a duplicate may arrive later than the first copy.
+	// A peer's duplicates count as replays if they far exceed the distinct messages. Count those over the last two
+	// intervals, because a duplicate may arrive later than the first copy.
 	recent := distinct - r.peers.distinctBefore
 	r.peers.distinctBefore = r.peers.distinctLast
 	r.peers.distinctLast = distinct

@@ -29,6 +29,7 @@ type metrics struct {
 	mutes         prometheus.Counter
 }
 
+// newMetrics registers the router's counters and gauges, and returns the counters.
 func newMetrics(r *Router) *metrics {
 	s := instrument.New(r.cfg.Metrics, "bizra_gossip", nil)
 	r.registerGauges(s)
@@ -64,6 +65,8 @@ func newMetrics(r *Router) *metrics {
 	return counters
 }
 
+// registerGauges registers the gauges, which are computed when they are read. The outbox holds the messages that this
+// node retransmits when a peer may have missed them.
 func (r *Router) registerGauges(s *instrument.Set) {
 	s.GaugeFunc("outbox_entries", "Number of unexpired announcements in the outbox.", func() float64 {
 		n, _, _ := r.outbox.size()
@@ -126,13 +129,14 @@ func (t tracer) RejectMessage(m *pubsub.Message, reason string) {
 	case pubsub.RejectValidationFailed, pubsub.RejectValidationIgnored:
 		// already counted by recordResult
 	default:
+		// For example, the message has a GossipSub signature or author. Ours have none, because payloads are signed.
 		t.r.metrics.dropped.WithLabelValues("signed").Inc()
 		t.r.recordInvalidMessage(m.ReceivedFrom, reason)
 	}
 }
 
-// DropRPC is called when the queue to a peer was full. The dropped RPC may contain announcements, so it triggers their
-// retransmission.
+// DropRPC is called when the queue to a peer was full. The dropped RPC may contain messages from [Router.Announce], so
+// it counts a loss, which triggers their retransmission.
 func (t tracer) DropRPC(*pubsub.RPC, peer.ID) {
 	t.r.metrics.dropped.WithLabelValues("outbound_queue").Inc()
 	t.r.lossEvents.Add(1)
@@ -142,6 +146,7 @@ func (t tracer) SendRPC(rpc *pubsub.RPC, _ peer.ID) {
 	t.r.metrics.sent.Add(float64(len(rpc.Publish)))
 }
 
+// RecvRPC counts the messages in an incoming RPC, and separately those on the topic of certificates.
 func (t tracer) RecvRPC(rpc *pubsub.RPC) {
 	t.r.metrics.received.Add(float64(len(rpc.Publish)))
 	for _, m := range rpc.Publish {

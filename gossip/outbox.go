@@ -46,7 +46,8 @@ func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
 	return nil
 }
 
-// add appends an announcement, and evicts the oldest ones while the outbox exceeds its limits.
+// add appends an announcement, a published message that is kept for retransmission, and evicts the oldest ones while
+// the outbox exceeds its limits.
 func (o *outbox) add(a *announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -66,6 +67,7 @@ func (o *outbox) size() (entries, bytes int, evicted uint64) {
 	return len(o.entries), o.bytes, o.evicted
 }
 
+// removeExpired drops the messages that need no further retransmission, because their time has passed.
 func (o *outbox) removeExpired(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -78,9 +80,10 @@ func (o *outbox) removeExpired(now time.Time) {
 	})
 }
 
-// nextRetransmit returns the oldest announcement that was last published before the router's counter reached
-// lossEvents, and that has attempts left. It marks the announcement as published, and increments its attempt number, so
-// that GossipSub treats it as a new message.
+// nextRetransmit returns the oldest message that a peer may have missed, and that has attempts left. lossEvents is the
+// router's count of occasions for that, such as a new subscriber or a full queue. A message is due if it was last
+// published at a lower count. nextRetransmit marks it as published, and increments its attempt number, so that
+// GossipSub treats it as a new message.
 func (o *outbox) nextRetransmit(lossEvents uint64) (a announcement, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -94,8 +97,9 @@ func (o *outbox) nextRetransmit(lossEvents uint64) (a announcement, ok bool) {
 	return announcement{}, false
 }
 
-// scheduleRetransmits schedules the retransmission of the outbox if a peer may have missed messages since the last
-// call. The delay is random, so that the neighbors of a new node do not all send at once.
+// scheduleRetransmits schedules the retransmission of this node's announced messages if a peer may have missed them
+// since the last call, which lossEvents counts. The delay is random, so that the neighbors of a new node do not all
+// send at once.
 func (r *Router) scheduleRetransmits() {
 	if lossEvents := r.lossEvents.Load(); lossEvents != r.retransmitUpTo.Load() {
 		r.retransmitUpTo.Store(lossEvents)
@@ -103,7 +107,8 @@ func (r *Router) scheduleRetransmits() {
 	}
 }
 
-// retransmitNext retransmits one announcement, and returns the delay until its next run.
+// retransmitNext retransmits one of this node's announced messages that a peer may have missed, and returns the delay
+// until its next run.
 func (r *Router) retransmitNext() time.Duration {
 	a, ok := r.outbox.nextRetransmit(r.retransmitUpTo.Load())
 	if !ok {

@@ -41,7 +41,9 @@ func (o offense) penalty() float64 {
 	return penalties[o]
 }
 
-// breakerWeight returns how much one offense counts for the circuit breaker, where an accepted message counts 1.
+// breakerWeight returns how much one offense counts for the circuit breaker, where an accepted message counts 1. The
+// breaker mutes a peer whose share of offenses is too high. Floods of IHAVE and IWANT are counted per message ID, and
+// each weighs less.
 func (o offense) breakerWeight() float64 {
 	if o == offenseIHaveFlood || o == offenseIWantFlood {
 		return 0.05
@@ -119,7 +121,7 @@ func (p *peerRecord) isOnProbation() bool {
 	return p.offenses != nil && p.offenses.breaker.state == breakerHalfOpen
 }
 
-// decay reduces the totals exponentially, by the time since its last call.
+// decay reduces a peer's offense totals exponentially, by the time since its last call.
 func (h *offenseHistory) decay(now time.Time) {
 	if !h.decayedAt.IsZero() {
 		factor := math.Exp2(-now.Sub(h.decayedAt).Seconds() / penaltyHalfLife.Seconds())
@@ -131,8 +133,9 @@ func (h *offenseHistory) decay(now time.Time) {
 }
 
 // endInterval ends a sampling interval for the peer. It turns excessive duplicates into replay offenses, adds the
-// interval's offenses to the decaying totals and to counters, and advances the circuit breaker. distinct is the number
-// of distinct messages that the router has recently received. It reports whether the breaker's state has changed.
+// interval's offenses to the decaying totals and to counters, and advances the circuit breaker that mutes a misbehaving
+// peer. distinct is the number of distinct messages that the router has recently received. It reports whether the
+// breaker's state has changed.
 func (p *peerRecord) endInterval(
 	now time.Time, distinctMessages float64, counters *prometheus.CounterVec, breakerOff bool,
 ) (changed bool) {
@@ -142,7 +145,8 @@ func (p *peerRecord) endInterval(
 		p.duplicates -= excess
 	}
 
-	// An honest peer retransmits payloads only at the rate of its outbox. More than twice that are replays.
+	// A known payload is one that arrives again under a new message ID. An honest peer retransmits at a fixed rate, and
+	// more than twice that are replays.
 	if excess := p.knownPayloads - knownPerSecondMax*sampleInterval.Seconds(); excess > 0 {
 		p.addOffense(offenseReplay, excess)
 		p.knownPayloads -= excess

@@ -127,6 +127,8 @@ func (r *Router) startGossipSub() error {
 	return err
 }
 
+// pubsubOptions returns GossipSub's configuration: this project's protocol ID, message IDs by content, the router's
+// permission and rate checks, limits on queues and sizes, and peer scoring.
 func (r *Router) pubsubOptions() []pubsub.Option {
 	workers, queue := r.cfg.validationLimits()
 	supports := func(feature pubsub.GossipSubFeature, proto protocol.ID) bool {
@@ -191,7 +193,8 @@ func (r *Router) HasSubscribers(t Topic) bool {
 	return err == nil && len(j.topic.ListPeers()) > 0
 }
 
-// publish checks a payload, and publishes it with an attempt number.
+// publish checks a payload, and publishes it with an attempt number. That is 0 at first, and higher for each
+// retransmission, so that GossipSub does not drop it as a duplicate.
 func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	if err := r.checkPublish(t, payload); err != nil {
 		return err
@@ -296,6 +299,8 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 
 	r.distinctMessages.Add(1)
 	now := time.Now()
+
+	// Share interns the bytes, so that simulated nodes in one process hold one copy.
 	m.Data = r.cfg.Share(m.ID, m.Data)
 	payload, err := decodeFrame(m.Data)
 	switch {
@@ -332,7 +337,8 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 		}
 	}
 
-	// Above the relay limit, the message is still delivered here, but Ignore keeps GossipSub from relaying it.
+	// Relaying is rate limited by origin, because peers charge relayed messages to this node. Above the limit, the
+	// message is still delivered here, but Ignore keeps GossipSub from relaying it.
 	result := r.recordResult(t, from, validation)
 	if validation.Result == Accept && !r.takeRelayToken(t.Kind, cmp.Or(validation.RelayLimit, validation.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()

@@ -65,6 +65,8 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 	}
 }
 
+// scoreThresholds returns the scores below which GossipSub exchanges less and less with a peer. The threshold for peer
+// exchange (PX) is unreachable, because package p2p chooses the connections.
 func scoreThresholds() *pubsub.PeerScoreThresholds {
 	return &pubsub.PeerScoreThresholds{
 		GossipThreshold: gossipThreshold, PublishThreshold: publishThreshold, GraylistThreshold: graylistThreshold,
@@ -190,7 +192,7 @@ func (r *Router) copyScores(all map[peer.ID]*pubsub.PeerScoreSnapshot) {
 func (r *Router) penaltyReasons(s *pubsub.PeerScoreSnapshot) []string {
 	var reasons []string
 	for name, t := range s.Topics {
-		if n := t.InvalidMessageDeliveries; n >= 0.1 {
+		if n := t.InvalidMessageDeliveries; n >= 0.1 { // a smaller count has all but decayed
 			topic := strings.TrimPrefix(name, topicPrefix+r.cfg.Federation+"/")
 			reasons = append(reasons, fmt.Sprintf("invalid messages on %s: %.1f after decay, score −%.0f",
 				topic, n, -invalidWeight*n*n))

@@ -59,6 +59,7 @@ type limitedStream struct {
 	limit *rate.Limiter
 }
 
+// Read reads at most one burst, and then waits until the rate limit allows the bytes that it has read.
 func (s *limitedStream) Read(b []byte) (int, error) {
 	n, err := s.Stream.Read(b[:min(len(b), s.limit.Burst())])
 	if n > 0 && !s.limit.AllowN(time.Now(), n) { // AllowN is cheaper than WaitN and usually enough
@@ -78,7 +79,8 @@ type inboundStreams struct {
 
 type refusedTopics struct{ topics []Topic }
 
-// add registers a peer's new stream, which replaces the previous one. Call remove when the stream ends.
+// add registers a peer's new stream, which replaces the previous one, with an empty list of refused subscriptions. Call
+// remove when the stream ends.
 func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,7 +98,8 @@ func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	}
 }
 
-// recordRefused adds topics to those that were refused on the peer's current stream, up to subscriptionsMax.
+// recordRefused adds topics to those that were refused on the peer's current stream, up to subscriptionsMax. The peer
+// will not resend these subscriptions, so the stream must be reset if it gains the permission.
 func (s *inboundStreams) recordRefused(p peer.ID, topics []Topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // Kind is the kind of a topic. Votes, Members and Roster have one topic for each region.
 type Kind uint8
 
-// The numKinds of topics.
+// The kinds of topics.
 const (
 	Checkpoints  Kind = iota // signed checkpoints, between voters
 	Votes                    // cosignatures for one region, to its voters
@@ -159,7 +159,8 @@ type affiliation struct {
 	isVoter bool // of any region
 }
 
-// affiliationOf returns the affiliation of a peer, or of this node itself.
+// affiliationOf returns the role and the regions of a peer, or of this node itself, which determine its permissions on
+// topics.
 func (r *Router) affiliationOf(p peer.ID) affiliation {
 	place := r.access.Place(p)
 	if p == r.host.ID() {
@@ -175,11 +176,11 @@ func (a affiliation) maySubscribe(t Topic) bool {
 	switch {
 	case len(a.Regions) == 0:
 		return false
-	case t.Kind == Checkpoints || t.Kind == Digests:
+	case t.Kind == Checkpoints || t.Kind == Digests: // what regions send each other: ledger roots and liveness
 		return a.isVoter
-	case t.Kind == Votes || t.Kind == Members:
+	case t.Kind == Votes || t.Kind == Members: // cosignatures and heartbeats for one region
 		return a.isVoter && a.IsInRegion(t.Region)
-	case t.Kind == Roster:
+	case t.Kind == Roster: // a leader's liveness summary for its own region
 		return a.IsInRegion(t.Region)
 	default:
 		return true
@@ -187,7 +188,8 @@ func (a affiliation) maySubscribe(t Topic) bool {
 }
 
 // maySend reports whether the node may publish and relay messages on a topic. Two kinds have more senders than
-// subscribers: any voter may send cosignatures to a region, and any node of a region may send it heartbeats.
+// subscribers: any voter may send cosignatures (Votes) to a region, and any node of a region may send it heartbeats
+// (Members).
 func (a affiliation) maySend(t Topic) bool {
 	switch t.Kind {
 	case Votes:
@@ -204,17 +206,17 @@ func (a affiliation) maySend(t Topic) bool {
 func (c *Config) expectedRate(k Kind) float64 {
 	perSecond := func(senders int, interval time.Duration) float64 { return float64(senders) / interval.Seconds() }
 	switch k {
-	case Checkpoints, Certificates:
+	case Checkpoints, Certificates: // one of each per region and interval
 		return perSecond(c.Regions, checkpointInterval)
-	case Votes:
+	case Votes: // every other region cosigns a region's checkpoint
 		return perSecond(c.Regions-1, checkpointInterval)
 	case Patterns:
 		return patternsPerSecond
-	case Members:
+	case Members: // heartbeats of one region's nodes
 		return perSecond(regionNodesExpected, HeartbeatInterval)
-	case Digests:
+	case Digests: // each leader's liveness summary for the other regions
 		return perSecond(c.Regions, DigestInterval(c.Regions))
-	case Roster:
+	case Roster: // one leader's liveness summary for its own region
 		return perSecond(1, RosterInterval)
 	default:
 		return 0
