@@ -149,9 +149,9 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	return nil
 }
 
-// removeCopy removes a copy of the state, or a plain file. It first discards the attachments in a copy, because no
+// removeStateCopy removes a copy of the state, or a plain file. It first discards the attachments in a copy, because no
 // later erasure could reach their bytes.
-func (s *snapshotStore) removeCopy(path string) (err error) {
+func (s *snapshotStore) removeStateCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
 		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), attachmentsName), path)
 	}
@@ -163,14 +163,14 @@ func (s *snapshotStore) removeCopy(path string) (err error) {
 func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
 	case <-r.raftStarted:
-		return r.attachmentLog.PruneBefore(ctx, first, r.keptEntries)
+		return r.attachmentLog.PruneBefore(ctx, first, r.permanentEntries)
 	default:
 		return nil
 	}
 }
 
-// keptEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.PermanentEntries].
-func (r *Region) keptEntries() (map[int64]bool, error) {
+// permanentEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.PermanentEntries].
+func (r *Region) permanentEntries() (map[int64]bool, error) {
 	kept := map[int64]bool{}
 	err := r.replica.withState(func(state StateMachine) error {
 		view, err := state.View()

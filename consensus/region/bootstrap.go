@@ -183,7 +183,7 @@ func (r *Region) loadSenders(name string) error {
 	marker, err := parseAddedMarker(b)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.senders = marker.Senders
+	r.allowedSenders = marker.Senders
 	return err
 }
 

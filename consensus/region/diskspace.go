@@ -45,10 +45,10 @@ type diskMonitor struct {
 	freeSpace    func(dir string) (DiskSpace, error)
 	logger       *slog.Logger
 
-	free         atomic.Pointer[DiskSpace] // at the last check; nil before the first
-	isLow        atomic.Bool
-	allVotersLow atomic.Bool // as far as known, no other voter has enough space either
-	queriedAt    time.Time   // when the other voters were last queried; owned by the leader loop
+	free            atomic.Pointer[DiskSpace] // at the last check; nil before the first
+	isLow           atomic.Bool
+	allVotersLow    atomic.Bool // as far as known, no other voter has enough space either
+	transferTriedAt time.Time   // when the other voters were last queried; owned by the leader loop
 }
 
 func newDiskMonitor(cfg Config) *diskMonitor {
@@ -137,11 +137,11 @@ func (r *Region) watchDisk() {
 // transferIfDiskLow transfers leadership to a voter with enough space if this leader's disk is nearly full. It tries at
 // most once per diskTransferInterval.
 func (r *Region) transferIfDiskLow(ctx context.Context) {
-	if !r.diskSpace.isLow.Load() || time.Since(r.diskSpace.queriedAt) < diskTransferInterval {
+	if !r.diskSpace.isLow.Load() || time.Since(r.diskSpace.transferTriedAt) < diskTransferInterval {
 		return
 	}
 
-	r.diskSpace.queriedAt = time.Now()
+	r.diskSpace.transferTriedAt = time.Now()
 	for _, id := range r.otherVoters() {
 		if peer, err := r.queryPeer(ctx, id, diskQueryTimeout); err != nil || peer.DiskLow {
 			continue

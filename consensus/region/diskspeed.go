@@ -58,10 +58,10 @@ func (w *writeTimes) median() time.Duration {
 // most once per diskTransferInterval.
 func (r *Region) transferIfDiskSlow(ctx context.Context) {
 	ownWriteTime := r.writeTimes.median()
-	if ownWriteTime < slowWriteThreshold || time.Since(r.diskSpace.queriedAt) < diskTransferInterval {
+	if ownWriteTime < slowWriteThreshold || time.Since(r.diskSpace.transferTriedAt) < diskTransferInterval {
 		return
 	}
-	defer func() { r.diskSpace.queriedAt = time.Now() }()
+	defer func() { r.diskSpace.transferTriedAt = time.Now() }()
 
 	to, found := r.findFasterVoter(ctx, ownWriteTime)
 	if !found {
@@ -69,7 +69,7 @@ func (r *Region) transferIfDiskSlow(ctx context.Context) {
 	}
 
 	// Hold new proofs back, so that the target has all entries when it requests votes.
-	r.gate.hold()
+	r.proposalGate.hold()
 	r.cfg.Logger.Warn("the disk is slow: transferring leadership", "write", ownWriteTime, "peer", string(to))
 	err := r.awaitBarrier()
 	if err == nil {
@@ -82,7 +82,7 @@ func (r *Region) transferIfDiskSlow(ctx context.Context) {
 	}
 	if r.IsLeader() {
 		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
-		r.gate.open()
+		r.proposalGate.open()
 	}
 }
 

@@ -60,7 +60,7 @@ func (r *Region) startLeaderLoop() (stop func()) {
 	}()
 	return func() {
 		cancel()
-		r.gate.reject(ErrNotLeader)
+		r.proposalGate.reject(ErrNotLeader)
 		<-done
 	}
 }
@@ -69,12 +69,12 @@ func (r *Region) startLeaderLoop() (stop func()) {
 // and seals the ledger, unless a full or slow disk makes it hand over. Otherwise it keeps trying to transfer
 // leadership.
 func (r *Region) runLeaderLoop(ctx context.Context) {
-	defer r.gate.reject(ErrNotLeader)
+	defer r.proposalGate.reject(ErrNotLeader)
 
 	// Proposals wait until this leader has applied the entries of earlier terms and compared its clock.
-	r.gate.hold()
+	r.proposalGate.hold()
 	// Stop withholding seals, because the missing certificate may have come with a snapshot.
-	r.sealRetryAt.Store(nil)
+	r.withheldSealRetryAt.Store(nil)
 	r.seals.setUncertified(0)
 
 	if !r.awaitLeaderBarrier(ctx) {
@@ -157,18 +157,18 @@ func (r *Region) awaitLeaderBarrier(ctx context.Context) bool {
 func (r *Region) updateProposalGate(ctx context.Context) bool {
 	if err := r.checkClock(ctx); err != nil {
 		r.cfg.Logger.Error("this leader is not accepting proofs", "error", err)
-		r.gate.reject(err)
+		r.proposalGate.reject(err)
 		return false
 	}
 
 	if r.replica.ledgerSize.Load() == 0 {
-		r.gate.reject(ErrNotBootstrapped)
+		r.proposalGate.reject(ErrNotBootstrapped)
 		r.bootstrapLedger(ctx)
 	}
 
 	// Leadership may have ended in the meantime.
 	if ctx.Err() == nil {
-		r.gate.open()
+		r.proposalGate.open()
 	}
 	return true
 }

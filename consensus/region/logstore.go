@@ -115,10 +115,10 @@ type logStore struct {
 	onEarlyCompaction func(needed uint64)
 	// trailingEntries and trailingBytes limit the entries that are kept after a snapshot.
 	trailingEntries, trailingBytes uint64
-	// slowestFollower returns the first index that a responsive follower needs, or 0.
-	slowestFollower func() uint64
-	// noTrailing is set during [Region.CompactLog]. The log then keeps only what other voters need.
-	noTrailing atomic.Bool
+	// slowestFollowerIndex returns the first index that a responsive follower needs, or 0.
+	slowestFollowerIndex func() uint64
+	// dropTrailing is set during [Region.CompactLog]. The log then keeps only what other voters need.
+	dropTrailing atomic.Bool
 	// onStored is called after entries were stored. Its argument says whether one of them is a command.
 	onStored func(commands bool)
 	// onStoring is called before entries are written. It must not block.
@@ -139,15 +139,15 @@ func newLogStore(w *watchedStore, isLeader func() bool, onStored func(commands b
 	o := &overlappedLog{watchedStore: w, canOverlap: func() bool { return false }}
 	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only if the capacity is not positive
 	return &logStore{
-		overlappedLog:     o,
-		cache:             cache,
-		isLeader:          isLeader,
-		onStored:          onStored,
-		onStoring:         func([]*raft.Log) {},
-		oldestRetained:    func() uint64 { return 0 },
-		slowestFollower:   func() uint64 { return 0 },
-		spareBytes:        func() uint64 { return 0 },
-		onEarlyCompaction: func(uint64) {},
+		overlappedLog:        o,
+		cache:                cache,
+		isLeader:             isLeader,
+		onStored:             onStored,
+		onStoring:            func([]*raft.Log) {},
+		oldestRetained:       func() uint64 { return 0 },
+		slowestFollowerIndex: func() uint64 { return 0 },
+		spareBytes:           func() uint64 { return 0 },
+		onEarlyCompaction:    func(uint64) {},
 	}
 }
 
@@ -235,12 +235,12 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 // lastIndex is the end of the log. It keeps the trailing entries, and more for voters that lag.
 func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
 	firstKept := l.firstTrailingIndex(l.trailingBytes, lastIndex)
-	if l.noTrailing.Load() {
+	if l.dropTrailing.Load() {
 		firstKept = lastIndex
 	}
 
 	// A snapshot costs far more than some entries, so a follower that is merely slow or restarting gets a larger limit.
-	if slowest := l.slowestFollower(); slowest > 0 &&
+	if slowest := l.slowestFollowerIndex(); slowest > 0 &&
 		slowest >= l.firstTrailingIndex(laggingFactor*l.trailingBytes, lastIndex) {
 		firstKept = min(firstKept, slowest)
 	}

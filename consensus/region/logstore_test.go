@@ -353,8 +353,8 @@ func TestCompaction_RetainsEntriesForLaggingFollower(t *testing.T) {
 			l := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute}, func() bool { return true }, func(bool) {})
 			l.trailingEntries = 100
 			l.trailingBytes = 1 << 20
-			l.slowestFollower = func() uint64 { return c.lagging }
-			l.noTrailing.Store(c.pruned)
+			l.slowestFollowerIndex = func() uint64 { return c.lagging }
+			l.dropTrailing.Store(c.pruned)
 			for i := uint64(1); i <= 100; i++ {
 				check.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, entryBytes)}))
 			}

@@ -20,7 +20,7 @@ import (
 // Stamp returns the leader's timestamp for the next command, in Unix milliseconds. It waits while a new leader catches
 // up or compares its clock. The error matches ErrNotCommitted if this node may not propose proofs.
 func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
-	if err := r.gate.wait(ctx); err != nil {
+	if err := r.proposalGate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
 	}
 	if err := r.cfg.MayExtend(ctx); err != nil {

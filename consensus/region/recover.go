@@ -326,7 +326,7 @@ func (r *Recovery) closeLog() error {
 func (r *Recovery) Close() error {
 	var err error
 	if r.Dir != "" {
-		err = r.snapshots.removeCopy(r.Dir)
+		err = r.snapshots.removeStateCopy(r.Dir)
 	}
 	if r.log == nil {
 		return err

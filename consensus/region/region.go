@@ -28,7 +28,7 @@ type Region struct {
 	replica       *replica
 	attachmentLog *attachmentstore.Log // opened by Start
 	erasure       pendingErasure
-	gate          proposalGate
+	proposalGate  proposalGate
 	diskSpace     *diskMonitor
 	writeTimes    writeTimes
 	progress      voterProgress
@@ -48,26 +48,26 @@ type Region struct {
 	removeAddedOnce sync.Once
 
 	sealedSize atomic.Int64 // ledger size at the last seal; -1 until one is applied
-	// sealRetryAt is set while the state machine withholds seals because too many are waiting for certificates. Until
-	// that time, no seal is proposed unless the ledger grows.
-	sealRetryAt        atomic.Pointer[time.Time]
-	sealAttemptSize    atomic.Int64                  // ledger size when a seal was last committed or withheld
-	snapshotDue        atomic.Bool                   // tells runMaintenance to take a snapshot
-	logBytesAtSnapshot atomic.Uint64                 // logSizes.totalBytes at the last snapshot
-	transferMu         sync.Mutex                    // held during a leadership transfer
-	blockedWrites      atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
-	lastEntry          atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
-	headStart          atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
-	startCalled        atomic.Bool
-	isEarlyCandidate   atomic.Bool   // this voter starts the region's first election
-	lastGoodClock      atomic.Value  // clockSample of the last successful clock comparison
-	clockJumpCh        chan struct{} // wakes the leader when its wall clock has jumped
-	bestClockVoter     atomic.Value  // raft.ServerID of the other voter closest to the median clock
+	// withheldSealRetryAt is set while the state machine withholds seals because too many are waiting for certificates.
+	// Until that time, no seal is proposed unless the ledger grows.
+	withheldSealRetryAt atomic.Pointer[time.Time]
+	sealAttemptSize     atomic.Int64                  // ledger size when a seal was last committed or withheld
+	snapshotDue         atomic.Bool                   // tells runMaintenance to take a snapshot
+	logBytesAtSnapshot  atomic.Uint64                 // logSizes.totalBytes at the last snapshot
+	transferMu          sync.Mutex                    // held during a leadership transfer
+	blockedWrites       atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
+	lastEntry           atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
+	headStart           atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
+	startCalled         atomic.Bool
+	isEarlyCandidate    atomic.Bool   // this voter starts the region's first election
+	lastGoodClock       atomic.Value  // clockSample of the last successful clock comparison
+	clockJumpCh         chan struct{} // wakes the leader when its wall clock has jumped
+	bestClockVoter      atomic.Value  // raft.ServerID of the other voter closest to the median clock
 
 	mu              sync.Mutex // guards the fields below
 	transport       *transport // nil before Raft runs
 	phase           Phase
-	senders         []raft.ServerID    // may replicate to this added node until a configuration lists it
+	allowedSenders  []raft.ServerID    // may replicate to this added node until a configuration lists it
 	committedConfig raft.Configuration // last applied configuration
 	failure         error
 	closed          bool
@@ -101,8 +101,8 @@ func New(cfg Config) (*Region, error) {
 	region.sealedSize.Store(-1)
 	region.seals.wake = make(chan struct{}, 1)
 	region.diskSpace = newDiskMonitor(cfg)
-	region.gate.isClockSteady = region.isClockSteady
-	region.gate.reject(ErrNotLeader)
+	region.proposalGate.isClockSteady = region.isClockSteady
+	region.proposalGate.reject(ErrNotLeader)
 	region.readBarrier.send = region.awaitBarrier
 	region.readBarrier.sendLock = make(chan struct{}, 1)
 	region.snapshots = &snapshotStore{
@@ -119,9 +119,9 @@ func New(cfg Config) (*Region, error) {
 		failure:          region.Failed,
 		onConfiguration:  region.onConfiguration,
 		onApplied:        region.onApplied,
-		onReplacing:      region.setAsideOldState,
+		setAsideOldState: region.setAsideOldState,
 		onOpened:         region.onStateOpened,
-		onCopied:         func(dir string) error { return region.attachmentLog.Attachments.LinkTo(dir) },
+		addAttachmentsTo: func(dir string) error { return region.attachmentLog.Attachments.LinkTo(dir) },
 		storeAttachments: region.storeAttachments,
 		syncAttachments:  func() error { return region.attachmentLog.Attachments.Sync() },
 	}
@@ -226,7 +226,7 @@ func (r *Region) openDataDir() error {
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.onStoring = r.onStoring
 	r.logs.oldestRetained = r.oldestRetainedIndex
-	r.logs.slowestFollower = r.progress.slowestLiveIndex
+	r.logs.slowestFollowerIndex = r.progress.slowestLiveIndex
 	r.logs.spareBytes = r.diskSpace.spareBytes
 	r.logs.onEarlyCompaction = r.logEarlyCompaction
 	r.logs.canOverlap = r.canOverlapWrites
@@ -330,7 +330,7 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 	latest := r.raft.Load().GetConfiguration().Configuration()
 	r.mu.Lock()
 	committed := r.committedConfig
-	senders := r.senders
+	senders := r.allowedSenders
 	r.mu.Unlock()
 
 	if isVoter(latest, from) || isVoter(committed, from) {
@@ -393,9 +393,9 @@ func isInConfiguration(c raft.Configuration, id raft.ServerID) bool {
 func (r *Region) onConfiguration(c raft.Configuration) {
 	r.mu.Lock()
 	r.committedConfig = c.Clone()
-	isNewlyListed := r.senders != nil && isInConfiguration(c, r.id)
+	isNewlyListed := r.allowedSenders != nil && isInConfiguration(c, r.id)
 	if isNewlyListed {
-		r.senders = nil
+		r.allowedSenders = nil
 	}
 	r.mu.Unlock()
 
@@ -416,10 +416,10 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	if result.Sealed > 0 {
 		r.sealedSize.Store(result.Sealed)
 		r.sealAttemptSize.Store(result.Size)
-		r.sealRetryAt.Store(nil)
+		r.withheldSealRetryAt.Store(nil)
 		if result.Sealed < result.Size {
 			// The state machine withheld the seal, because too many seals are waiting for certificates.
-			r.sealRetryAt.Store(new(time.Now().Add(withheldSealInterval)))
+			r.withheldSealRetryAt.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
 
@@ -430,7 +430,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.announceCommit()
 	}
 	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
-		r.sealRetryAt.Store(nil)
+		r.withheldSealRetryAt.Store(nil)
 		r.seals.onCertified(a.Size)
 		r.announceCommit()
 	}
@@ -471,9 +471,9 @@ func (r *Region) runMaintenance() {
 		select {
 		case <-r.maintenanceCh:
 		case result := <-r.compactCh:
-			r.logs.noTrailing.Store(true)
+			r.logs.dropTrailing.Store(true)
 			err := r.takeSnapshot()
-			r.logs.noTrailing.Store(false)
+			r.logs.dropTrailing.Store(false)
 			r.releaseStagedAttachments()
 			result <- err
 		case <-releaseTicker.C:
@@ -543,7 +543,7 @@ func (r *Region) closeFormerPeers() {
 	r.mu.Lock()
 	t := r.transport
 	committed := r.committedConfig
-	currentPeers := slices.Clone(r.senders)
+	currentPeers := slices.Clone(r.allowedSenders)
 	r.mu.Unlock()
 
 	for _, s := range slices.Concat(committed.Servers, r.Configuration().Servers) {
@@ -603,5 +603,5 @@ func (r *Region) Senders() []raft.ServerID {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.senders
+	return r.allowedSenders
 }

@@ -81,7 +81,7 @@ func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Durat
 
 	// An on-demand seal waits until the previous seal is certified. A periodic one does not.
 	demanded := forPendingProofs || s.wantedSize > max(r.sealedSize.Load(), 0)
-	blocked := s.uncertifiedSize > 0 || r.sealRetryAt.Load() != nil
+	blocked := s.uncertifiedSize > 0 || r.withheldSealRetryAt.Load() != nil
 	due := s.isPeriodicDue || (demanded && !blocked)
 	if !due || s.isProposing {
 		return false, 0
@@ -163,7 +163,7 @@ func (r *Region) commitSeal(ctx context.Context) {
 
 	// The state machine withholds seals while too many wait for certificates. Retry rarely, because each attempt adds a
 	// Raft entry, and the log of an isolated region must not grow without bound.
-	retryAt := r.sealRetryAt.Load()
+	retryAt := r.withheldSealRetryAt.Load()
 	withheld := retryAt != nil && size == r.sealAttemptSize.Load() && time.Now().Before(*retryAt)
 	if withheld || r.cfg.MayExtend(ctx) != nil {
 		return

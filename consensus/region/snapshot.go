@@ -41,12 +41,12 @@ type snapshotStore struct {
 	verify    func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
 	freeSpace func(dir string) (DiskSpace, error)
 
-	mu        sync.Mutex                   // guards the fields below
-	current   *snapshotPointer             // nil before the first snapshot
-	receiving *snapshotReceiver            // nil unless a snapshot is being received
-	incoming  map[string]*snapshotReceiver // by ID: being received, or being installed by Raft
-	serial    int                          // makes IDs and directory names unique
-	outgoing  map[*outgoingSnapshot]bool   // being sent
+	mu         sync.Mutex                   // guards the fields below
+	current    *snapshotPointer             // nil before the first snapshot
+	receiving  *snapshotReceiver            // nil unless a snapshot is being received
+	incoming   map[string]*snapshotReceiver // by ID: being received, or being installed by Raft
+	lastSerial int                          // makes IDs and directory names unique
+	outgoing   map[*outgoingSnapshot]bool   // being sent
 }
 
 func snapshotID(p *snapshotPointer) string { return fmt.Sprintf("%d-%d", p.Term, p.Index) }
@@ -63,11 +63,11 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.serial++
+	s.lastSerial++
 	p := snapshotPointer{
 		Index: index, Term: term, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex,
 	}
-	return &snapshotSink{store: s, pointer: p, id: fmt.Sprintf("%s-%d", snapshotID(&p), s.serial)}, nil
+	return &snapshotSink{store: s, pointer: p, id: fmt.Sprintf("%s-%d", snapshotID(&p), s.lastSerial)}, nil
 }
 
 // List implements raft.SnapshotStore. It returns at most one snapshot, the latest.
@@ -119,9 +119,9 @@ func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingS
 		return nil, nil, fmt.Errorf("open snapshot %s: %d are already being sent", id, len(s.outgoing))
 	}
 
-	s.serial++
+	s.lastSerial++
 	p := *s.current
-	out := &outgoingSnapshot{store: s, dir: s.path(fmt.Sprintf("%s%d", outgoingPrefix, s.serial)), index: p.Index}
+	out := &outgoingSnapshot{store: s, dir: s.path(fmt.Sprintf("%s%d", outgoingPrefix, s.lastSerial)), index: p.Index}
 	if s.outgoing == nil {
 		s.outgoing = make(map[*outgoingSnapshot]bool)
 	}
@@ -291,8 +291,8 @@ func dirSize(dir string) (int64, error) {
 	return total, nil
 }
 
-// isLeftover reports whether a file in snapshots/ is temporary, and so useless after a restart.
-func isLeftover(name string) bool {
+// isTemporaryName reports whether a file in snapshots/ is temporary, and so useless after a restart.
+func isTemporaryName(name string) bool {
 	return strings.HasPrefix(name, incomingPrefix) || strings.HasPrefix(name, outgoingPrefix) ||
 		strings.HasSuffix(name, tempSuffix) || name == replacedName
 }

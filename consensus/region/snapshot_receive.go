@@ -89,8 +89,8 @@ func (s *snapshotStore) beginReceive(ctx context.Context, r *snapshotReceiver) e
 		s.mu.Lock()
 		previous := s.receiving
 		if previous == nil {
-			s.serial++
-			r.id = fmt.Sprintf("%s-%d", snapshotID(&r.pointer), s.serial)
+			s.lastSerial++
+			r.id = fmt.Sprintf("%s-%d", snapshotID(&r.pointer), s.lastSerial)
 			r.logger = s.logger.With("from", string(r.from), "id", r.id)
 			s.receiving = r
 			s.incoming[r.id] = r
@@ -130,7 +130,7 @@ func (r *snapshotReceiver) finish() error {
 
 	var err error
 	if !isHandedToRaft {
-		err = errors.Join(s.disk.remove(r.dir()+"."+pointerName), s.removeCopy(r.dir()))
+		err = errors.Join(s.disk.remove(r.dir()+"."+pointerName), s.removeStateCopy(r.dir()))
 	}
 
 	s.mu.Lock()

@@ -69,8 +69,8 @@ func (s *snapshotStore) removeLeftovers() error {
 	}
 
 	for _, e := range entries {
-		if isLeftover(e.Name()) {
-			if err := s.removeCopy(s.path(e.Name())); err != nil {
+		if isTemporaryName(e.Name()) {
+			if err := s.removeStateCopy(s.path(e.Name())); err != nil {
 				return err
 			}
 		}
@@ -89,7 +89,7 @@ func (s *snapshotStore) swapState(id string) error {
 	if !ok {
 		return fmt.Errorf("received snapshot %s not found", id)
 	}
-	if err := s.removeCopy(s.path(replacedName)); err != nil {
+	if err := s.removeStateCopy(s.path(replacedName)); err != nil {
 		return err
 	}
 
@@ -106,7 +106,8 @@ func (s *snapshotStore) swapState(id string) error {
 	s.mu.Unlock()
 
 	// Outgoing snapshots may still be in use, so removeLeftovers cannot be called here.
-	return errors.Join(s.removeCopy(s.path(replacedName)), s.disk.remove(s.path(incomingPrefix+id+"."+pointerName)))
+	return errors.Join(s.removeStateCopy(s.path(replacedName)),
+		s.disk.remove(s.path(incomingPrefix+id+"."+pointerName)))
 }
 
 // finishSwap moves a received snapshot into the place of the state, makes its pointer the latest, and removes the swap
@@ -151,7 +152,7 @@ func (s *snapshotStore) replaceState(incoming string) error {
 		return err
 	}
 	if hasOldState {
-		if err := s.removeCopy(s.path(replacedName)); err != nil {
+		if err := s.removeStateCopy(s.path(replacedName)); err != nil {
 			return err
 		}
 		if err := s.disk.rename(s.stateDir, s.path(replacedName)); err != nil {
@@ -176,7 +177,7 @@ func (r *Region) setAsideOldState(old StateMachine) error {
 	// complete one.
 	s := r.snapshots
 	unfinished := s.path(replacedName)
-	if err := s.removeCopy(unfinished); err != nil {
+	if err := s.removeStateCopy(unfinished); err != nil {
 		return err
 	}
 	if err := old.Checkpoint(unfinished); err != nil {

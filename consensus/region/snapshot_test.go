@@ -238,16 +238,16 @@ func TestSnapshot_OpenDoesNotDeadlockWithRestore(t *testing.T) {
 	opened := make(chan struct{})
 	first := true
 	r := &replica{
-		decoder:         newProofDecoder(),
-		syncAttachments: func() error { return nil },
-		snapshots:       l.snaps,
-		onOpened:        func(StateMachine) error { return nil },
-		onReplacing:     func(StateMachine) error { return nil },
-		onCopied:        func(string) error { return nil },
-		alignLog:        func(*snapshotPointer) error { return nil },
-		onConfiguration: func(raft.Configuration) {},
-		failure:         func() error { return nil },
-		fail:            func(err error) { t.Error(err) },
+		decoder:          newProofDecoder(),
+		syncAttachments:  func() error { return nil },
+		snapshots:        l.snaps,
+		onOpened:         func(StateMachine) error { return nil },
+		setAsideOldState: func(StateMachine) error { return nil },
+		addAttachmentsTo: func(string) error { return nil },
+		alignLog:         func(*snapshotPointer) error { return nil },
+		onConfiguration:  func(raft.Configuration) {},
+		failure:          func() error { return nil },
+		fail:             func(err error) { t.Error(err) },
 		openState: func() (StateMachine, error) {
 			if !first { // the received state is being opened; the replica's lock is held
 				go func() {

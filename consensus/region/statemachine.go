@@ -52,11 +52,11 @@ type replica struct {
 	failure         func() error                      // returns the error that stopped the region, or nil
 	onConfiguration func(raft.Configuration)          // called with each committed configuration
 	onApplied       func(index uint64, r *fsm.Result) // called with each result, in order
-	// onOpened is called with a newly opened state, and onCopied with the directory of a new copy.
-	onOpened func(StateMachine) error
-	onCopied func(dir string) error
-	// onReplacing is called with the state that a received snapshot is about to replace.
-	onReplacing func(StateMachine) error
+	// onOpened is called with a newly opened state, and addAttachmentsTo with the directory of a new copy.
+	onOpened         func(StateMachine) error
+	addAttachmentsTo func(dir string) error
+	// setAsideOldState is called with the state that a received snapshot is about to replace.
+	setAsideOldState func(StateMachine) error
 	// storeAttachments stores the attachments of an applied Raft entry, and syncAttachments makes them durable.
 	storeAttachments func(log *raft.Log, receipts []fsm.Receipt) error
 	syncAttachments  func() error
@@ -336,7 +336,7 @@ func (r *replica) copyState(dir string) (applied uint64, err error) {
 		if _, err := r.awaitApply(); err != nil {
 			return err
 		}
-		return r.onCopied(dir)
+		return r.addAttachmentsTo(dir)
 	})
 	return applied, err
 }
@@ -368,7 +368,7 @@ func (r *replica) installSnapshot(id string) error {
 	if r.state == nil {
 		return ErrClosed
 	}
-	if err := r.onReplacing(r.state); err != nil {
+	if err := r.setAsideOldState(r.state); err != nil {
 		return fmt.Errorf("set the old state aside: %w", err)
 	}
 	if err := r.state.Close(); err != nil {

@@ -41,7 +41,7 @@ func (r *Region) fail(cause error) {
 
 // shutDownAfterFailure stops a failed replica, and calls Config.OnFailure.
 func (r *Region) shutDownAfterFailure(failure error) {
-	r.gate.reject(failure)
+	r.proposalGate.reject(failure)
 
 	// Disconnect first, so that the other voters elect a new leader.
 	r.closeTransport()
@@ -78,7 +78,7 @@ func (r *Region) Close() error {
 	failed := r.failure != nil
 	r.mu.Unlock()
 
-	r.gate.reject(ErrClosed)
+	r.proposalGate.reject(ErrClosed)
 
 	// Hand over, so that the other voters need not wait for an election timeout.
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
