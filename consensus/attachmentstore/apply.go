@@ -54,14 +54,14 @@ func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 // Restore repeats [Log.Apply] for the Raft entries after the snapshot, up to last, because a crash may have kept their
 // ledger entries but lost their attachments. state must have applied them. Call [Store.Forbid] first.
 func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
-	return l.forEachRecordedBlock(state, last, l.Attachments.addUnsynced)
+	return l.forEachBlockToRestore(state, last, l.Attachments.addUnsynced)
 }
 
 // RestoreTo is [Log.Restore] for a copy of the state that may never be installed. It adds the attachments to that
 // copy's directory, for [Store.MoveFrom].
 func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	var all []byte
-	err := l.forEachRecordedBlock(state, last, func(block []byte) error {
+	err := l.forEachBlockToRestore(state, last, func(block []byte) error {
 		all = append(all, block...)
 		return nil
 	})
@@ -71,9 +71,9 @@ func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	return durable.Create(filepath.Join(dir, copyPrefix+stagedName), all, fileMode)
 }
 
-// forEachRecordedBlock calls visit for each staged Raft entry up to last, with the records that [Log.Apply] would store
-// for it. It looks up the receipts in state.
-func (l *Log) forEachRecordedBlock(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
+// forEachBlockToRestore calls visit for each staged Raft entry up to last, with the records that [Log.Apply] would
+// store for it. It looks up the receipts in state.
+func (l *Log) forEachBlockToRestore(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
 	l.stagingMu.RLock()
 	defer l.stagingMu.RUnlock()
 
@@ -112,21 +112,21 @@ func (l *Log) recordEntryRange(index uint64, block []byte) {
 // their proofs' receipts. It drops and counts the records that the region does not keep.
 func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
 	block = make([]byte, 0, 2*len(extensions)) // with room for the names of sessions and agents
-	forEachFrame(extensions, func(_ int, f *frame) {
-		position := f.entry - proposedEntryBase
+	forEachRecord(extensions, func(_ int, rec *parsedRecord) {
+		position := rec.entry - proposedEntryBase
 		switch {
 		case position < 0:
 			// The leader had already released the Raft entry, and sent the record from its store, with its ledger
 			// index.
-			block = appendHeader(block, f.entry, string(f.session), string(f.agent), f.sum, len(f.body))
+			block = appendHeader(block, rec.entry, string(rec.session), string(rec.agent), rec.digest, len(rec.body))
 		case position < int64(len(receipts)) && keepsAttachments(&receipts[position]):
 			receipt := &receipts[position]
-			block = appendHeader(block, receipt.Index, receipt.Session, receipt.AgentID, f.sum, len(f.body))
+			block = appendHeader(block, receipt.Index, receipt.Session, receipt.AgentID, rec.digest, len(rec.body))
 		default:
 			dropped++
 			return
 		}
-		block = append(block, f.body...)
+		block = append(block, rec.body...)
 	})
 	return block, dropped
 }

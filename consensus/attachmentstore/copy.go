@@ -19,8 +19,8 @@ const copyPrefix = "attachments-"
 // LinkTo adds the attachments to the copy of the state in dir. It uses hard links, so erasing an attachment also erases
 // it in the copy.
 func (s *Store) LinkTo(dir string) error {
-	s.moveMu.RLock()
-	defer s.moveMu.RUnlock()
+	s.pruneMu.RLock()
+	defer s.pruneMu.RUnlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -89,9 +89,9 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 			break
 		}
 
-		forEachFrame(b, func(offset int, f *frame) {
-			if f.entry < index {
-				block = append(block, b[offset:offset+f.size]...)
+		forEachRecord(b, func(offset int, rec *parsedRecord) {
+			if rec.entry < index {
+				block = append(block, b[offset:offset+rec.size]...)
 			}
 		})
 
@@ -131,9 +131,9 @@ func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, err
 	erased := newErasureSet(erasures)
 	return func(path string) (found []InspectedRecord, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
-		forEachFrame(b, func(_ int, f *frame) {
+		forEachRecord(b, func(_ int, rec *parsedRecord) {
 			found = append(found, InspectedRecord{
-				Entry: f.entry, Sum: f.sum, Intact: f.isIntact(), Erased: erased.covers(f),
+				Entry: rec.entry, Sum: rec.digest, Intact: rec.isIntact(), Erased: erased.covers(rec),
 			})
 		})
 		return found, err

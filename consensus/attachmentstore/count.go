@@ -31,16 +31,16 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 	var count Count
 	found := map[[sha256.Size]byte]bool{}
 	seen := map[attachmentKey]bool{} // a snapshot can bring a second copy of a record
-	visit := func(_ int, f *frame) {
-		if !erased.covers(f) || seen[f.key()] {
+	visit := func(_ int, rec *parsedRecord) {
+		if !erased.covers(rec) || seen[rec.key()] {
 			return
 		}
 
-		seen[f.key()] = true
+		seen[rec.key()] = true
 		if len(erasure.Attachments) > 0 {
-			found[f.sum] = true
+			found[rec.digest] = true
 		}
-		count.add(f)
+		count.add(rec)
 	}
 
 	for _, seg := range s.listSegments() {
@@ -50,7 +50,7 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 
 		err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 			records, err := readAt(file, 0, size)
-			forEachFrame(records, visit)
+			forEachRecord(records, visit)
 			return err
 		})
 		if err != nil {
@@ -64,16 +64,16 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 }
 
 // add counts a record that the erasure covers.
-func (c *Count) add(f *frame) {
-	if !f.isIntact() {
+func (c *Count) add(rec *parsedRecord) {
+	if !rec.isIntact() {
 		c.Erased++
 		return
 	}
 
-	if c.Attachments == 0 || f.entry < c.First {
-		c.First = f.entry
+	if c.Attachments == 0 || rec.entry < c.First {
+		c.First = rec.entry
 	}
-	c.Last = max(c.Last, f.entry)
+	c.Last = max(c.Last, rec.entry)
 	c.Attachments++
-	c.Bytes += int64(len(f.body) - attachment.SaltBytes)
+	c.Bytes += int64(len(rec.body) - attachment.SaltBytes)
 }

@@ -32,9 +32,9 @@ func (s *Store) IsForbidden(sum [32]byte) bool {
 func (s *Store) withoutErased(block []byte) []byte {
 	erased := s.erased.Load()
 	kept := make([]byte, 0, len(block))
-	forEachFrame(block, func(offset int, f *frame) {
-		if !erased.covers(f) {
-			kept = append(kept, block[offset:offset+f.size]...)
+	forEachRecord(block, func(offset int, rec *parsedRecord) {
+		if !erased.covers(rec) {
+			kept = append(kept, block[offset:offset+rec.size]...)
 		}
 	})
 	return kept
@@ -96,11 +96,11 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 // segment's [segment.digestPrefixes].
 func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, prefixes map[[4]byte]bool, err error) {
 	prefixes = map[[4]byte]bool{}
-	collectAndMatch := func(f *frame) bool {
-		if len(f.session) == 0 {
-			prefixes[[4]byte(f.sum[:])] = true
+	collectAndMatch := func(rec *parsedRecord) bool {
+		if len(rec.session) == 0 {
+			prefixes[[4]byte(rec.digest[:])] = true
 		}
-		return erased.covers(f)
+		return erased.covers(rec)
 	}
 
 	err = s.withSegmentFile(number, func(file *os.File, size int64) (err error) {
@@ -112,14 +112,14 @@ func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, pr
 
 // zeroMatchingBodies durably zeroes the bodies of the matching records in a segment file, and returns how many were not
 // zero yet. It calls match for every record. Headers stay, so that the file can still be parsed.
-func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
+func zeroMatchingBodies(file *os.File, size int64, match func(rec *parsedRecord) bool) (count int, err error) {
 	b := make([]byte, size)
-	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {
+	if _, err := io.ReadFull(io.NewSectionReader(file, 0, size), b); err != nil {
 		return 0, err
 	}
 
 	matched := false
-	forEachFrame(b, func(offset int, record *frame) {
+	forEachRecord(b, func(offset int, record *parsedRecord) {
 		if !match(record) {
 			return
 		}
@@ -131,13 +131,13 @@ func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (coun
 		}
 
 		count++
-		_, werr := f.WriteAt(make([]byte, len(record.body)), int64(offset+record.headerBytes))
+		_, werr := file.WriteAt(make([]byte, len(record.body)), int64(offset+record.headerBytes))
 		err = errors.Join(err, werr)
 	})
 
 	// Sync even if nothing was written now. The zeros of a killed process may be only in the page cache.
 	if matched {
-		err = errors.Join(err, f.Sync())
+		err = errors.Join(err, file.Sync())
 	}
 	return count, err
 }

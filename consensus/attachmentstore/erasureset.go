@@ -46,14 +46,15 @@ func newErasureSet(erasures []entry.Erasure) *erasureSet {
 }
 
 // covers reports whether one of the erasures applies to a record.
-func (e *erasureSet) covers(f *frame) bool {
-	_, named := e.digests[f.sum]
-	if named || f.entry < e.sessions[string(f.session)] || f.entry < e.agents[string(f.agent)] {
+func (e *erasureSet) covers(rec *parsedRecord) bool {
+	_, named := e.digests[rec.digest]
+	if named || rec.entry < e.sessions[string(rec.session)] || rec.entry < e.agents[string(rec.agent)] {
 		return true
 	}
 
 	// Only an attachment outside of a session can be a memory.
-	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryAttachment{Author: string(f.agent), Text: f.sum}]
+	return len(rec.session) == 0 &&
+		rec.entry < e.memories[entry.MemoryAttachment{Author: string(rec.agent), Text: rec.digest}]
 }
 
 // canSkipSegment reports whether a segment with these [segment.digestPrefixes] certainly has no record that the

@@ -82,10 +82,10 @@ func (s *Store) indexEntries(first, last int64) error {
 		start := s.index.indexedBytes[number]
 		err := s.withSegmentFile(number, func(file *os.File, size int64) error {
 			rest, err := readAt(file, start, max(0, min(end, size)-start))
-			forEachFrame(rest, func(at int, f *frame) {
+			forEachRecord(rest, func(at int, rec *parsedRecord) {
 				//nolint:gosec // a segment is far below 4 GiB
-				offset, length := uint32(start)+uint32(at), uint32(f.size)
-				s.index.add(f.entry, Location{Segment: number, Offset: offset, Length: length})
+				offset, length := uint32(start)+uint32(at), uint32(rec.size)
+				s.index.add(rec.entry, Location{Segment: number, Offset: offset, Length: length})
 			})
 			return err
 		})
@@ -119,9 +119,9 @@ func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 	return ends
 }
 
-// forEachFrameAt calls visit once for each record at the given locations, in the order in which they were written. It
+// forEachRecordAt calls visit once for each record at the given locations, in the order in which they were written. It
 // reorders locations.
-func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error {
+func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedRecord)) error {
 	// A span may have grown between two lookups, so keep only the longest location at each offset.
 	slices.SortFunc(locations, func(a, b Location) int {
 		longestFirst := cmp.Compare(b.Length, a.Length)
@@ -141,7 +141,7 @@ func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error
 					return err
 				}
 
-				forEachFrame(records, func(_ int, f *frame) { visit(f) })
+				forEachRecord(records, func(_ int, rec *parsedRecord) { visit(rec) })
 				locations = locations[1:]
 			}
 			return nil

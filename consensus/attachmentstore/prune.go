@@ -87,8 +87,8 @@ func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) error {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()
-	s.moveMu.Lock()
-	defer s.moveMu.Unlock()
+	s.pruneMu.Lock()
+	defer s.pruneMu.Unlock()
 
 	// Another hard link means that a copy of the state uses the file, such as a Raft snapshot that is being sent.
 	// Removal would zero that copy too.
@@ -102,9 +102,9 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 	}
 
 	var kept []byte
-	forEachFrame(records, func(offset int, f *frame) {
-		if keep[f.entry] && f.isIntact() {
-			kept = append(kept, records[offset:offset+f.size]...)
+	forEachRecord(records, func(offset int, rec *parsedRecord) {
+		if keep[rec.entry] && rec.isIntact() {
+			kept = append(kept, records[offset:offset+rec.size]...)
 		}
 	})
 

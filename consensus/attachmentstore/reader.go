@@ -73,9 +73,9 @@ func (r *Reader) ReadRange(first, last, bytesMax int64) (records []Record, next 
 			return nil, 0, fmt.Errorf("read attachments: %w", err)
 		}
 
-		forEachFrame(content, func(_ int, f *frame) {
-			if f.entry >= first && f.entry < next && !r.erased.covers(f) && f.isIntact() {
-				records = append(records, f.toRecord())
+		forEachRecord(content, func(_ int, rec *parsedRecord) {
+			if rec.entry >= first && rec.entry < next && !r.erased.covers(rec) && rec.isIntact() {
+				records = append(records, rec.toRecord())
 			}
 		})
 		records, next = sortAndLimit(records, next, bytesMax)

@@ -58,56 +58,56 @@ func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size
 	return b
 }
 
-// frame is a parsed record. Its slices refer to the encoded bytes.
-type frame struct {
+// parsedRecord is a parsed record. Its slices refer to the encoded bytes.
+type parsedRecord struct {
 	entry             int64
-	sum               [sha256.Size]byte
+	digest            [sha256.Size]byte
 	session, agent    []byte
 	headerBytes, size int // size includes the header
 	body              []byte
 }
 
-// parseFrame parses the record at the start of b. ok is false if the record is incomplete or its header is damaged. It
-// does not verify the body; see [frame.isIntact].
-func parseFrame(b []byte) (f frame, ok bool) {
+// parseRecord parses the record at the start of b. ok is false if the record is incomplete or its header is damaged. It
+// does not verify the body; see [parsedRecord.isIntact].
+func parseRecord(b []byte) (rec parsedRecord, ok bool) {
 	if len(b) < fixedHeaderBytes {
-		return f, false
+		return rec, false
 	}
 
 	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
-	f.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
+	rec.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
 	bodyLen := binary.BigEndian.Uint32(b[8:])
 	bodyFits := bodyLen > attachment.SaltBytes && bodyLen <= bodyBytesMax
-	headerFits := sessionLen <= sessionBytesMax && f.headerBytes <= fixedHeaderBytes+sessionBytesMax+agentBytesMax
+	headerFits := sessionLen <= sessionBytesMax && rec.headerBytes <= fixedHeaderBytes+sessionBytesMax+agentBytesMax
 	if !bodyFits || !headerFits {
-		return f, false
+		return rec, false
 	}
 
-	f.size = f.headerBytes + int(bodyLen)
-	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.headerBytes]) {
-		return f, false
+	rec.size = rec.headerBytes + int(bodyLen)
+	if rec.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:rec.headerBytes]) {
+		return rec, false
 	}
 
-	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
-	f.sum = [sha256.Size]byte(b[20:])
-	f.session = b[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
-	f.agent = b[fixedHeaderBytes+sessionLen : f.headerBytes]
-	f.body = b[f.headerBytes:f.size]
-	return f, f.entry >= 0
+	rec.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
+	rec.digest = [sha256.Size]byte(b[20:])
+	rec.session = b[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
+	rec.agent = b[fixedHeaderBytes+sessionLen : rec.headerBytes]
+	rec.body = b[rec.headerBytes:rec.size]
+	return rec, rec.entry >= 0
 }
 
-// forEachFrame calls visit for each record in b, with its offset. It stops at the first record that cannot be parsed.
+// forEachRecord calls visit for each record in b, with its offset. It stops at the first record that cannot be parsed.
 // The frame is valid only during the call.
-func forEachFrame(b []byte, visit func(offset int, f *frame)) {
-	var f frame // one for all records, because it escapes to the heap
+func forEachRecord(b []byte, visit func(offset int, rec *parsedRecord)) {
+	var rec parsedRecord // one for all records, because it escapes to the heap
 	for offset := 0; offset < len(b); {
 		var ok bool
-		f, ok = parseFrame(b[offset:])
+		rec, ok = parseRecord(b[offset:])
 		if !ok {
 			return
 		}
-		visit(offset, &f)
-		offset += f.size
+		visit(offset, &rec)
+		offset += rec.size
 	}
 }
 
@@ -117,16 +117,16 @@ type attachmentKey struct {
 	sum   [sha256.Size]byte
 }
 
-func (f *frame) key() attachmentKey { return attachmentKey{f.entry, f.sum} }
+func (rec *parsedRecord) key() attachmentKey { return attachmentKey{rec.entry, rec.digest} }
 
 // isIntact reports whether the body matches its digest, which means that it is neither erased nor damaged.
-func (f *frame) isIntact() bool { return sha256.Sum256(f.body) == f.sum }
+func (rec *parsedRecord) isIntact() bool { return sha256.Sum256(rec.body) == rec.digest }
 
 // toRecord copies the frame into a Record.
-func (f *frame) toRecord() Record {
+func (rec *parsedRecord) toRecord() Record {
 	content := attachment.Attachment{
-		Salt: [attachment.SaltBytes]byte(f.body),
-		Text: string(f.body[attachment.SaltBytes:]),
+		Salt: [attachment.SaltBytes]byte(rec.body),
+		Text: string(rec.body[attachment.SaltBytes:]),
 	}
-	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Attachment: content}
+	return Record{Entry: rec.entry, Session: string(rec.session), Agent: string(rec.agent), Attachment: content}
 }

@@ -39,7 +39,7 @@ type Store struct {
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	eraseMu sync.Mutex   // held during an erasure
-	moveMu  sync.RWMutex // read-locked by a caller that must not miss an attachment that pruning moves
+	pruneMu sync.RWMutex // read-locked by a caller that must not miss an attachment that pruning moves
 
 	mu            sync.Mutex // guards the fields below
 	segments      []*segment // by number; the last one may be active
@@ -118,7 +118,7 @@ func (s *Store) sealAfterCrash(seg *segment) error {
 		}
 
 		readable := 0
-		forEachFrame(content, func(offset int, f *frame) { readable = offset + f.size })
+		forEachRecord(content, func(offset int, rec *parsedRecord) { readable = offset + rec.size })
 		seg.first, seg.last = entryRangeOf(content)
 
 		// A power failure can leave a gap in the unsynced tail. No erasure would find the records behind that gap, so
@@ -148,9 +148,9 @@ func (s *Store) path(seg *segment) string { return filepath.Join(s.dir, seg.name
 // entryRangeOf returns the lowest and the highest ledger entry in a block of records. If it is empty, first > last.
 func entryRangeOf(block []byte) (first, last int64) {
 	first = math.MaxInt64
-	forEachFrame(block, func(_ int, f *frame) {
-		first = min(first, f.entry)
-		last = max(last, f.entry)
+	forEachRecord(block, func(_ int, rec *parsedRecord) {
+		first = min(first, rec.entry)
+		last = max(last, rec.entry)
 	})
 	return first, last
 }
@@ -320,9 +320,9 @@ func (s *Store) Read(location Location) ([]byte, error) {
 	}
 
 	var intact []byte
-	forEachFrame(b, func(offset int, f *frame) {
-		if f.isIntact() {
-			intact = append(intact, b[offset:offset+f.size]...)
+	forEachRecord(b, func(offset int, rec *parsedRecord) {
+		if rec.isIntact() {
+			intact = append(intact, b[offset:offset+rec.size]...)
 		}
 	})
 
@@ -332,8 +332,8 @@ func (s *Store) Read(location Location) ([]byte, error) {
 // ReadRange returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
 // bytesMax, it stops at the end of an entry. next is the first entry that it has not returned.
 func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next int64, err error) {
-	s.moveMu.RLock()
-	defer s.moveMu.RUnlock()
+	s.pruneMu.RLock()
+	defer s.pruneMu.RUnlock()
 
 	if err := s.indexEntries(first, last); err != nil {
 		return nil, 0, err
@@ -348,10 +348,10 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 			locations = append(locations, s.index.locationsOf(entry)...)
 		}
 
-		err := s.forEachFrameAt(locations, func(f *frame) {
-			if f.entry >= from && f.entry < next && f.isIntact() {
-				records = append(records, f.toRecord())
-				bytes += int64(len(f.body) - attachment.SaltBytes)
+		err := s.forEachRecordAt(locations, func(rec *parsedRecord) {
+			if rec.entry >= from && rec.entry < next && rec.isIntact() {
+				records = append(records, rec.toRecord())
+				bytes += int64(len(rec.body) - attachment.SaltBytes)
 			}
 		})
 		if err != nil {
@@ -366,14 +366,14 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 
 // Missing returns the records of a block that the store lacks, without duplicates. It omits erased and damaged ones.
 func (s *Store) Missing(block []byte) ([]byte, error) {
-	s.moveMu.RLock()
-	defer s.moveMu.RUnlock()
+	s.pruneMu.RLock()
+	defer s.pruneMu.RUnlock()
 
 	return s.missingExcept(0, block)
 }
 
 // missingExcept is [Store.Missing], but treats one segment as absent. 0 ignores no segment. The caller must hold
-// moveMu.
+// pruneMu.
 func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
 	if err := s.indexEntries(entryRangeOf(block)); err != nil {
 		return nil, err
@@ -383,16 +383,16 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	erased := s.erased.Load()
 	wanted := map[attachmentKey]bool{}
 	var locations []Location
-	forEachFrame(block, func(_ int, f *frame) {
-		if wanted[f.key()] || erased.covers(f) {
+	forEachRecord(block, func(_ int, rec *parsedRecord) {
+		if wanted[rec.key()] || erased.covers(rec) {
 			return
 		}
-		wanted[f.key()] = true
+		wanted[rec.key()] = true
 
 		// A span above spanBytesMax is a single record, so it can match only a record of the same size. Looking up a
 		// short attachment must not read the long ones of its entry.
-		for _, location := range s.index.locationsOf(f.entry) {
-			mayHaveIt := location.Length <= spanBytesMax || int(location.Length) == f.size
+		for _, location := range s.index.locationsOf(rec.entry) {
+			mayHaveIt := location.Length <= spanBytesMax || int(location.Length) == rec.size
 			if mayHaveIt && location.Segment != ignoredSegment {
 				locations = append(locations, location)
 			}
@@ -400,9 +400,9 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	})
 
 	// A stored record counts only if it is intact.
-	err := s.forEachFrameAt(locations, func(f *frame) {
-		if wanted[f.key()] && f.isIntact() {
-			delete(wanted, f.key())
+	err := s.forEachRecordAt(locations, func(rec *parsedRecord) {
+		if wanted[rec.key()] && rec.isIntact() {
+			delete(wanted, rec.key())
 		}
 	})
 	if err != nil {
@@ -410,10 +410,10 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	}
 
 	var missing []byte
-	forEachFrame(block, func(offset int, f *frame) {
-		if wanted[f.key()] && f.isIntact() {
-			missing = append(missing, block[offset:offset+f.size]...)
-			delete(wanted, f.key())
+	forEachRecord(block, func(offset int, rec *parsedRecord) {
+		if wanted[rec.key()] && rec.isIntact() {
+			missing = append(missing, block[offset:offset+rec.size]...)
+			delete(wanted, rec.key())
 		}
 	})
 	return missing, nil
