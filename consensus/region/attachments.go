@@ -35,8 +35,9 @@ func (l *attachmentLog) WritesFirst() bool {
 
 func (l *attachmentLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
 
-// GetLog implements raft.LogStore. If an entry's attachments were released and cannot be found, it returns a boundary
-// entry. Raft can still compare its term, but it is never replicated.
+// GetLog implements raft.LogStore. Once a snapshot covers an entry, the log's copy of its attachments (erasable texts)
+// is released. If they cannot be found elsewhere, GetLog returns a boundary entry: a stub with only the index and the
+// term, which Raft can compare, but which is never replicated.
 func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.Log.GetLog(index, log)
 	if errors.Is(err, attachmentstore.ErrReleased) {
@@ -46,8 +47,8 @@ func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// encodeAttachments encodes the attachments of a command's proofs as the extensions of its Raft entry. attachments[i]
-// belongs to proofs[i]. It returns nil if there are none.
+// encodeAttachments encodes the attachments of a command's proofs, the erasable texts that stay outside the ledger, as
+// the extensions of its Raft entry. attachments[i] belongs to proofs[i]. It returns nil if there are none.
 func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attachment.Attachment) ([]byte, error) {
 	if !slices.ContainsFunc(attachments, func(ofProof []attachment.Attachment) bool { return len(ofProof) > 0 }) {
 		return nil, nil
@@ -63,7 +64,7 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attac
 	}
 
 	// Erased content must not return to the voters' disks. So omit the attachments of a retried proof that is already
-	// in the ledger, and the reason of a decision that arrives after its call was erased.
+	// in the ledger, and an approver's reason on a tool call that has been erased since.
 	ofNewProofs := slices.Clone(attachments)
 	for i := range proofs {
 		if repeated[i] || r.isDecisionOnErasedCall(proofs[i]) {
@@ -73,8 +74,8 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attac
 	return attachmentstore.EncodeExtensions(ofNewProofs), nil
 }
 
-// isDecisionOnErasedCall reports whether a proof approves or ends an approval request whose attachment was erased. A
-// call's ID is the SHA-256 of that attachment.
+// isDecisionOnErasedCall reports whether a proof is an approver's decision on a tool call whose attachment, its
+// erasable text, was erased. A call's ID is the SHA-256 of that attachment.
 func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 	if name := proof.Payload.Action; name != action.ApprovalGrant && name != action.ApprovalEnd {
 		return false
@@ -90,8 +91,9 @@ func (r *Region) storeAttachments(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.attachmentLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns the attachments of the ledger entries from first to last, as
-// [attachmentstore.Store.ReadRange] does. It returns ErrClosed before Raft runs.
+// AttachmentsFrom returns the attachments (erasable texts) of the ledger entries from first to last, up to about
+// bytesMax bytes, and the entry at which to continue; see [attachmentstore.Store.ReadRange]. It returns ErrClosed
+// before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
@@ -99,7 +101,8 @@ func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore
 	return r.attachmentLog.Attachments.ReadRange(first, last, bytesMax)
 }
 
-// CountAttachments returns what an erasure would cover on this voter; see [attachmentstore.Store.Count].
+// CountAttachments previews an erasure: it counts the attachments (erasable texts) that the erasure would overwrite on
+// this voter. See [attachmentstore.Store.Count].
 func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return attachmentstore.Count{}, err
@@ -107,8 +110,8 @@ func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (a
 	return r.attachmentLog.Attachments.Count(ctx, erasure)
 }
 
-// awaitAttachments waits until the store has the attachments of every ledger entry that the caller may have seen. It
-// returns ErrClosed before Raft runs.
+// awaitAttachments waits until the attachment store has the texts of every ledger entry that the caller may have seen.
+// They are stored only after their entry is applied. It returns ErrClosed before Raft runs.
 func (r *Region) awaitAttachments() error {
 	select {
 	case <-r.raftStarted:
@@ -120,8 +123,9 @@ func (r *Region) awaitAttachments() error {
 	return err
 }
 
-// AttachmentsArrived returns the lowest ledger entry that has received an attachment since the last call; see
-// [attachmentstore.Store.TakeLowestArrived]. It returns 0 before Raft runs.
+// AttachmentsArrived returns the lowest ledger entry that has received an attachment since the last call, so that a
+// search index notices attachments that arrive late. See [attachmentstore.Store.TakeLowestArrived]. It returns 0 before
+// Raft runs.
 func (r *Region) AttachmentsArrived() int64 {
 	select {
 	case <-r.raftStarted:
@@ -131,26 +135,29 @@ func (r *Region) AttachmentsArrived() int64 {
 	}
 }
 
-// onStateOpened imports the attachments that came with a received state, except the erased ones, and schedules the
+// onStateOpened brings the attachment store, which holds the ledger's erasable texts, in line with a state that was
+// just opened. It imports the attachments that came with a received snapshot, except the erased ones, and schedules the
 // erasures that may have been interrupted.
 func (r *Region) onStateOpened(state StateMachine) error {
 	erasures, err := state.Erasures(0)
 	if err != nil {
 		return fmt.Errorf("read erasure records: %w", err)
 	}
+
+	// Forbid the erased attachments first, so that the import skips them.
 	r.attachmentLog.Attachments.Forbid(erasures)
 	if err := r.attachmentLog.Attachments.MoveFrom(r.path(stateName)); err != nil {
 		return err
 	}
 
-	// MaxInt64 selects only the erasures that the store has not completed. runMaintenance needs no wakeup here, because
-	// the first configuration wakes it.
+	// MaxInt64 selects only the erasures that the store has not completed. runMaintenance, which runs them, needs no
+	// wakeup here, because the first Raft configuration wakes it.
 	r.scheduleErasureFrom(math.MaxInt64)
 	return nil
 }
 
-// removeStateCopy removes a copy of the state, or a plain file. It first discards the attachments in a copy, because no
-// later erasure could reach their bytes.
+// removeStateCopy removes a directory with a copy of the state, or a plain file. It first overwrites the copy's own
+// attachments (erasable texts), because no later erasure could reach the bytes of a deleted file.
 func (s *snapshotStore) removeStateCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
 		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), attachmentsName), path)
@@ -158,8 +165,9 @@ func (s *snapshotStore) removeStateCopy(path string) (err error) {
 	return errors.Join(err, s.disk.remove(path))
 }
 
-// PruneAttachments deletes the attachments of the entries before first, except those of kept entries, such as memories.
-// See [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
+// PruneAttachments deletes the attachments (erasable texts) of the ledger entries before first, except those of
+// permanent entries, such as agents' stored memories. See [attachmentstore.Log.PruneBefore]. It does nothing before
+// Raft runs.
 func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
 	case <-r.raftStarted:

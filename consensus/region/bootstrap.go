@@ -55,8 +55,9 @@ type logState struct {
 	hasCommands       bool // there is a command or a snapshot
 }
 
-// readLogState summarizes a Raft store. snapshot is the data directory's latest snapshot, or nil. It returns an error
-// if the store does not continue that snapshot.
+// readLogState summarizes a Raft store, so that a starting voter can tell whether it is new, intact or has lost data.
+// snapshot is the data directory's latest snapshot, or nil. It returns an error if the store does not continue that
+// snapshot.
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
@@ -120,8 +121,9 @@ func (s logState) checkFollowsSnapshot(snapshot *snapshotPointer) error {
 	}
 }
 
-// prepareDataDir decides from the Raft store and the marker files how this node starts: by bootstrapping the region,
-// from its existing log, or as an added node. It returns errNoStore if the voter has lost its store.
+// prepareDataDir decides from the Raft store and the marker files how this node starts: by bootstrapping the region
+// (the file "bootstrap" exists), from its existing log, or as a node that is added to a running region (the file
+// "added" exists). With none of those, the voter has lost its store, and the error is errNoStore.
 func (r *Region) prepareDataDir(ctx context.Context) error {
 	stored, err := readLogState(r.logs.watchedStore, r.snapshots.latest())
 	if err != nil {
@@ -148,20 +150,23 @@ func (r *Region) prepareDataDir(ctx context.Context) error {
 	case hasBootstrapFile:
 		return r.joinBootstrap(ctx, stored)
 	case hasStore:
-		// An added node may have stopped while it was catching up. If it cannot read the file, it still starts, and
-		// waits for a leader that it knows as a voter.
+		// An added node may have stopped while it was catching up, so reload the voters that may replicate to it. If it
+		// cannot read that file, it still starts, and waits for a leader that it knows as a voter.
 		if err := r.loadSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
 			r.cfg.Logger.Warn("cannot read which voters may send the log to this node",
 				"file", r.path(sendersName), "error", err)
 		}
+
+		// With a store, the node must never again start as if it were new.
 		return r.disk.remove(r.path(addedName))
 	default:
 		return r.prepareAddedNode()
 	}
 }
 
-// prepareAddedNode loads the senders of an added node that has no Raft store yet. Without a readable "added" file, the
-// node may be a voter that has lost its store, so the error matches errNoStore.
+// prepareAddedNode prepares a node that joins a running region and has no Raft store yet: it reads from the marker file
+// "added" which voters may replicate to it. Without that file, the node may be a voter that has lost its store, so the
+// error matches errNoStore.
 func (r *Region) prepareAddedNode() error {
 	err := r.loadSenders(addedName)
 	if errors.Is(err, os.ErrNotExist) {
@@ -174,7 +179,8 @@ func (r *Region) prepareAddedNode() error {
 	return nil
 }
 
-// loadSenders sets r.senders from the marker file with this name.
+// loadSenders reads from a marker file which voters may replicate to this newly added node, as long as no Raft
+// configuration lists it.
 func (r *Region) loadSenders(name string) error {
 	b, err := os.ReadFile(r.path(name))
 	if err != nil {
@@ -187,7 +193,8 @@ func (r *Region) loadSenders(name string) error {
 	return err
 }
 
-// parseAddedMarker decodes the marker file "added" or "senders". It must list at least one voter.
+// parseAddedMarker decodes the marker file "added" or "senders". It lists the voters that may replicate to a newly
+// added node, and must not be empty.
 func parseAddedMarker(data []byte) (marker addedMarker, err error) {
 	if err := json.Unmarshal(data, &marker); err != nil {
 		return addedMarker{}, fmt.Errorf("decode file: %w", err)
@@ -228,6 +235,8 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 		return fmt.Errorf("start as added: %w", err)
 	}
 
+	// The two files have the same content, but different lifetimes. "added" permits a start without a Raft store, and
+	// is removed at the first write. "senders" stays until a Raft configuration lists this node.
 	for _, name := range []string{sendersName, addedName} {
 		if err := r.disk.writeFile(r.path(name), b); err != nil {
 			return fmt.Errorf("start as added: %w", err)
@@ -243,7 +252,8 @@ func (r *Region) onStored(hasCommands bool) {
 		r.setPhase(PhaseHasCommands)
 	}
 
-	// The node may vote from now on. If it lost its store later, the marker file would let it start as if it were new.
+	// The marker file "added" lets a new node start without a Raft store. The node may vote from now on, so it must not
+	// start that way again if it loses its store.
 	r.removeAddedOnce.Do(func() {
 		if err := r.disk.remove(r.path(addedName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", addedName, err))
@@ -251,7 +261,8 @@ func (r *Region) onStored(hasCommands bool) {
 	})
 }
 
-// joinBootstrap waits for the other bootstrap voters, writes the first entry of the log and deletes the bootstrap file.
+// joinBootstrap runs a voter's very first start. It waits for the region's other bootstrap voters, and writes the first
+// entry of the log. It then deletes the marker file "bootstrap", which permits a start without a Raft store.
 func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
 	// A state with applied commands shows that this voter has run before, and has lost its Raft store.
 	if index := r.replica.appliedIndex.Load(); index > 0 {
@@ -283,6 +294,8 @@ func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
 	}
 
 	r.setPhase(PhaseStarted)
+
+	// The voter with the lowest ID starts the first election early, which avoids a split vote.
 	r.isEarlyCandidate.Store(len(r.cfg.InitialVoters) > 1 && r.id == slices.Min(r.cfg.InitialVoters))
 	return nil
 }
@@ -319,8 +332,9 @@ func (r *Region) bootstrapConfiguration() raft.Configuration {
 	return c
 }
 
-// awaitBootstrapVoters polls the other bootstrap voters until each has reached minPhase, or ctx ends. If minPhase is
-// PhaseBootstrap and one of them already has commands, it returns a [*ClaimError].
+// awaitBootstrapVoters polls the region's other bootstrap voters until each has reached minPhase of the bootstrap, or
+// ctx ends. If this voter has yet to bootstrap (minPhase is PhaseBootstrap) and one of them already has commands, it
+// returns a [*ClaimError].
 func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error {
 	waiting := slices.DeleteFunc(slices.Clone(r.cfg.InitialVoters), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
@@ -333,8 +347,9 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 			case err != nil:
 				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
 			case peer.Phase == PhaseHasCommands && minPhase == PhaseBootstrap:
-				// No command is proposed until every bootstrap voter has deleted its bootstrap file. So this data
-				// directory was restored or recreated, and has forgotten its votes (docs/design/decisions/0007).
+				// No command is proposed until every bootstrap voter has bootstrapped, so this one has done so before.
+				// Its data directory was restored or recreated, and has forgotten its votes
+				// (docs/design/decisions/0007).
 				return &ClaimError{By: id, Err: fmt.Errorf(
 					"%w: voter %s has proofs in its log, but this data directory has none. If its disk was lost, "+
 						"replace the voter with `bizra invite voter --replace NAME`",

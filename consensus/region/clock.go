@@ -118,8 +118,8 @@ func (r *Region) queryClock(ctx context.Context, id raft.ServerID) *peerClock {
 }
 
 // checkClock compares this leader's clock with the median of all voters' clocks, and returns ErrClockOff if they differ
-// by more than ClockOffMax. Otherwise, the current time becomes the base for timestamps. It also records which other
-// voter's clock is closest to the median.
+// by more than ClockOffMax. Otherwise, the current time becomes the base for the timestamps of Raft entries. It also
+// records which other voter's clock is closest to the median, as the target of a leadership transfer.
 func (r *Region) checkClock(ctx context.Context) error {
 	// Sample before querying, so that a jump during the queries is detected later.
 	sample := r.sampleClock()
@@ -129,8 +129,8 @@ func (r *Region) checkClock(ctx context.Context) error {
 		offsets = append(offsets, c.offset)
 	}
 
-	// If the wall clock has jumped, count the time from before the jump as another clock. It breaks the tie if only one
-	// other voter responds.
+	// If the wall clock has jumped since the last successful comparison, count the time from before the jump as another
+	// clock. It breaks the tie if only one other voter responds.
 	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumpUntil(sample).Abs() > clockJumpMax {
 		offsets = append(offsets, -base.jumpUntil(sample))
 	}
@@ -164,8 +164,8 @@ func (r *Region) describeClocks(clocks []peerClock) string {
 	return text
 }
 
-// isClockSteady reports whether the wall clock has passed a comparison and has not jumped since. If not, it wakes the
-// leader to compare it immediately.
+// isClockSteady reports whether the wall clock agreed with the other voters' clocks at the last comparison, and has not
+// jumped since. If not, it wakes the leader loop to compare the clocks immediately.
 func (r *Region) isClockSteady() bool {
 	sample, ok := r.lastGoodClock.Load().(clockSample)
 	if ok && sample.jumpUntil(r.sampleClock()).Abs() <= clockJumpMax {
@@ -175,9 +175,10 @@ func (r *Region) isClockSteady() bool {
 	return false
 }
 
-// stampMillis returns the timestamp for a Raft entry: the wall clock at the last successful comparison, plus the
-// monotonic time since then. A jump of the wall clock therefore has no effect before the next comparison.
+// stampMillis returns the timestamp for a Raft entry: the wall clock at the last successful comparison with the other
+// voters' clocks, plus the monotonic time since then. A jump of the wall clock therefore has no effect before the next
+// comparison.
 func (r *Region) stampMillis() int64 {
-	sample, _ := r.lastGoodClock.Load().(clockSample) // set before the gate opens
+	sample, _ := r.lastGoodClock.Load().(clockSample) // set before the leader accepts proposals
 	return sample.wall.Add(time.Since(sample.monotonic)).UnixMilli()
 }

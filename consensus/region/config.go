@@ -116,6 +116,7 @@ const singleVoterInterval = time.Minute
 
 // withDefaults returns the configuration with a default in each unset field that has one.
 func (c Config) withDefaults() Config {
+	// A region that will never have a second voter needs no failure detection.
 	if c.Alone {
 		c.HeartbeatTimeout = singleVoterInterval
 		c.ElectionTimeout = singleVoterInterval
@@ -169,7 +170,8 @@ func (c Config) raftConfig(id raft.ServerID) *raft.Config {
 	// Region.runMaintenance takes the snapshots. Raft's own threshold is a fallback in case those keep failing.
 	config.SnapshotThreshold = fallbackSnapshotFactor * c.SnapshotEntries
 
-	// A snapshot is only a pointer to the state that is already on disk, so there is nothing to restore.
+	// A snapshot holds no data. It only records that the state on disk has reached an index, so there is nothing to
+	// restore.
 	config.NoSnapshotRestoreOnStart = true
 	config.NoLegacyTelemetry = true
 	config.Logger = newRaftLogger(c.Logger)

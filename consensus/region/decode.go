@@ -31,8 +31,8 @@ func newProofDecoder() *proofDecoder {
 	return &proofDecoder{queue: make(chan *decodeJob, decodeAheadMax)}
 }
 
-// enqueue schedules the decoding of a Raft entry, if it is a large command. It never blocks. applied is the index of
-// the last applied command.
+// enqueue schedules the decoding of a Raft entry's proofs, so that they are ready when it commits. It ignores all but
+// large commands, and never blocks. applied is the index of the last applied command.
 func (d *proofDecoder) enqueue(log *raft.Log, applied uint64) {
 	if log.Type != raft.LogCommand || len(log.Data) < decodeAheadBytesMin {
 		return
@@ -48,7 +48,7 @@ func (d *proofDecoder) enqueue(log *raft.Log, applied uint64) {
 	slot.Store(job)
 	select {
 	case d.queue <- job:
-	default:
+	default: // the queue is full, so take will decode it
 	}
 }
 
@@ -65,7 +65,7 @@ func (d *proofDecoder) run(stop <-chan struct{}) {
 }
 
 // take returns the decoded proofs of the command at index, and frees its slot. It decodes them now if run has not
-// reached them. It returns nil if the command has no slot.
+// reached them. It returns nil if the command was not enqueued, or was evicted.
 func (d *proofDecoder) take(index uint64) []*pci.Envelope {
 	slot := &d.slots[index%decodeAheadMax]
 	job := slot.Load()

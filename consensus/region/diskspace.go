@@ -48,7 +48,7 @@ type diskMonitor struct {
 	free            atomic.Pointer[DiskSpace] // at the last check; nil before the first
 	isLow           atomic.Bool
 	allVotersLow    atomic.Bool // as far as known, no other voter has enough space either
-	transferTriedAt time.Time   // when the other voters were last queried; owned by the leader loop
+	transferTriedAt time.Time   // last search for a voter with a better disk; owned by the leader loop
 }
 
 func newDiskMonitor(cfg Config) *diskMonitor {
@@ -64,8 +64,8 @@ func (m *diskMonitor) resumeThreshold() DiskSpace {
 	return DiskSpace{low.Bytes + low.Bytes/diskHysteresisDivisor, low.Files + low.Files/diskHysteresisDivisor}
 }
 
-// spareBytes returns the free bytes above resumeThreshold. The log may use them to retain entries for voters that are
-// catching up.
+// spareBytes returns the free bytes beyond those that a leader needs to accept proofs. The Raft log may use them to
+// retain entries for voters that are catching up.
 func (m *diskMonitor) spareBytes() uint64 {
 	free := m.free.Load()
 	if free == nil {
@@ -119,8 +119,8 @@ func (m *diskMonitor) lowSpaceError() error {
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
 }
 
-// checkDiskOnDemand measures the free space now if [Config.Alone] is set, which costs one system call. Such a voter
-// does not poll with watchDisk, because it has nobody to transfer leadership to.
+// checkDiskOnDemand measures the free space now if this is the region's only voter ([Config.Alone]), which costs one
+// system call. Such a voter does not poll with watchDisk, because it has nobody to transfer leadership to.
 func (r *Region) checkDiskOnDemand() {
 	if r.cfg.Alone {
 		r.diskSpace.refresh()

@@ -26,10 +26,13 @@ func (r *Region) firstElectionCheckDelay() time.Duration {
 }
 
 // maybeStartElection makes Raft start an election if the leader has been silent for too long, or if this node is the
-// only voter or the early candidate. It returns the delay until the next check.
+// only voter or the early candidate, which starts a new region's first election. Raft alone would take up to two
+// heartbeat timeouts. It returns the delay until the next check.
 func (r *Region) maybeStartElection() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
+
+	// The followers react one after the other, so that they do not split the vote.
 	stagger := time.Duration(r.electionRank(leader)) * r.cfg.HeartbeatTimeout / electionStaggerDivisor
 	timeout := r.cfg.HeartbeatTimeout*leaderTimeoutQuarters/4 + stagger
 

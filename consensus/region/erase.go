@@ -34,15 +34,16 @@ type erasureReport struct {
 	overwritten int
 }
 
-// isCompletedBySnapshotAt reports whether an erasure is waiting for a snapshot, and a snapshot at this Raft index would
-// complete it. After a restart, Raft cannot take that snapshot until it has heard from a leader.
+// isCompletedBySnapshotAt reports whether an erasure of attachments is waiting for a snapshot, and one at this Raft
+// index would complete it. Only a snapshot lets the Raft log's copies of the attachments be overwritten. After a
+// restart, Raft cannot take it until it has heard from a leader.
 func (e *pendingErasure) isCompletedBySnapshotAt(index uint64) bool {
 	needed := e.releaseIndex.Load()
 	return needed != 0 && index >= needed
 }
 
-// scheduleErasures wakes runMaintenance if the receipts of an applied command include a new erasure or a forgotten
-// memory.
+// scheduleErasures wakes runMaintenance to overwrite attachments (erasable texts), if the receipts of an applied
+// command show that an operator has erased some, or that an agent has deleted a stored memory.
 func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
@@ -57,8 +58,8 @@ func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	}
 }
 
-// scheduleErasureFrom makes the next [Region.runScheduledErasures] cover the erasures from this ledger entry on. It
-// keeps a lower index that is already scheduled.
+// scheduleErasureFrom makes the next [Region.runScheduledErasures] carry out the erasures of attachments that the
+// ledger records from this entry on. It keeps a lower index that is already scheduled.
 func (r *Region) scheduleErasureFrom(entry int64) {
 	for current := r.erasure.fromEntry.Load(); current == 0 || entry < current; current = r.erasure.fromEntry.Load() {
 		if r.erasure.fromEntry.CompareAndSwap(current, entry) {
@@ -67,7 +68,8 @@ func (r *Region) scheduleErasureFrom(entry int64) {
 	}
 }
 
-// runScheduledErasures applies the scheduled erasures to the attachment store. After a failure, they stay scheduled.
+// runScheduledErasures overwrites the attachments (erasable texts) that the scheduled erasures cover. After a failure,
+// they stay scheduled.
 func (r *Region) runScheduledErasures() {
 	from := r.erasure.fromEntry.Swap(0)
 	if from == 0 {
@@ -80,8 +82,9 @@ func (r *Region) runScheduledErasures() {
 	}
 }
 
-// eraseStoredAttachments overwrites the erased attachments in the store, and schedules the snapshot that releases their
-// staged copies. For from, see [attachmentstore.Store.Erase].
+// eraseStoredAttachments overwrites the attachments (erasable texts) that the ledger's erasures cover. The Raft log has
+// its own, staged copies of them, so it also schedules the snapshot after which those are overwritten. Erasures at or
+// after the ledger entry from are carried out even if they count as complete.
 func (r *Region) eraseStoredAttachments(from int64) error {
 	erasures, err := r.readDurableErasures()
 	if err != nil || len(erasures) == 0 {
@@ -108,7 +111,8 @@ func (r *Region) eraseStoredAttachments(from int64) error {
 	return nil
 }
 
-// readDurableErasures returns all erasures in the ledger, after making them durable.
+// readDurableErasures returns all of the ledger's orders to erase attachments, after making the state that records them
+// durable.
 func (r *Region) readDurableErasures() (erasures []entry.Erasure, err error) {
 	err = r.replica.withState(func(state StateMachine) error {
 		erasures, err = state.Erasures(0)
@@ -116,18 +120,18 @@ func (r *Region) readDurableErasures() (erasures []entry.Erasure, err error) {
 			return err
 		}
 
-		// If a crash lost an erasure from the state, the next start would restore its attachments from their staged
+		// If a crash lost an erasure from the state, the next start would restore its attachments from the Raft log's
 		// copies.
 		return state.Sync()
 	})
 	return erasures, err
 }
 
-// releaseStagedAttachments overwrites the staged attachments that the latest snapshot covers, and reports an erasure
-// that this completes.
+// releaseStagedAttachments overwrites the staged attachments, the Raft log's copies of erasable texts, for the entries
+// that the latest snapshot covers. If that completes an erasure, it reports so.
 func (r *Region) releaseStagedAttachments() {
-	// withState blocks during the installation of a received snapshot, which writes its pointer before it imports its
-	// attachments.
+	// The state itself is not needed. withState only waits for the installation of a received snapshot, which becomes
+	// the latest snapshot before its attachments are imported.
 	var snapshot uint64
 	err := r.replica.withState(func(StateMachine) error {
 		snapshot = r.snapshots.latestIndex()
@@ -157,8 +161,8 @@ func (r *Region) queueErasureReport() {
 	r.erasure.overwritten = 0
 }
 
-// logCompletedErasures logs each erasure report once the node's indexes have erased their copies too. It has its own
-// goroutine, because a slow index must not delay snapshots.
+// logCompletedErasures logs that an erasure of attachments is complete, once both the region's files and the node's
+// search indexes are free of the content. It has its own goroutine, because a slow index must not delay snapshots.
 func (r *Region) logCompletedErasures() {
 	for {
 		select {

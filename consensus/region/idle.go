@@ -35,8 +35,9 @@ func isHeartbeat(request *raft.AppendEntriesRequest) bool {
 	return len(request.Entries) == 0 && request.PrevLogEntry == 0 && request.LeaderCommitIndex == 0
 }
 
-// awaitHeartbeatDue blocks until the next heartbeat to a peer is due, which limits them to one per interval. It returns
-// an error if the transport is closed meanwhile.
+// awaitHeartbeatDue blocks until the next heartbeat to a peer is due, which limits them to one per interval. Raft would
+// send ten per heartbeat timeout, and has no setting for that. It returns an error if the transport is closed
+// meanwhile.
 func (t *transport) awaitHeartbeatDue(to *peerTransport) error {
 	interval := t.cfg.HeartbeatInterval
 	if interval == 0 {
@@ -59,7 +60,8 @@ func withoutSender(header raft.RPCHeader) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: header.ProtocolVersion}
 }
 
-// restoreSender undoes [withoutSender]: if command is a heartbeat without a sender, it fills in from, and returns true.
+// restoreSender fills in from as the sender of a heartbeat that omitted it to save bytes ([withoutSender]). It reports
+// whether command is such a heartbeat.
 func restoreSender(from raft.ServerID, command any) bool {
 	request, ok := command.(*raft.AppendEntriesRequest)
 	if !ok || !isHeartbeat(request) || len(request.ID)+len(request.Addr) > 0 {
@@ -71,9 +73,10 @@ func restoreSender(from raft.ServerID, command any) bool {
 	return true
 }
 
-// pauseUntilAppend blocks an idle pipeline until the log has an entry after last, and then returns true. It returns
-// false after a failed heartbeat, after pipelinePauseMax, and on close. The leader then resends its commit index,
-// because the peer may have restarted or have a newer term.
+// pauseUntilAppend blocks an idle replication pipeline, which would otherwise keep resending the commit index, until
+// the log has an entry after last. It then returns true. It returns false after a failed heartbeat, after
+// pipelinePauseMax, and on close. The leader then resends its commit index, because the peer may have restarted or have
+// a newer term.
 func (t *transport) pauseUntilAppend(to *peerTransport, last uint64) (appended bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, pipelinePauseMax)
 	defer cancel()

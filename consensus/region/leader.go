@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// watchLeadership runs the leader loop while this node is the leader. It also starts elections early, and logs
-// unresponsive voters. It returns when the region closes.
+// watchLeadership runs the leader loop while this node is the leader. It also starts an election sooner than Raft would
+// when the leader is lost, and logs unresponsive voters. It returns when the region closes.
 func (r *Region) watchLeadership() {
 	stopLeaderLoop := func() {}
 	defer func() { stopLeaderLoop() }()
@@ -66,14 +66,15 @@ func (r *Region) startLeaderLoop() (stop func()) {
 }
 
 // runLeaderLoop does the leader's work until ctx ends. While its clock agrees with the other voters', it accepts proofs
-// and seals the ledger, unless a full or slow disk makes it hand over. Otherwise it keeps trying to transfer
-// leadership.
+// and commits seals, the commands that record the ledger's size and root for other regions to certify. A full or slow
+// disk makes it hand over. With a skewed clock, it keeps trying to transfer leadership.
 func (r *Region) runLeaderLoop(ctx context.Context) {
 	defer r.proposalGate.reject(ErrNotLeader)
 
 	// Proposals wait until this leader has applied the entries of earlier terms and compared its clock.
 	r.proposalGate.hold()
-	// Stop withholding seals, because the missing certificate may have come with a snapshot.
+	// Forget that earlier seals were waiting for certificates, which delays new seals. The certificates may have come
+	// with a snapshot.
 	r.withheldSealRetryAt.Store(nil)
 	r.seals.setUncertified(0)
 
@@ -152,8 +153,8 @@ func (r *Region) awaitLeaderBarrier(ctx context.Context) bool {
 }
 
 // updateProposalGate compares this leader's clock with the other voters', and reports whether it is within the limit.
-// If so, it opens the proposal gate, after committing the ledger's first entry if that is still missing. Otherwise it
-// makes the gate reject proposals.
+// If so, it admits proposals, after committing the ledger's first entry if that is still missing. Otherwise it rejects
+// them, because the leader's clock timestamps every entry.
 func (r *Region) updateProposalGate(ctx context.Context) bool {
 	if err := r.checkClock(ctx); err != nil {
 		r.cfg.Logger.Error("this leader is not accepting proofs", "error", err)
@@ -173,11 +174,12 @@ func (r *Region) updateProposalGate(ctx context.Context) bool {
 	return true
 }
 
-// bootstrapLedger commits the ledger's first entry, the genesis. It retries until that succeeds or ctx ends.
+// bootstrapLedger commits the ledger's first entry, the genesis, which contains the federation document. It retries
+// until that succeeds or ctx ends.
 func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.ledgerSize.Load() == 0 && ctx.Err() == nil {
-		// Every bootstrap voter must have deleted its bootstrap file first. A data directory that still has one while
-		// the region has commands is then known to be an old copy (docs/design/decisions/0007).
+		// Wait until every bootstrap voter has finished its first start. A voter that later finds itself at its first
+		// start, while the region has commands, then knows that its disk is an old copy (docs/design/decisions/0007).
 		err := r.awaitBootstrapVoters(ctx, PhaseStarted)
 		if err == nil {
 			err = r.checkClock(ctx)

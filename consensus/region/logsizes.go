@@ -28,7 +28,8 @@ const logOverheadBytes = 128
 // sizeMarkBytes is the distance between marks, and so the precision of firstIndexWithin.
 const sizeMarkBytes = 1 << 20
 
-// add counts newly stored entries, and adds a mark about every sizeMarkBytes.
+// add counts the bytes of newly stored Raft entries. About every sizeMarkBytes, it adds a mark: an index with the
+// running total, from which the size of a log suffix can be estimated.
 func (s *logSizes) add(logs []*raft.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,8 +46,8 @@ func (s *logSizes) add(logs []*raft.Log) {
 	}
 }
 
-// dropMarksThrough drops the marks of the compacted entries up to last. It keeps the latest of them, because the next
-// mark's bytes start there.
+// dropMarksThrough drops the marks (samples of the running byte total) of the compacted entries up to last. It keeps
+// the latest of them, because the next mark's bytes start there.
 func (s *logSizes) dropMarksThrough(last uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,7 +66,7 @@ func (s *logSizes) totalBytes() uint64 {
 }
 
 // firstIndexWithin returns the first index of the longest log suffix that has at most bytesMax bytes, rounded to a
-// mark. It returns 0 if all known entries fit.
+// mark, one of the samples of the running byte total. It returns 0 if all known entries fit.
 func (s *logSizes) firstIndexWithin(bytesMax uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

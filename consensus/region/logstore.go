@@ -68,6 +68,7 @@ func (w *watchedStore) GetLog(index uint64, log *raft.Log) error {
 
 func (w *watchedStore) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
+// StoreLogs implements raft.LogStore. It also records how long the write took, so that a leader can detect a slow disk.
 func (w *watchedStore) StoreLogs(logs []*raft.Log) error {
 	if w.writeTimes != nil {
 		defer w.writeTimes.add(time.Now())
@@ -156,18 +157,20 @@ var _ raft.MonotonicLogStore = (*logStore)(nil)
 // IsMonotonic implements raft.MonotonicLogStore. It tells Raft that the log must have no gaps.
 func (*logStore) IsMonotonic() bool { return true }
 
-// GetLog implements raft.LogStore. On a follower, it may return a boundary entry, which has only an index and a term.
-// If the store fails, GetLog does not return: it ends the calling goroutine.
+// GetLog implements raft.LogStore. On a follower, it may return a boundary entry: a stub with only the index and the
+// term of an entry that a snapshot covers. If the store fails, GetLog does not return: it ends the calling goroutine.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	err := l.cache.GetLog(index, log)
 	if err == nil && !l.isLeader() {
-		// The cache may have an entry that this deposed leader is still writing; see [overlappedLog].
+		// A leader writes in the background ([overlappedLog]). Once deposed, it must not acknowledge an entry that is
+		// only in the cache.
 		err = l.awaitDurable(index, nil)
 	}
 
 	switch {
 	case err == nil && log.Type == boundaryType && l.isLeader():
-		// The entry's attachments are unknown (see [attachmentLog.GetLog]), so the leader must send a snapshot.
+		// Part of the entry, its attachments, is gone (see [attachmentLog.GetLog]), so the leader must send a snapshot
+		// instead.
 		return raft.ErrLogNotFound
 	case err == nil:
 		return nil
@@ -190,8 +193,10 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 
 func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. It also wakes paused pipelines, and records the size of the entries.
+// StoreLogs implements raft.LogStore. It also wakes the replication pipelines that pause while the log is idle, and
+// records the size of the entries.
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
+	// keepAfter protects entries only from the DeleteRange that directly follows a received snapshot.
 	l.keepAfter.Store(0)
 	l.onStoring(logs)
 	if len(logs) > 0 {
@@ -199,7 +204,7 @@ func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	}
 
 	if err := l.cache.StoreLogs(logs); err != nil {
-		return errors.Join(err, l.awaitAllDurable()) // the cache keeps only the error's message
+		return errors.Join(err, l.awaitAllDurable()) // adds the cause, of which the cache keeps only the message
 	}
 	l.sizes.add(logs)
 	l.onStored(slices.ContainsFunc(logs, func(log *raft.Log) bool { return log.Type == raft.LogCommand }))
@@ -217,10 +222,11 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 
 	switch keepAfter := l.keepAfter.Load(); {
 	case last < lastIndex:
-		// Only a compaction leaves the last entry in place; see TrailingLogs in raftConfig.
+		// Only a compaction leaves the last entry in place, because raftConfig sets TrailingLogs to 1.
 		return l.deletePrefix(first, l.compactionLimit(last, lastIndex))
 	case keepAfter > 0:
-		// Raft is clearing the log after a received snapshot, but will still acknowledge the entries after it.
+		// Raft is clearing the log after a received snapshot, whose index is keepAfter. Keep the later entries, because
+		// Raft will still acknowledge them.
 		l.keepAfter.Store(0)
 		last = keepAfter
 	}
@@ -248,9 +254,10 @@ func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
 		last = max(firstKept, 1) - 1
 	}
 
-	// Without these entries, a voter that is receiving a snapshot would need another one (hashicorp/raft#617).
+	// Keep the entries that follow a snapshot which a voter is receiving or catching up from. It would otherwise need
+	// another one (hashicorp/raft#617).
 	if needed := l.oldestRetained(); needed > 0 && needed <= last {
-		// Retaining them must not fill this disk.
+		// Give up on that voter if its entries exceed the spare disk space.
 		if needed < l.sizes.firstIndexWithin(l.spareBytes()) {
 			l.onEarlyCompaction(needed)
 			return last
@@ -290,7 +297,7 @@ func (l *logStore) deletePrefix(first, last uint64) error {
 }
 
 // onSnapshotInstalled aligns the log with a received snapshot, and protects the entries after the snapshot from the
-// DeleteRange that Raft calls next; see [logStore].
+// DeleteRange that follows. Raft clears the whole log then, but still acknowledges those entries.
 func (l *logStore) onSnapshotInstalled(p *snapshotPointer) error {
 	if err := l.alignWithSnapshot(p); err != nil {
 		return err
@@ -304,7 +311,7 @@ func (l *logStore) onSnapshotInstalled(p *snapshotPointer) error {
 		l.keepAfter.Store(p.Index)
 	}
 
-	l.onStored(true)
+	l.onStored(true /* commands */)
 	return nil
 }
 
@@ -327,7 +334,8 @@ func (l *logStore) Set(key, value []byte) error {
 	return err
 }
 
-// SetUint64 implements raft.StableStore. It defers writing the term of a vote to [logStore.Set].
+// SetUint64 implements raft.StableStore. It holds back the term of a vote until [logStore.Set] has written the
+// candidate, so that a crash cannot pair the new term with an old candidate.
 func (l *logStore) SetUint64(key []byte, value uint64) error {
 	if string(key) == voteTermKey {
 		l.voteTerm = value // Set writes it after the candidate
@@ -341,7 +349,9 @@ func (l *logStore) SetUint64(key []byte, value uint64) error {
 	return err
 }
 
-// alignWithSnapshot makes the log consistent with a snapshot, and sets the boundary entry. It is idempotent.
+// alignWithSnapshot removes the entries up to a snapshot's index if they conflict with the snapshot. It also remembers
+// that index and its term as the boundary entry, which GetLog returns when the log lacks the real one. It is
+// idempotent.
 func (l *logStore) alignWithSnapshot(p *snapshotPointer) error {
 	l.boundary.Store(&boundaryEntry{p.Index, p.Term})
 	first, err := l.FirstIndex()

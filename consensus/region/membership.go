@@ -65,8 +65,8 @@ func (r *Region) LeadershipTransfer(ctx context.Context, to raft.ServerID) error
 	return r.transferLeadership(ctx, to)
 }
 
-// transferLeadership implements [Region.LeadershipTransfer]. The caller must have added the request to inFlight, as
-// beginRequest does. transferLeadership calls inFlight.Done.
+// transferLeadership implements [Region.LeadershipTransfer]. The caller must have added the request to inFlight, which
+// a shutdown waits for, as beginRequest does. transferLeadership calls inFlight.Done.
 func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error {
 	rf := r.raft.Load()
 	if rf.State() != raft.Leader {
@@ -95,7 +95,8 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 
 		err := future.Error()
 
-		// This transfer is over. The writes that it blocked must not make the next one look stuck.
+		// This transfer is over. Reset the record of how long writes have been blocked, or the next transfer would look
+		// stuck.
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			r.blockedWrites.Store(nil)
 		}

@@ -36,16 +36,18 @@ type headStart struct {
 	until   time.Time
 }
 
-// supportsCandidate reports whether this voter supports a candidate, possibly itself, whose log ends at last. From its
-// start until it has a leader or the head start expires, it supports no candidate that is behind the longest log.
-// Otherwise, a voter with a rolled-back disk and a lagging voter could elect a leader that lacks committed entries.
+// supportsCandidate reports whether this voter supports a candidate, possibly itself, whose log ends at last. The
+// longest log that it saw among the voters at startup has a head start: until there is a leader or that time expires,
+// it supports no candidate with a shorter log. Otherwise, a voter with a rolled-back disk and a lagging voter could
+// elect a leader that lacks committed entries.
 func (r *Region) supportsCandidate(last LogPosition) bool {
 	start := r.headStart.Load()
 	return start == nil || last.Compare(start.longest) >= 0 || time.Now().After(start.until)
 }
 
-// maskUnsupportedCandidate rewrites a vote request to show an empty log if this voter does not support its candidate;
-// see [Region.supportsCandidate]. Raft then denies the vote, which is always safe.
+// maskUnsupportedCandidate rewrites a vote request to show an empty log if its candidate is behind another running
+// voter, and so may lack committed entries ([Region.supportsCandidate]). Raft then denies the vote, which is always
+// safe.
 func (t *transport) maskUnsupportedCandidate(lastTerm, lastIndex *uint64) {
 	if t.cfg.SupportsCandidate != nil && !t.cfg.SupportsCandidate(LogPosition{Term: *lastTerm, Index: *lastIndex}) {
 		*lastTerm = 0
@@ -78,7 +80,7 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries
 		}
 	}
 
-	// This voter has a leader now, so the head start is over.
+	// This voter has a leader now, so it stops favoring the longest log in elections; see supportsCandidate.
 	r.headStart.Store(nil)
 	return nil
 }

@@ -34,8 +34,8 @@ type backgroundWrite struct {
 	err        error         // valid when done is closed
 }
 
-// awaitDurable waits until all entries up to index are on the disk. It returns an error if their write has failed, and
-// ErrClosed if stop is closed first.
+// awaitDurable waits until all entries up to index are on the disk, which a leader writes in the background. It returns
+// an error if their write has failed, and ErrClosed if stop is closed first.
 func (o *overlappedLog) awaitDurable(index uint64, stop <-chan struct{}) error {
 	w := o.pending.Load()
 	if w == nil || index < w.firstIndex {
@@ -52,8 +52,9 @@ func (o *overlappedLog) awaitDurable(index uint64, stop <-chan struct{}) error {
 // awaitAllDurable waits for the pending write, if there is one, and returns its error.
 func (o *overlappedLog) awaitAllDurable() error { return o.awaitDurable(^uint64(0), nil) }
 
-// StoreLogs implements raft.LogStore. It waits for the previous write. If overlapping is allowed, it then starts this
-// write in the background and returns. Raft calls it from one goroutine.
+// StoreLogs implements raft.LogStore. It waits for the previous write. On a leader that cannot commit alone, it then
+// starts this write in the background and returns, so that Raft replicates the entries while they are written. Raft
+// calls it from one goroutine.
 func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
 	if err := o.awaitAllDurable(); err != nil {
 		return err
@@ -69,6 +70,8 @@ func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
 	o.pending.Store(w)
 	go func() {
 		w.err = o.watchedStore.StoreLogs(logs)
+
+		// A failed write stays pending, so that every later operation returns its error.
 		if w.err == nil {
 			o.pending.Store(nil)
 		}

@@ -39,7 +39,9 @@ type pipeline struct {
 	lastWasRedundant bool
 }
 
-// newPipeline wraps inner, and starts two goroutines that run until Close.
+// newPipeline wraps Raft's replication pipeline to one follower, and starts two goroutines that run until Close. The
+// pipeline keeps the size of its unacknowledged entries in inFlightBytes, which extends the stream's deadlines. After
+// each successful request, it calls onAcknowledged, and waits with awaitDurable for the leader's own write.
 func newPipeline(
 	inner raft.AppendPipeline,
 	inFlightBytes *atomic.Int64,
@@ -105,6 +107,7 @@ func (p *pipeline) forwardResponses() {
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
+	// A boundary entry is a stub without data for an entry that a snapshot covers, and must not reach a follower's log.
 	if err := checkNoBoundaryEntries(args); err != nil {
 		return nil, err
 	}
@@ -132,7 +135,8 @@ func (p *pipeline) AppendEntries(
 	return p.sendLocked(args, resp)
 }
 
-// sendLocked sends a request, and counts it as in flight. The caller must hold sendLock.
+// sendLocked sends a request, and counts it as in flight. The bytes in flight extend the stream's deadlines. The caller
+// must hold sendLock.
 func (p *pipeline) sendLocked(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
@@ -142,7 +146,8 @@ func (p *pipeline) sendLocked(
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-// runAnnouncer sends the commit indexes of [transport.announceCommit] until the pipeline is closed.
+// runAnnouncer sends the follower each commit index that [transport.announceCommit] wants it to learn without Raft's
+// usual delay. It runs until the pipeline is closed.
 func (p *pipeline) runAnnouncer() {
 	for {
 		select {
@@ -160,7 +165,8 @@ func (p *pipeline) sendCommitIndex(committed *LogPosition) {
 	p.sendLock <- struct{}{}
 	defer func() { <-p.sendLock }()
 
-	// In another term, a later leader may have replaced the entries that this pipeline has sent.
+	// nextEmptyRequest continues from the last request that was sent. If that has another term, a later leader may have
+	// replaced its entries.
 	if committed.Term != p.nextEmptyRequest.Term {
 		return
 	}
@@ -177,8 +183,9 @@ func (p *pipeline) sendCommitIndex(committed *LogPosition) {
 	_, _ = p.sendLocked(&request, &raft.AppendEntriesResponse{})
 }
 
-// waitUntilResendDue reports whether a redundant request should be sent anyway. In an idle region, it first blocks
-// until the log grows, which makes the request obsolete, or until a resend is due.
+// waitUntilResendDue reports whether a redundant request, one with neither entries nor a new commit index, should be
+// sent anyway, to learn of a newer term. In an idle region, it first blocks until the log grows, which makes the
+// request obsolete, or until a resend is due.
 func (p *pipeline) waitUntilResendDue(args *raft.AppendEntriesRequest) bool {
 	// Once everything is committed, only a new entry gives the pipeline something to send. Pause only after one
 	// redundant request, because a leadership transfer may still be waiting for this goroutine right after the last

@@ -69,6 +69,7 @@ func (p *voterProgress) recordAcknowledgment(id raft.ServerID, request *raft.App
 }
 
 // acknowledgedIndexFor returns the last committed index that a voter has acknowledged, to be sent with a request to it.
+// A voter whose log ends earlier then knows that its disk was rolled back.
 func (p *voterProgress) acknowledgedIndexFor(id raft.ServerID, request *raft.AppendEntriesRequest) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,8 +80,8 @@ func (p *voterProgress) acknowledgedIndexFor(id raft.ServerID, request *raft.App
 	return p.committed[id]
 }
 
-// advanceCommitted raises a voter's committed index to the commit index of a request, as far as the voter has
-// acknowledged entries. The caller must hold mu.
+// advanceCommitted raises the last committed index that a voter is known to have stored to the commit index of a
+// request, as far as the voter has acknowledged entries. The caller must hold mu.
 func (p *voterProgress) advanceCommitted(id raft.ServerID, request *raft.AppendEntriesRequest) {
 	// Another leader may have replaced uncommitted entries, so only acknowledgments from the request's own term count.
 	latest := p.lastResponses[id]
@@ -103,8 +104,8 @@ func (p *voterProgress) acknowledgedIndex(id raft.ServerID) uint64 {
 	return p.committed[id]
 }
 
-// slowestLiveIndex returns the lowest [voterProgress.acknowledgedIndex] among the voters that have responded within
-// catchUpIdleMax, or 0 if there are none.
+// slowestLiveIndex returns the lowest acknowledged index among the voters that have responded within catchUpIdleMax, or
+// 0 if there are none. Log compaction tries to keep the entries from there on.
 func (p *voterProgress) slowestLiveIndex() (lowest uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,8 +163,8 @@ func (r *Region) logEarlyCompaction(needed uint64) {
 func (r *Region) Acknowledged(id raft.ServerID) uint64 { return r.progress.acknowledgedIndex(id) }
 
 // checkAcknowledged stops this voter, and returns an error, if its log ends before an index that it has acknowledged to
-// a leader. Its disk was then rolled back. Config.MayVote misses that if the leader was unreachable at startup, or if a
-// running virtual machine was reverted. See "Old disks" in docs/design/safety.md.
+// a leader. Its disk was then rolled back. The check at startup (Config.MayVote) misses that if the leader was
+// unreachable then, or if a running virtual machine was reverted. See "Old disks" in docs/design/safety.md.
 func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) error {
 	// A node that has not been promoted yet has no votes to forget, and may restart with an empty log.
 	last := r.raft.Load().LastIndex()

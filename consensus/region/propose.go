@@ -23,6 +23,8 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	if err := r.proposalGate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
 	}
+
+	// The ledger must not grow if, for example, the region is known to have lost entries.
 	if err := r.cfg.MayExtend(ctx); err != nil {
 		return 0, NotCommitted(err)
 	}
@@ -39,7 +41,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // log. After ErrUnknownOutcome, it may be.
 //
 // decoded may hold the command's decoded proofs, so that this node's state machine need not decode them again.
-// attachments is nil, or holds the attachments of each proof. They commit in the same Raft entry.
+// attachments is nil, or holds the attachments (erasable texts) of each proof. They commit in the same Raft entry.
 func (r *Region) Propose(
 	command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
 ) {
@@ -49,6 +51,7 @@ func (r *Region) Propose(
 		return
 	}
 
+	// Raft hands the same slice to the state machine, so its address identifies the proposal there.
 	r.replica.proposals.Store(&command[0], &proposal{decoded: decoded})
 	wait := r.submitToRaft(raft.Log{Data: command, Extensions: extensions})
 	go func() { // tracked by r.inFlight
@@ -91,8 +94,9 @@ func (r *Region) beginRequest() error {
 	return nil
 }
 
-// Attest commits an attestation command (fsm.EncodeVote, fsm.EncodeCertify, fsm.EncodeEvidence) and returns its result.
-// The errors are those of [Region.Propose]. If ctx ends, the outcome is unknown.
+// Attest commits a command of attestation, by which regions cosign each other's ledgers (fsm.EncodeVote,
+// fsm.EncodeCertify, fsm.EncodeEvidence), and returns its result. The errors are those of [Region.Propose]. If ctx
+// ends, the outcome is unknown.
 func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Result, error) {
 	res, err := r.commitContext(ctx, raft.Log{Data: command})
 	if err != nil {
@@ -131,7 +135,7 @@ func (r *Region) commitCommand(data []byte) (*fsm.Result, error) {
 func (r *Region) awaitResult(future raft.ApplyFuture) (*fsm.Result, error) {
 	switch err := future.Error(); {
 	case err == nil:
-		r.blockedWrites.Store(nil)
+		r.blockedWrites.Store(nil) // no leadership transfer is blocking writes
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		r.onWriteBlocked()
 		return nil, NotCommitted(fmt.Errorf("%w: it is transferring leadership", ErrNotLeader))
@@ -181,8 +185,8 @@ func (r *Region) onWriteBlocked() {
 
 const transferStuckFactor = 4 // TransferTimeouts during which a transfer may block writes
 
-// AppliedFrom returns when this node began to apply a command that it proposed, or the zero time. The time is available
-// only until the done callback of [Region.Propose] returns.
+// AppliedFrom returns when this node began to apply a command that it proposed, or the zero time. It is for tracing.
+// The time is available only until the done callback of [Region.Propose] returns.
 func (r *Region) AppliedFrom(command []byte) time.Time {
 	if p := r.replica.findProposal(command); p != nil && p.applyStart.Load() != 0 {
 		return time.Unix(0, p.applyStart.Load())
@@ -202,8 +206,8 @@ type proposalGate struct {
 	held chan struct{} // closed when the hold ends; nil unless the gate is held
 }
 
-// wait blocks while the gate is held. It then returns nil if the gate is open, and otherwise the reason for the
-// rejection.
+// wait blocks while the gate is held, as it is while a new leader catches up. It then returns nil if the gate is open,
+// and otherwise the reason for the rejection.
 func (g *proposalGate) wait(ctx context.Context) error {
 	for {
 		g.mu.Lock()
@@ -236,7 +240,8 @@ func (g *proposalGate) hold() { g.set(nil, make(chan struct{})) }
 // reject makes callers of wait fail with reason. ErrClosed and ErrFailed are final.
 func (g *proposalGate) reject(reason error) { g.set(reason, nil) }
 
-// set changes the gate's state, and wakes the callers that are waiting.
+// set changes the gate's state, and wakes the callers that are waiting. With err, the gate rejects proposals. With
+// held, it blocks them. With neither, it is open.
 func (g *proposalGate) set(err error, held chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -252,13 +257,15 @@ func (g *proposalGate) set(err error, held chan struct{}) {
 	g.held = held
 }
 
-// RaiseVersion commits the command that activates the next state version. A voter whose binary does not support that
-// version then stops, so the caller must check all voters first. program is this node's release.
+// RaiseVersion commits the command that activates the next version of the state machine's behavior. A voter whose
+// binary does not support that version then stops, so the caller must check all voters first. program is this node's
+// release.
 func (r *Region) RaiseVersion(version int64, program string) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaiseVersion(stamp, version, program) })
 }
 
-// StepDocument commits the region's next step toward the next federation document; see [fsm.EncodeDocumentStep].
+// StepDocument commits one step of this region in the agreement among regions on the next federation document, their
+// shared configuration. See [fsm.EncodeDocumentStep].
 func (r *Region) StepDocument(s *entry.DocumentStep, document []byte, proof ...merkle.Hash) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document, proof...) })
 }
@@ -269,6 +276,8 @@ func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
 	if !r.IsLeader() {
 		return NotCommitted(ErrNotLeader)
 	}
+
+	// The ledger must not grow if, for example, the region is known to have lost entries.
 	if err := r.cfg.MayExtend(r.ctx); err != nil {
 		return NotCommitted(err)
 	}

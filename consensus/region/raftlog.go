@@ -62,6 +62,8 @@ func openLog(files *disk, dir string, logger *slog.Logger) (LogBacking, error) {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create the Raft directory: %w", err)
 	}
+
+	// The high-water marks record how far the log and the votes were written, which reveals lost writes.
 	marks, err := openMarks(filepath.Join(dir, marksName))
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log: %w", err)
@@ -74,8 +76,8 @@ func openLog(files *disk, dir string, logger *slog.Logger) (LogBacking, error) {
 	return log, nil
 }
 
-// open opens the votes and the write-ahead log, and checks them against each other and against the high-water marks.
-// See [openLog] for the errors.
+// open opens the votes and the write-ahead log, and checks them against each other and against the high-water marks, a
+// separate record of how far both had been written. See [openLog] for the errors.
 func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error) {
 	votesPath := filepath.Join(dir, votesName)
 	if l.voteStore, err = openVotes(votesPath, l.marks); err != nil {
@@ -117,7 +119,8 @@ func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error)
 		return err
 	}
 
-	// After a power failure, the marks may be behind the store, all of which the voter acknowledges from now on.
+	// The marks are synced lazily, so a power failure can leave them behind the store. Raise them, because the voter
+	// acknowledges the whole store from now on.
 	return errors.Join(l.marks.raise(markLastIndex, last), l.marks.raise(markVoteWrites, l.record.Writes))
 }
 
@@ -147,7 +150,7 @@ func createWAL(d *disk, dir string, logger *slog.Logger) error {
 		return err
 	}
 
-	log, err := openWAL(path, nil, logger) // nothing is stored, so it needs no marks
+	log, err := openWAL(path, nil, logger) // nothing is stored, so it needs no high-water marks
 	if err != nil {
 		return err
 	}

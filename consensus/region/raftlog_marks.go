@@ -38,7 +38,8 @@ type highWaterMarks struct {
 	syncTimer *time.Timer // nil unless a sync is scheduled
 }
 
-// openMarks opens or creates the marks file. A missing or damaged slot reads as 0, which never makes a store look
+// openMarks opens or creates the file of high-water marks, which record how far the Raft log and the votes were
+// written, so that lost writes are detected. A missing or damaged slot reads as 0, which never makes a store look
 // damaged.
 func openMarks(path string) (*highWaterMarks, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode) //nolint:gosec // in the node's data directory
@@ -62,7 +63,8 @@ func openMarks(path string) (*highWaterMarks, error) {
 	return marks, nil
 }
 
-// raise writes a mark without waiting for its sync, which follows within markSyncDelay.
+// raise advances a high-water mark, after the data that it counts is durable. It does not wait for the mark's own sync,
+// which follows within markSyncDelay. A mark that lags is harmless: it only detects fewer lost writes.
 func (m *highWaterMarks) raise(slot int, value uint64) error {
 	if err := m.writeSlot(slot, value); err != nil {
 		return err
@@ -76,7 +78,7 @@ func (m *highWaterMarks) raise(slot int, value uint64) error {
 	return nil
 }
 
-// syncRaised runs the sync that raise has scheduled.
+// syncRaised runs the delayed sync of the high-water marks that raise has scheduled.
 func (m *highWaterMarks) syncRaised() {
 	m.mu.Lock()
 	m.syncTimer = nil
@@ -85,7 +87,8 @@ func (m *highWaterMarks) syncRaised() {
 	_ = m.file.Sync() // if it fails, the older mark is still correct
 }
 
-// setDurably writes a mark and syncs it. Unlike raise, it may also lower the mark.
+// setDurably writes a high-water mark and syncs it. Unlike raise, it may also lower the mark, which must be durable
+// before the data that it counts is removed.
 func (m *highWaterMarks) setDurably(slot int, value uint64) error {
 	if err := m.writeSlot(slot, value); err != nil {
 		return err

@@ -55,8 +55,9 @@ type voteStore struct {
 	record voteRecord
 }
 
-// openVotes opens or creates the bolt file at path, and loads its vote record. The error matches errDamaged if the file
-// or the record is corrupt.
+// openVotes opens or creates the bolt file at path, and loads the record with Raft's term and last vote. The store
+// counts its writes in marks, so that a lost one is detected. The error matches errDamaged if the file or the record is
+// corrupt.
 func openVotes(path string, marks *highWaterMarks) (*voteStore, error) {
 	store := &voteStore{marks: marks}
 	err := classifyDamage(path, func() (err error) {
@@ -99,7 +100,8 @@ func (s *voteStore) Get(key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// Set implements raft.StableStore. It durably rewrites the whole record, and then raises the record's high-water mark.
+// Set implements raft.StableStore. It durably rewrites the one record that holds all keys. It then copies the record's
+// write count to a separate high-water mark, so that the next start notices if bolt has lost this write.
 func (s *voteStore) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,8 +33,9 @@ type walLog struct {
 	logger *slog.Logger
 }
 
-// openWAL opens the write-ahead log in the directory path. marks may be nil only if the log is closed again without
-// being used. The error is an [unopenedWALError].
+// openWAL opens the write-ahead log in the directory path. The log records in marks how far it has been written, so
+// that a later start detects lost entries or segments. Every write needs them, so marks may be nil only if the log is
+// closed again unused. The error is an [unopenedWALError].
 func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, error) {
 	log := &walLog{meta: &metadb.BoltMetaDB{}, marks: marks, path: path, logger: logger}
 	var meta types.MetaStore = log.meta
@@ -66,7 +67,8 @@ type markedMetaStore struct {
 	marks *highWaterMarks
 }
 
-// Load implements types.MetaStore. It fails if the metadata has fewer segments than the high-water mark.
+// Load implements types.MetaStore. It fails if the metadata has fewer segments than the high-water mark, the count that
+// was recorded in a separate file. raft-wal would otherwise delete the segment that its metadata has lost.
 func (m markedMetaStore) Load(dir string) (types.PersistentState, error) {
 	state, err := m.MetaStore.Load(dir)
 	if err == nil && state.NextSegmentID < m.marks.atOpen[markSegments] {
@@ -75,7 +77,8 @@ func (m markedMetaStore) Load(dir string) (types.PersistentState, error) {
 	return state, err
 }
 
-// CommitState implements types.MetaStore. It then updates the high-water mark of the segments.
+// CommitState implements types.MetaStore. It then records the number of segments in a separate high-water mark, so that
+// Load notices if this commit is lost.
 func (m markedMetaStore) CommitState(state types.PersistentState) error {
 	if err := m.MetaStore.CommitState(state); err != nil {
 		return err
@@ -132,8 +135,9 @@ func (w *walLog) readEntry(index uint64, log *raft.Log) error {
 // StoreLog implements raft.LogStore.
 func (w *walLog) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. It appends a checksum to each entry, and raises the high-water mark once the
-// entries are durable.
+// StoreLogs implements raft.LogStore. It appends a checksum to each entry, because raft-wal verifies only its last
+// batch. Once the entries are durable, it records the last index as a high-water mark, by which a later start detects
+// their loss.
 func (w *walLog) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -161,7 +165,8 @@ func entryChecksum(log *raft.Log) uint32 {
 	return checksum(header, log.Data, log.Extensions)
 }
 
-// DeleteRange implements raft.LogStore. If the range includes the last entry, it also lowers the high-water mark.
+// DeleteRange implements raft.LogStore. If the range includes the last entry, it also lowers the high-water mark, the
+// separately stored last index by which a start detects lost entries.
 func (w *walLog) DeleteRange(from, to uint64) error {
 	first, last, err := w.indexRange()
 	if err != nil {
@@ -191,7 +196,8 @@ func (w *walLog) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// shrinkSealedSegments truncates the unused end of each sealed segment that is less than half full.
+// shrinkSealedSegments truncates the unused end of each sealed segment that is less than half full. raft-wal
+// preallocates its segments, and never appends to a sealed one.
 func (w *walLog) shrinkSealedSegments() error {
 	state, err := w.meta.Load(w.path)
 	if err != nil {
@@ -199,6 +205,7 @@ func (w *walLog) shrinkSealedSegments() error {
 	}
 
 	for _, info := range state.Segments {
+		// IndexStart is the file offset at which the entries end.
 		if info.SealTime.IsZero() || info.IndexStart == 0 || info.IndexStart >= walSegmentBytes/2 {
 			continue
 		}

@@ -54,8 +54,9 @@ func isNoise(msg string) bool {
 // seconds while a voter is down.
 const snapshotLogInterval = time.Minute
 
-// shouldThrottle reports whether msg is about sending a snapshot, and was already logged within snapshotLogInterval. If
-// it lets such a message through, it records the time.
+// shouldThrottle reports whether msg is about sending a snapshot, which a leader retries every few seconds while a
+// voter is down, and was already logged within snapshotLogInterval. If it lets such a message through, it records the
+// time.
 func (l *raftLogger) shouldThrottle(msg string) bool {
 	if msg != "installing snapshot on" && msg != "failed to install snapshot" {
 		return false

@@ -54,7 +54,7 @@ func (r *Region) awaitBarrier() error {
 
 	switch err := r.raft.Load().Barrier(r.cfg.RPCTimeout).Error(); {
 	case err == nil:
-		r.blockedWrites.Store(nil)
+		r.blockedWrites.Store(nil) // no leadership transfer is blocking writes
 		return nil
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		r.onWriteBlocked()
@@ -81,7 +81,9 @@ type pendingBarrier struct {
 	err  error // valid when done is closed
 }
 
-// wait joins the next barrier that has not been sent yet, creating it if necessary, and returns its result.
+// wait joins the next barrier that has not been sent yet, creating it if necessary, and returns its result. Concurrent
+// reads share a Raft barrier in this way. One that was already sent could miss writes that were acknowledged before the
+// read began.
 func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error {
 	b.mu.Lock()
 	if b.next == nil {

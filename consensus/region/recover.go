@@ -40,15 +40,17 @@ type Recovery struct {
 	Unread uint64
 }
 
-// OpenRecovery opens the Raft store of a stopped voter, and copies its state to Recovery.Dir. copyState must durably
-// copy a state directory. If the store is damaged, the recovery uses what is still readable, and sets Recovery.Damage.
+// OpenRecovery begins to turn a stopped voter into the only voter of a region that has lost its majority. It opens the
+// Raft store, and copies its state to Recovery.Dir. copyState must durably copy a state directory. If the store is
+// damaged, the recovery uses what is still readable, and sets Recovery.Damage.
 func OpenRecovery(
 	dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
 	return openRecovery(&disk{}, dataDir, id, copyState, logger)
 }
 
-// openRecovery is [OpenRecovery] with a disk that tests can interrupt.
+// openRecovery implements [OpenRecovery], with a disk that tests can interrupt. To rebuild a region from one surviving
+// voter, it opens that voter's Raft store, even a damaged one, and copies its state to a working directory.
 func openRecovery(
 	d *disk, dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -90,12 +92,13 @@ func openRecovery(
 		r.Index = max(r.Index, p.Index+1)
 	}
 
+	// Name the copy like a received snapshot, because Install swaps it in the same way.
 	r.Dir = store.path(fmt.Sprintf("%srecovery-%d", incomingPrefix, r.Index))
 	return r, copyState(store.stateDir, r.Dir)
 }
 
-// openIntactLog opens and verifies the Raft store, and sets r.Alone. If the store is damaged, the error satisfies
-// [IsDamaged].
+// openIntactLog opens and verifies the Raft store, and records whether this node is the only voter in it. If the store
+// is damaged, the error satisfies [IsDamaged].
 func (r *Recovery) openIntactLog() (err error) {
 	if r.log, err = openLog(r.snapshots.disk, r.raftDir, r.snapshots.logger); err != nil {
 		return err
@@ -120,7 +123,9 @@ func OpenReadReplicaRecovery(
 	return openReadReplicaRecovery(&disk{}, dataDir, stateDir, id, copyState, logger)
 }
 
-// openReadReplicaRecovery is [OpenReadReplicaRecovery] with a disk that tests can interrupt.
+// openReadReplicaRecovery implements [OpenReadReplicaRecovery], with a disk that tests can interrupt. To rebuild a
+// region from a read replica, which has a state but no Raft store, it creates an empty store under a temporary name,
+// and copies the state to a working directory.
 func openReadReplicaRecovery(
 	files *disk, dataDir, stateDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -191,9 +196,9 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 	return !slices.ContainsFunc(c.Servers, isOther), nil
 }
 
-// Replay applies the Raft entries that the new state lacks, and restores their attachments. They include everything
-// that this voter acknowledged, and perhaps entries that were never committed. In a damaged log, it stops at the first
-// unreadable entry.
+// Replay applies the Raft entries that the recovered state lacks, and restores their attachments (erasable texts). The
+// entries include everything that this voter acknowledged, and perhaps entries that were never committed. In a damaged
+// log, it stops at the first unreadable entry.
 func (r *Recovery) Replay(state StateMachine) error {
 	// The state may be ahead of the log, and would skip a next command whose index it has already applied.
 	applied, term := state.AppliedIndex()
@@ -213,9 +218,12 @@ func (r *Recovery) Replay(state StateMachine) error {
 	if err != nil {
 		return err
 	}
+
+	// Count the entries that a damaged log has lost.
 	r.Unread = max(r.stored.last, replayed) - replayed
 
-	// The new snapshot will release all staged attachments, so copy them into the new state.
+	// The snapshot that Install creates lets the Raft log's copies of the attachments be overwritten, so copy them into
+	// the new state.
 	log, err := attachmentstore.OpenLog(r.log, r.attachmentsDir(), r.snapshots.latestIndex())
 	if err != nil {
 		return err
@@ -253,9 +261,9 @@ func (r *Recovery) attachmentsDir() string {
 	return filepath.Join(filepath.Dir(r.snapshots.dir), attachmentsName)
 }
 
-// CopyAttachments copies the attachments of a backup into the data directory, except the erased ones. erasures must
-// list every erasure in the ledger. It copies only the attachments of the first kept entries, because later indexes
-// will be reused for other entries.
+// CopyAttachments copies the attachments (erasable texts) of a backup into the data directory, except the erased ones.
+// erasures must list every erasure in the ledger. kept is the number of ledger entries that the recovery keeps. Only
+// their attachments are copied, because later indexes will be reused for other entries.
 func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
 	store, err := attachmentstore.Open(r.attachmentsDir())
 	if err != nil {
@@ -265,9 +273,10 @@ func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.E
 	return errors.Join(store.CopyBefore(backup, kept), store.Close())
 }
 
-// Install replaces the data directory's state with the new one, whose store must be closed, and makes this node the
-// only voter. applied is the index of the new state's last command. On a voter, the region is recovered as soon as the
-// file snapshots/swap exists; after a crash, the next start completes the rest.
+// Install completes a recovery. It installs the new state, whose store must be closed, like a received snapshot whose
+// Raft configuration lists only this node. applied is the index of the new state's last command. On a voter, the region
+// is recovered as soon as the swap marker, the file snapshots/swap, exists; after a crash, the next start completes the
+// rest.
 func (r *Recovery) Install(applied uint64) error {
 	size, err := dirSize(r.Dir)
 	if err != nil {

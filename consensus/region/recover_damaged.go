@@ -27,22 +27,23 @@ func (l salvagedLog) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// openDamagedLog sets r.log to what is still readable of the Raft store, which may be nothing. r.Alone stays false,
-// because the lost entries may have added voters.
+// openDamagedLog sets r.log to what is still readable of a damaged Raft store, which may be nothing. It never concludes
+// that this node is the only voter (r.Alone), because the lost entries may have added voters.
 func (r *Recovery) openDamagedLog() error {
 	marks, err := openMarks(filepath.Join(r.raftDir, marksName))
 	if err != nil {
 		return err
 	}
 
-	// The high-water mark shows how far the log went, even if its entries are unreadable.
+	// The high-water mark, the last index as recorded in a separate file, shows how far the log went even if its
+	// entries are unreadable.
 	r.stored = logState{last: marks.atOpen[markLastIndex]}
 
 	empty := raft.NewInmemStore()
 	opened := &raftLog{marks: marks}
 	r.log = salvagedLog{LogStore: empty, StableStore: empty, Closer: opened}
 
-	// A second attempt to open the log could block forever on bolt's file lock.
+	// If the write-ahead log has already failed to open, a second attempt could block forever on bolt's file lock.
 	if _, isUnopened := errors.AsType[unopenedWALError](r.Damage); isUnopened {
 		return nil // the state is all that is left
 	}

@@ -155,8 +155,8 @@ func (r *Region) Start(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Raft does not restore the snapshot at startup (see raftConfig), so take over its configuration here, and repeat
-	// the log alignment that a crash may have interrupted.
+	// A snapshot only refers to the state on disk, so Raft does not restore it at startup. Take over its configuration
+	// here, and remove the log entries that conflict with it, in case a crash has interrupted that.
 	if p := r.snapshots.latest(); p != nil {
 		// The log may have been compacted up to the snapshot, so an older state could not catch up by replaying it.
 		if index := r.replica.appliedIndex.Load(); index < p.Applied {
@@ -180,8 +180,9 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	return r.startRaft()
 }
 
-// checkMayVote returns an error if Config.MayVote forbids this voter to rejoin. It also records the longest log among
-// the other voters, for [Region.supportsCandidate]. It does nothing if neither the log nor the state has commands.
+// checkMayVote returns an error if Config.MayVote forbids this restarting voter to rejoin, as it does if the other
+// voters know that its disk was rolled back. It also records the longest log among them, which gets a head start in the
+// next election ([Region.supportsCandidate]). It does nothing if neither the log nor the state has commands.
 func (r *Region) checkMayVote(ctx context.Context) error {
 	if r.Phase() != PhaseHasCommands {
 		return nil
@@ -198,8 +199,8 @@ func (r *Region) checkMayVote(ctx context.Context) error {
 	return err
 }
 
-// openDataDir opens the snapshots, the Raft store, the attachments and the state, and restores the attachments that a
-// crash may have lost.
+// openDataDir opens the snapshots, the Raft store, the attachments (erasable texts) and the state, and restores the
+// attachments that a crash may have lost.
 func (r *Region) openDataDir() error {
 	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("create the data directory: %w", err)
@@ -220,7 +221,8 @@ func (r *Region) openDataDir() error {
 		return errors.Join(err, backing.Close())
 	}
 
-	// From the disk up, the layers are attachmentLog, watchedStore, overlappedLog and logStore.
+	// From the disk up, attachmentLog keeps attachments out of Raft's files, watchedStore detects a failing disk,
+	// overlappedLog writes in the background, and logStore caches and compacts.
 	backing = &attachmentLog{Log: r.attachmentLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, timeout: r.cfg.StoreTimeout, onFailure: r.fail, writeTimes: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
@@ -303,6 +305,7 @@ func (r *Region) startRaft() error {
 // canOverlapWrites reports whether this node may send Raft entries while it is still writing them to its own disk. That
 // requires a leader that cannot commit without another voter's acknowledgment; see [overlappedLog].
 func (r *Region) canOverlapWrites() bool {
+	// A store may opt out, as the simulator's does when it alters the entries that it writes.
 	s, ok := r.logs.watchedStore.backing.(writesFirst)
 	return r.IsLeader() && !(ok && s.WritesFirst()) && len(r.otherVoters()) > 0
 }
@@ -348,7 +351,9 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 			return nil
 		}
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
-		// An added node replays the log from its beginning, and early configurations may not list the current leader.
+		// A newly added node replays the log from its beginning, and early configurations may not list the current
+		// leader. So it accepts the senders that it was given when it joined. KnownVoter is a source other than Raft's
+		// configuration.
 		sendsToAddedNode := !isInConfiguration(latest, r.id) && slices.Contains(senders, from)
 		if sendsToAddedNode || r.cfg.KnownVoter(from) {
 			return nil
@@ -365,6 +370,7 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 // vote. The peer may have become a voter while this node was down, and the region may have no majority without this
 // node. If it returns true, it has rewritten the header so that Raft considers the request.
 func (r *Region) admitCandidate(from raft.ServerID, header *raft.RPCHeader, latest raft.Configuration) bool {
+	// KnownVoter confirms from a source other than Raft's configuration that the peer is a voter.
 	if !isInConfiguration(latest, r.id) || !r.cfg.KnownVoter(from) {
 		return false
 	}
@@ -393,6 +399,8 @@ func isInConfiguration(c raft.Configuration, id raft.ServerID) bool {
 func (r *Region) onConfiguration(c raft.Configuration) {
 	r.mu.Lock()
 	r.committedConfig = c.Clone()
+
+	// A newly added node accepts entries from a fixed list of senders, until a configuration lists it.
 	isNewlyListed := r.allowedSenders != nil && isInConfiguration(c, r.id)
 	if isNewlyListed {
 		r.allowedSenders = nil
@@ -409,10 +417,11 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 	periodic.Wake(r.maintenanceCh)
 }
 
-// onApplied schedules the seals, snapshots and erasures that an applied command makes necessary, and then passes its
-// result to Config.OnApplied. It runs on Raft's apply goroutine.
+// onApplied updates the schedule of seals, the commands that record the ledger's size and root for other regions to
+// certify, with the result of an applied command. It also schedules the snapshots and erasures that have become
+// necessary, and then passes the result to Config.OnApplied. It runs on Raft's apply goroutine.
 func (r *Region) onApplied(index uint64, result *fsm.Result) {
-	// Only the result of a seal command has Sealed set.
+	// Only the result of a seal command has Sealed set. It is the ledger size at the latest seal.
 	if result.Sealed > 0 {
 		r.sealedSize.Store(result.Sealed)
 		r.sealAttemptSize.Store(result.Size)
@@ -435,7 +444,8 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.announceCommit()
 	}
 
-	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow forever.
+	// Snapshots do not depend on seals, because a region that is cut off from the others makes none, and its log must
+	// not grow forever.
 	manyEntries := index >= r.snapshots.latestIndex()+r.cfg.SnapshotEntries
 	manyBytes := r.logs.sizes.totalBytes() >= r.logBytesAtSnapshot.Load()+r.cfg.SnapshotBytes
 	if manyEntries || manyBytes || r.erasure.isCompletedBySnapshotAt(index) {
@@ -461,8 +471,8 @@ func (r *Region) announceCommit() {
 	}
 }
 
-// runMaintenance takes snapshots, erases attachments and disconnects removed peers, until the region closes. It runs on
-// leaders and followers alike.
+// runMaintenance takes snapshots, erases attachments (the texts that are stored beside the ledger) and disconnects
+// removed peers, until the region closes. It runs on leaders and followers alike.
 func (r *Region) runMaintenance() {
 	releaseTicker := time.NewTicker(releaseInterval)
 	defer releaseTicker.Stop()
@@ -471,13 +481,15 @@ func (r *Region) runMaintenance() {
 		select {
 		case <-r.maintenanceCh:
 		case result := <-r.compactCh:
+			// CompactLog wants a snapshot that keeps no trailing entries.
 			r.logs.dropTrailing.Store(true)
 			err := r.takeSnapshot()
 			r.logs.dropTrailing.Store(false)
 			r.releaseStagedAttachments()
 			result <- err
 		case <-releaseTicker.C:
-			// Only a snapshot releases staged attachments, and those of rejected proofs must not stay on disk.
+			// Staged attachments, the Raft log's copies, are overwritten only after a snapshot. Force one, because
+			// those of rejected proofs must not stay on disk.
 			r.snapshotDue.CompareAndSwap(false, r.attachmentLog.HasStaged())
 		case <-r.closing:
 			return
@@ -538,7 +550,7 @@ func (r *Region) CompactLog(ctx context.Context) error {
 }
 
 // closeFormerPeers closes the connections to peers that are in neither the latest nor the committed configuration, and
-// are not among the senders of an added node.
+// may not replicate to this node as a newly added one either.
 func (r *Region) closeFormerPeers() {
 	r.mu.Lock()
 	t := r.transport

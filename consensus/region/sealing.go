@@ -29,8 +29,9 @@ type sealSchedule struct {
 	proposedAt      time.Time // of the last seal
 }
 
-// RequestCertificate tells this leader that a client is waiting for a certificate that covers size ledger entries, so
-// that it seals without waiting for the next interval. It does not block.
+// RequestCertificate tells this leader that a client is waiting for a certificate, a checkpoint cosigned by a quorum of
+// regions, that covers size ledger entries. The leader then commits a seal, the command that creates the checkpoint,
+// without waiting for the next interval. It does not block.
 func (r *Region) RequestCertificate(size int64) {
 	s := &r.seals
 	s.mu.Lock()
@@ -42,10 +43,11 @@ func (r *Region) RequestCertificate(size int64) {
 	}
 }
 
-// SealAfterProposal is [Region.RequestCertificate] for the proofs that were just passed to [Region.Propose]. It
-// proposes their seal right behind them, so that both can share a disk write. It does nothing if no seal may begin now.
+// SealAfterProposal proposes a seal, the command that creates a checkpoint of the ledger, right behind the proofs that
+// were just passed to [Region.Propose], so that both can share a disk write. It is for clients that wait until their
+// proofs are certified. It does nothing if no seal may begin now.
 func (r *Region) SealAfterProposal() {
-	if claimed, _ := r.claimSeal(true); !claimed {
+	if claimed, _ := r.claimSeal(true /* forPendingProofs */); !claimed {
 		return
 	}
 
@@ -56,10 +58,10 @@ func (r *Region) SealAfterProposal() {
 	}()
 }
 
-// sealIfDue commits a seal if one is due. If only the minimum gap between seals prevents that, it returns a channel
-// that fires when the gap ends. Otherwise it returns nil.
+// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If only the minimum gap
+// between seals prevents that, it returns a channel that fires when the gap ends. Otherwise it returns nil.
 func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
-	claimed, wait := r.claimSeal(false)
+	claimed, wait := r.claimSeal(false /* forPendingProofs */)
 	if wait > 0 {
 		return time.After(wait)
 	}
@@ -71,15 +73,16 @@ func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	return nil
 }
 
-// claimSeal reports whether a seal is due now. If so, the caller must commit it, and then call
-// [sealSchedule.releaseClaim]. If only the minimum gap between seals prevents it, wait is the remaining time.
-// forPendingProofs means that a client is waiting for proofs that are proposed but not applied yet.
+// claimSeal reports whether a seal, the command that creates a checkpoint of the ledger, is due now: periodically, or
+// on demand for a waiting client. If so, the caller alone must commit it, and then call [sealSchedule.releaseClaim]. If
+// only the minimum gap between seals prevents it, wait is the remaining time. forPendingProofs means that a client is
+// waiting for proofs that are proposed but not applied yet.
 func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Duration) {
 	s := &r.seals
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// An on-demand seal waits until the previous seal is certified. A periodic one does not.
+	// An on-demand seal waits until other regions have certified the previous one. A periodic seal does not.
 	demanded := forPendingProofs || s.wantedSize > max(r.sealedSize.Load(), 0)
 	blocked := s.uncertifiedSize > 0 || r.withheldSealRetryAt.Load() != nil
 	due := s.isPeriodicDue || (demanded && !blocked)
@@ -87,8 +90,8 @@ func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Durat
 		return false, 0
 	}
 
-	// Gossip is rate limited, and sends only the latest checkpoint at each turn. Cosigners need every uncertified one,
-	// so the previous checkpoint must get its turn first.
+	// Gossip is rate limited, and sends only the latest checkpoint at each turn. The other regions need every
+	// uncertified one to cosign, so the previous checkpoint must get its turn first.
 	gap := r.cfg.SealGap()
 	if s.uncertifiedSize > 0 {
 		gap = max(gap, r.cfg.SealInterval*9/10) // more than one turn, and less than the next tick
@@ -104,7 +107,8 @@ func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Durat
 	return true, 0
 }
 
-// releaseClaim ends the claim of [Region.claimSeal], and wakes the leader if another seal is pending.
+// releaseClaim records that the seal (checkpoint command) that [Region.claimSeal] reserved is no longer being
+// committed, and wakes the leader if another is pending.
 func (s *sealSchedule) releaseClaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,14 +117,16 @@ func (s *sealSchedule) releaseClaim() {
 	s.wakeIfPending()
 }
 
-// wakeIfPending wakes the leader if a periodic or on-demand seal is pending. The caller must hold mu.
+// wakeIfPending wakes the leader if a seal (checkpoint command) is pending, because its interval has passed or a client
+// waits for it. The caller must hold mu.
 func (s *sealSchedule) wakeIfPending() {
 	if s.isPeriodicDue || s.wantedSize > 0 {
 		periodic.Wake(s.wake)
 	}
 }
 
-// schedulePeriodicSeal makes a seal due if the ledger has entries that the last seal does not cover.
+// schedulePeriodicSeal makes a seal, the command that creates a checkpoint of the ledger, due if the ledger has entries
+// that the last seal does not cover.
 func (r *Region) schedulePeriodicSeal() {
 	s := &r.seals
 	s.mu.Lock()
@@ -129,7 +135,8 @@ func (r *Region) schedulePeriodicSeal() {
 	s.isPeriodicDue = r.replica.ledgerSize.Load() != r.sealedSize.Load()
 }
 
-// setUncertified records the size of the seal that waits for a certificate, or 0 if none is known.
+// setUncertified records the ledger size of the seal (checkpoint) that other regions have yet to certify, or 0 if none
+// is known. On-demand seals wait for that certificate.
 func (s *sealSchedule) setUncertified(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,8 +144,8 @@ func (s *sealSchedule) setUncertified(size int64) {
 	s.uncertifiedSize = size
 }
 
-// onCertified is called with the ledger size of each applied certificate. Once the last seal is certified, on-demand
-// seals may proceed.
+// onCertified is called with the ledger size of each applied certificate, a checkpoint that a quorum of regions has
+// cosigned. Once the last seal (checkpoint) is certified, the next may be made on demand.
 func (s *sealSchedule) onCertified(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,18 +160,21 @@ func (s *sealSchedule) onCertified(size int64) {
 // does not grow.
 const withheldSealInterval = time.Minute
 
-// commitSeal commits a seal if the ledger has entries that the last seal does not cover. It logs a failure, which the
-// next periodic seal retries.
+// commitSeal commits a seal, the command that makes every voter record the ledger's size and root as a checkpoint, if
+// the ledger has entries that the last seal does not cover. It logs a failure, which the next periodic seal retries.
 func (r *Region) commitSeal(ctx context.Context) {
 	size := r.replica.ledgerSize.Load()
 	if size == 0 || size == r.sealedSize.Load() {
 		return
 	}
 
-	// The state machine withholds seals while too many wait for certificates. Retry rarely, because each attempt adds a
-	// Raft entry, and the log of an isolated region must not grow without bound.
+	// The state machine withholds seals while too many wait for the other regions' certificates. Unless the ledger has
+	// grown since the last attempt, retry rarely: each attempt adds a Raft entry, and the log of an isolated region
+	// must not grow without bound.
 	retryAt := r.withheldSealRetryAt.Load()
 	withheld := retryAt != nil && size == r.sealAttemptSize.Load() && time.Now().Before(*retryAt)
+
+	// MayExtend fails if, for example, the region is known to have lost entries.
 	if withheld || r.cfg.MayExtend(ctx) != nil {
 		return
 	}

@@ -81,8 +81,8 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Open implements raft.SnapshotStore. For the ID of a received snapshot, it returns an *incomingSnapshot, which
-// [replica.Restore] installs. For any other ID, it returns the latest pointer and a stream of the current state, to be
-// sent to another voter.
+// [replica.Restore] installs. Any other ID means the latest local snapshot, to be sent to another voter. That is only a
+// pointer to the state on disk, so Open streams a copy of the current state.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	p, out, err := s.reserveOutgoing(id)
 	if err != nil {
@@ -92,7 +92,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		return p.meta(id, 0), &incomingSnapshot{id: id}, nil
 	}
 
-	// Do not hold mu here, because Restore locks the state first and then mu.
+	// Do not hold mu while copying the state, because Restore locks the state first and then mu.
 	if out.packer, err = s.packState(out.dir, p); err != nil {
 		s.mu.Lock()
 		delete(s.outgoing, out)
@@ -103,8 +103,9 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return p.meta(snapshotID(p), out.size), out, nil
 }
 
-// reserveOutgoing returns the latest pointer, and registers an outgoing snapshot for it, which makes the log retain the
-// entries after it. For the ID of a received snapshot, it returns that snapshot's pointer and registers nothing.
+// reserveOutgoing returns the pointer (the metadata) of the latest snapshot, and registers that snapshot as being sent,
+// which makes the log retain the entries after it. Raft also opens a received snapshot to install it. For such an ID,
+// it returns that snapshot's pointer and registers nothing.
 func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingSnapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,8 +131,9 @@ func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingS
 	return &p, out, nil
 }
 
-// packState copies the state into dir, and returns that copy as a snapshot stream. It fails if the state is older than
-// the pointer.
+// packState copies the current state into dir, and returns that copy as the stream of the snapshot p. A snapshot has no
+// data of its own: it only records that the state on disk has reached the index p.Applied. An older state is therefore
+// an error.
 func (s *snapshotStore) packState(dir string, p *snapshotPointer) (*packer, error) {
 	applied, err := s.copyState(dir)
 	if err != nil {
@@ -140,6 +142,9 @@ func (s *snapshotStore) packState(dir string, p *snapshotPointer) (*packer, erro
 	if applied < p.Applied {
 		return nil, fmt.Errorf("%w: state at %d, snapshot at %d", errBehindSnapshot, applied, p.Applied)
 	}
+
+	// A newer state is fine, because the receiver skips the entries that it already has. The stream promises only the
+	// minimum, p.Applied.
 	return newPacker(dir, p.Applied)
 }
 
@@ -152,8 +157,8 @@ type outgoingSnapshot struct {
 	once  sync.Once
 }
 
-// Read reads the snapshot stream. At its end, Read removes the copy without waiting for Close, because the receiver may
-// verify for hours, and the copy keeps pruned files on the disk.
+// Read reads the snapshot stream. At its end, Read removes the copy of the state without waiting for Close, because the
+// receiver may verify for hours, and the copy's hard links keep deleted files on the disk.
 func (o *outgoingSnapshot) Read(b []byte) (int, error) {
 	n, err := o.packer.Read(b)
 	if errors.Is(err, io.EOF) {
@@ -162,7 +167,8 @@ func (o *outgoingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close removes the copy, and ends the retention of the log for it.
+// Close removes the copy of the state that was being sent, and lets compaction drop the Raft entries that were kept for
+// its receiver.
 func (o *outgoingSnapshot) Close() error {
 	err := o.packer.Close()
 	o.once.Do(func() {
@@ -207,8 +213,9 @@ type snapshotSink struct {
 
 func (s *snapshotSink) ID() string { return s.id }
 
-// persist takes a snapshot of this node's state, which has applied at least the given index. It syncs the state before
-// it writes the pointer, because Raft may then compact its log (docs/design/decisions/0003).
+// persist takes a snapshot of this node's state, which has applied at least the given index. It copies nothing, and
+// only writes a pointer, a record that the state on disk has reached that index. It syncs the state first, because Raft
+// may then compact its log (docs/design/decisions/0003).
 func (s *snapshotSink) persist(applied uint64, sync func() error) error {
 	if err := s.store.disk.crashPoint("sync the state"); err != nil {
 		return err
@@ -232,7 +239,8 @@ func (s *snapshotSink) persist(applied uint64, sync func() error) error {
 	return nil
 }
 
-// setPointer durably makes p the latest snapshot.
+// setPointer durably makes p the latest snapshot. A snapshot is only this small record, which points to the state on
+// disk.
 func (s *snapshotStore) setPointer(p *snapshotPointer) error {
 	if err := s.disk.writePointer(s.path(pointerName), p); err != nil {
 		return fmt.Errorf("write the snapshot pointer: %w", err)
@@ -255,8 +263,8 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 
 const snapshotNameBytesMax = 128
 
-// Close implements raft.SnapshotSink. For a received snapshot, the sink adopts that snapshot's ID, which Raft then
-// passes to [snapshotStore.Open].
+// Close implements raft.SnapshotSink. A local snapshot is already done. A received one was stored outside of Raft, so
+// the sink adopts its ID, which Raft then passes to [snapshotStore.Open].
 func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil

@@ -47,7 +47,7 @@ type serverCBOR struct {
 	Address  string
 }
 
-// encode returns a version byte, CBOR, and the SHA-256 of both.
+// encode returns the file format of this snapshot metadata: a version byte, CBOR, and the SHA-256 of both.
 func (p *snapshotPointer) encode() ([]byte, error) {
 	c := pointerCBOR{
 		Index:              p.Index,
@@ -75,8 +75,8 @@ func (p *snapshotPointer) encode() ([]byte, error) {
 	return append(b, sum[:]...), nil
 }
 
-// decodePointer decodes and validates the output of [snapshotPointer.encode]. The error matches errDamaged if the size
-// or the checksum is wrong.
+// decodePointer decodes and validates a snapshot pointer, the metadata that stands for a Raft snapshot, as
+// [snapshotPointer.encode] wrote it. The error matches errDamaged if the size or the checksum is wrong.
 func decodePointer(b []byte) (*snapshotPointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
 		return nil, fmt.Errorf("invalid snapshot pointer of %d bytes: %w", len(b), errDamaged)
@@ -120,7 +120,7 @@ func decodePointer(b []byte) (*snapshotPointer, error) {
 	return p, nil
 }
 
-// validate returns an error if the pointer's indexes are inconsistent, or its configuration is empty or malformed.
+// validate returns an error if the snapshot's indexes are inconsistent, or its configuration is empty or malformed.
 func (p *snapshotPointer) validate() error {
 	switch {
 	case p.Index == 0 || p.Term == 0:
@@ -154,7 +154,7 @@ func (p *snapshotPointer) meta(id string, size int64) *raft.SnapshotMeta {
 	}
 }
 
-// writePointer durably writes a pointer file.
+// writePointer durably writes a snapshot pointer, the metadata that stands for a Raft snapshot, to a file.
 func (d *disk) writePointer(path string, p *snapshotPointer) error {
 	if err := p.validate(); err != nil {
 		return err
@@ -166,7 +166,8 @@ func (d *disk) writePointer(path string, p *snapshotPointer) error {
 	return d.writeFile(path, b)
 }
 
-// readPointer reads a pointer file. It returns nil if there is none.
+// readPointer reads a snapshot pointer, the metadata that stands for a Raft snapshot, from a file. It returns nil if
+// there is none.
 func readPointer(path string) (*snapshotPointer, error) {
 	b, err := os.ReadFile(path) //nolint:gosec // in the node's data directory
 	if errors.Is(err, fs.ErrNotExist) {

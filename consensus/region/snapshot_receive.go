@@ -36,8 +36,9 @@ type snapshotReceiver struct {
 
 const receiveLogInterval = 10 * time.Second
 
-// receive stores and verifies the snapshot in the body of an InstallSnapshot request. It returns the name that Raft
-// gets as the body instead. The caller must call release when Raft has responded.
+// receive stores and verifies the snapshot in the body of an InstallSnapshot request. It does so outside of Raft, whose
+// main goroutine could neither vote nor respond to heartbeats meanwhile. It returns the name that Raft gets as the body
+// instead. The caller must call release when Raft has responded.
 func (s *snapshotStore) receive(
 	ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 ) (name string, release func(), err error) {
@@ -128,6 +129,7 @@ func (r *snapshotReceiver) finish() error {
 	}
 	s.mu.Unlock()
 
+	// Remove the files without holding mu. No other transfer can begin until receiving is unset.
 	var err error
 	if !isHandedToRaft {
 		err = errors.Join(s.disk.remove(r.dir()+"."+pointerName), s.removeStateCopy(r.dir()))
@@ -143,7 +145,7 @@ func (r *snapshotReceiver) finish() error {
 func (r *snapshotReceiver) dir() string { return r.store.path(incomingPrefix + r.id) }
 
 // storeAndVerify unpacks the snapshot stream into the receiver's directory, and verifies the state in it. When it
-// returns nil, the snapshot is complete, durable and verified, and has a pointer file.
+// returns nil, the snapshot is complete, durable and verified, and has a pointer file with its Raft metadata.
 func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) error {
 	s := r.store
 	dir := r.dir()
@@ -178,14 +180,16 @@ func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) e
 		return fmt.Errorf("verify snapshot: %w", err)
 	}
 
-	// A state that is older than its pointer would stop this voter once it is installed.
+	// The stream's header claims a minimum applied index. A state that is older would stop this voter once it is
+	// installed.
 	if applied < claimed {
 		return fmt.Errorf("%w: snapshot claims index %d but has index %d", errSnapshotStream, claimed, applied)
 	}
 	return r.writePointer(claimed)
 }
 
-// writePointer makes the verified snapshot durable, and writes its pointer file next to its directory.
+// writePointer makes the verified snapshot durable, and writes its pointer file, which has its Raft metadata, next to
+// its directory.
 func (r *snapshotReceiver) writePointer(applied uint64) error {
 	dir := r.dir()
 
@@ -199,6 +203,7 @@ func (r *snapshotReceiver) writePointer(applied uint64) error {
 		return err
 	}
 
+	// A valid pointer never claims more than the snapshot's index, even if the state is newer.
 	r.pointer.Applied = min(applied, r.pointer.Index)
 	r.pointer.StateBytes = size
 	return r.store.disk.writePointer(dir+"."+pointerName, &r.pointer)

@@ -43,8 +43,8 @@ type packer struct {
 	file *os.File // the file that is being read, or nil
 }
 
-// newPacker returns the snapshot stream for the files of a directory, with applied in its header. It opens each file
-// only when the stream reaches it.
+// newPacker returns the snapshot stream for the files of a directory, to be sent to another voter. Its header has
+// applied, the minimum applied index of the state in those files. It opens each file only when the stream reaches it.
 func newPacker(dir string, applied uint64) (*packer, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -190,8 +190,8 @@ func (u *unpacker) readFull(n int) ([]byte, error) {
 	return b, nil
 }
 
-// unpackFile validates the header of the stream's next file, and writes that file durably. It returns false at the end
-// mark.
+// unpackFile validates the header of the next file in a snapshot stream, and writes that file durably. It returns false
+// at the end mark.
 func (u *unpacker) unpackFile() (more bool, err error) {
 	length, err := u.readFull(1)
 	if err != nil || length[0] == 0 {
@@ -209,6 +209,7 @@ func (u *unpacker) unpackFile() (more bool, err error) {
 	case !streamFileName.MatchString(name):
 		return false, fmt.Errorf("%w: invalid file name %q", errSnapshotStream, name)
 	case name <= u.lastName:
+		// Files are sorted by name, which also excludes duplicates.
 		return false, fmt.Errorf("%w: the file %q follows %q", errSnapshotStream, name, u.lastName)
 	case u.files >= streamFilesMax:
 		return false, fmt.Errorf("%w: more than %d files", errSnapshotStream, streamFilesMax)

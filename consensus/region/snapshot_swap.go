@@ -23,8 +23,9 @@ import (
 // crash, it completes the swap before Raft starts. The pointer is never newer than the state, because step 5 follows
 // step 4.
 
-// openSnapshots prepares a snapshot store at startup. It completes an interrupted swap, removes temporary files, and
-// reads the pointer.
+// openSnapshots prepares a snapshot store at startup. If a crash has interrupted the swap of the state for a received
+// snapshot, it completes that. It then removes temporary files, and reads the pointer, the metadata of the latest
+// snapshot.
 func openSnapshots(s *snapshotStore) error {
 	s.incoming = make(map[string]*snapshotReceiver)
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
@@ -79,8 +80,8 @@ func (s *snapshotStore) removeLeftovers() error {
 	return nil
 }
 
-// swapState replaces the state with a received snapshot, in steps 2 to 7 at the top of this file. The state machine
-// must be closed.
+// swapState replaces the state directory with a received snapshot, in a way that survives a crash (steps 2 to 7 at the
+// top of this file). The state machine must be closed.
 func (s *snapshotStore) swapState(id string) error {
 	s.mu.Lock()
 	_, ok := s.incoming[id]
@@ -89,6 +90,8 @@ func (s *snapshotStore) swapState(id string) error {
 	if !ok {
 		return fmt.Errorf("received snapshot %s not found", id)
 	}
+
+	// The old state will be moved to this name, so remove what an earlier swap has left there.
 	if err := s.removeStateCopy(s.path(replacedName)); err != nil {
 		return err
 	}
@@ -105,13 +108,14 @@ func (s *snapshotStore) swapState(id string) error {
 	delete(s.incoming, id)
 	s.mu.Unlock()
 
-	// Outgoing snapshots may still be in use, so removeLeftovers cannot be called here.
+	// Remove the old state and the received metadata. removeLeftovers would also remove snapshots that are being sent.
 	return errors.Join(s.removeStateCopy(s.path(replacedName)),
 		s.disk.remove(s.path(incomingPrefix+id+"."+pointerName)))
 }
 
-// finishSwap moves a received snapshot into the place of the state, makes its pointer the latest, and removes the swap
-// marker (steps 3 to 6 at the top of this file). It may be repeated after a crash.
+// finishSwap moves a received snapshot into the place of the state, makes its pointer (its Raft metadata) the latest,
+// and removes the marker file that says that a swap is in progress (steps 3 to 6 at the top of this file). It may be
+// repeated after a crash.
 func (s *snapshotStore) finishSwap(id string) error {
 	// The ID may come from the marker file, and becomes part of a path.
 	if id == "" || strings.ContainsAny(id, "/\\") {
@@ -163,8 +167,9 @@ func (s *snapshotStore) replaceState(incoming string) error {
 	return s.disk.rename(incoming, s.stateDir)
 }
 
-// setAsideOldState is called before a received snapshot replaces the state. If that would lose ledger entries
-// ([Config.LosesEntries]), it passes a copy of the old state to Config.SetAside.
+// setAsideOldState is called before a received snapshot replaces the state. If the sender has pruned ledger entries
+// that the old state still has ([Config.LosesEntries]), it passes a copy of the old state to Config.SetAside, which
+// preserves it.
 func (r *Region) setAsideOldState(old StateMachine) error {
 	if r.cfg.LosesEntries == nil {
 		return nil

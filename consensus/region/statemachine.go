@@ -82,7 +82,8 @@ var _ raft.BatchingFSM = (*replica)(nil)
 // loadState opens the state machine, at startup or after a snapshot has replaced it. The caller must hold mu for
 // writing.
 func (r *replica) loadState() error {
-	r.applyMu.Lock() // onOpened imports the attachments of a received snapshot
+	// Keep readers of attachments (erasable texts) waiting until onOpened has imported those of a received snapshot.
+	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
 
 	state, err := r.openState()
@@ -145,8 +146,8 @@ func (r *replica) decodeAhead(logs []*raft.Log) {
 	}
 }
 
-// takeDecodedProofs returns the already decoded proofs of a command that is about to be applied, or nil if there are
-// none. If this node proposed the command, it also records the time for [Region.AppliedFrom].
+// takeDecodedProofs returns the proofs of a command that is about to be applied, if they were decoded in advance, and
+// otherwise nil. If this node proposed the command, it also records the time for [Region.AppliedFrom].
 func (r *replica) takeDecodedProofs(log *raft.Log) []*pci.Envelope {
 	p := r.findProposal(log.Data)
 	if p == nil {
@@ -163,7 +164,7 @@ type proposal struct {
 }
 
 // findProposal returns the in-flight proposal of a command, or nil if this node did not propose it. It identifies the
-// command by the address of its bytes, not by its content.
+// command by the address of its bytes, not by its content: Raft passes a local proposal's slice on without copying it.
 func (r *replica) findProposal(command []byte) *proposal {
 	if len(command) == 0 {
 		return nil
@@ -219,8 +220,8 @@ func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// applyWithAttachments applies commands to the state machine, and then stores their attachments. The caller must hold
-// mu and applyMu.
+// applyWithAttachments applies commands to the state machine, and then stores their attachments, the erasable texts
+// that travel in an entry's extensions and that the state machine never sees. The caller must hold mu and applyMu.
 func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	commands := make([]fsm.Command, len(logs))
 	for i, log := range logs {
@@ -249,8 +250,9 @@ func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// awaitApply waits for the apply that is in progress, so that the attachments of every ledger entry that the caller has
-// seen are stored. It returns a Raft index that covers those entries, and the replica's failure, if any.
+// awaitApply waits for the apply that is in progress, so that the attachments (erasable texts) of every ledger entry
+// that the caller has seen are stored. An entry is visible in the state slightly earlier. It returns a Raft index that
+// covers those entries, and the replica's failure, if any.
 func (r *replica) awaitApply() (applied uint64, err error) {
 	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
@@ -286,7 +288,8 @@ type replicaSnapshot struct {
 	applied uint64
 }
 
-// Persist implements raft.FSMSnapshot. It syncs the attachments and the state, and then writes the snapshot pointer.
+// Persist implements raft.FSMSnapshot. It copies nothing. It syncs the state and its attachments (erasable texts), and
+// then writes the snapshot pointer, which records the Raft index that the state on disk has reached.
 func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 	sink, ok := to.(*snapshotSink)
 	if !ok {
@@ -302,7 +305,8 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 				p.Index, sink.pointer.Index)
 		}
 
-		// The snapshot releases the staged attachments, so the stored copies must be durable first.
+		// After the snapshot, the Raft log's copies of the attachments are overwritten, so the stored ones must be
+		// durable first.
 		if err := s.replica.syncAttachments(); err != nil {
 			return fmt.Errorf("sync attachments to disk: %w", err)
 		}
@@ -323,8 +327,8 @@ func (r *replica) withState(fn func(StateMachine) error) error {
 	return fn(r.state)
 }
 
-// copyState writes a copy of the state and its attachments into a new directory, to be sent as a snapshot. The copy has
-// applied at least the returned index.
+// copyState writes a copy of the state and its attachments (erasable texts) into a new directory, to be sent as a
+// snapshot. The copy has applied at least the returned index.
 func (r *replica) copyState(dir string) (applied uint64, err error) {
 	err = r.withState(func(state StateMachine) error {
 		applied = r.appliedIndex.Load()
@@ -332,7 +336,8 @@ func (r *replica) copyState(dir string) (applied uint64, err error) {
 			return err
 		}
 
-		// The receiver skips the commands that the copy has, so their attachments must be in it too.
+		// The receiver skips the commands that the copy has, so their attachments must be in it too. Wait until a
+		// concurrent apply has stored them.
 		if _, err := r.awaitApply(); err != nil {
 			return err
 		}

@@ -82,7 +82,7 @@ func (r *Region) Close() error {
 
 	// Hand over, so that the other voters need not wait for an election timeout.
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
-		r.inFlight.Add(1) // beginRequest would fail now that closed is set
+		r.inFlight.Add(1) // for transferLeadership; beginRequest would fail now that closed is set
 		if err := r.transferLeadership(context.Background(), ""); err != nil {
 			r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 		}

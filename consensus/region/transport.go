@@ -197,7 +197,7 @@ func (t *transport) forwardRPCs(peer *peerTransport) {
 				continue
 			}
 
-			// The response to a heartbeat without a sender omits its sender too; see withoutSender.
+			// A compact heartbeat omits its sender to save bytes, and so does the response to it.
 			if isCompactHeartbeat {
 				t.forwardAndEdit(peer, rpc, func(response any) {
 					if heartbeat, ok := response.(*raft.AppendEntriesResponse); ok {
@@ -219,8 +219,9 @@ func (t *transport) forwardRPCs(peer *peerTransport) {
 }
 
 // receiveSnapshot stores and verifies the body of an InstallSnapshot request. It then forwards the request to Raft,
-// with the name of the stored snapshot as its body. rpcBytesMax does not apply to the peer's streams meanwhile.
+// with the name of the stored snapshot as its body. Raft's main goroutine is thus not blocked by the transfer.
 func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
+	// Lift the limit on the size of requests from this peer meanwhile.
 	peer.layer.snapshotsReceiving.Add(1)
 	defer peer.layer.snapshotsReceiving.Add(-1)
 
@@ -271,7 +272,9 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 // LocalAddr implements raft.Transport. A server's address is its ID.
 func (t *transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t.local) }
 
-// AppendEntriesPipeline implements raft.Transport. It opens Raft's pipeline to a peer, and wraps it in a [pipeline].
+// AppendEntriesPipeline implements raft.Transport. It opens Raft's pipeline to a peer, and wraps it in a [pipeline],
+// which records the peer's progress, holds acknowledgments back until the leader's own write is durable, and pauses
+// while the log is idle.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	peer, err := t.peerTransport(id)
 	if err != nil {
@@ -292,7 +295,8 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return wrapped, nil
 }
 
-// announceCommit makes every open pipeline send a new commit index to its peer. It does not block.
+// announceCommit makes every open pipeline send a new commit index to its peer now, instead of with Raft's next
+// request. It does not block.
 func (t *transport) announceCommit(committed *LogPosition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -310,6 +314,7 @@ func (t *transport) announceCommit(committed *LogPosition) {
 func (t *transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	// A boundary entry is a stub without data for an entry that a snapshot covers, and must not reach a follower's log.
 	if err := checkNoBoundaryEntries(args); err != nil {
 		return err
 	}
@@ -328,6 +333,8 @@ func (t *transport) AppendEntries(
 	for len(args.Entries) > 1 && entryBytes(args) > catchUpBytesMax {
 		args.Entries = args.Entries[:len(args.Entries)-1]
 	}
+
+	// The peer's streams extend their deadlines by the bytes in flight, so that a slow link does not time out.
 	if len(args.Entries) > 0 {
 		to.layer.inFlightBytes.Store(entryBytes(args))
 		defer to.layer.inFlightBytes.Store(0)
@@ -343,11 +350,13 @@ func (t *transport) AppendEntries(
 		t.cfg.Progress.recordAcknowledgment(id, args)
 	}
 
-	// Raft counts the response toward a commit, and assumes that the leader's own write is complete; see overlappedLog.
+	// Raft counts the response toward a commit, and assumes that the leader's own write is complete. But that write
+	// runs in the background; see overlappedLog.
 	return awaitLocalWrite(t.cfg.AwaitDurable, args, t.ctx.Done())
 }
 
-// sendHeartbeat waits until a heartbeat to the peer is due, and sends it in compact form; see [withoutSender].
+// sendHeartbeat waits until a heartbeat to the peer is due, which slows Raft's own rate down, and sends it. To save
+// bytes, it omits the sender, which the peer knows from the stream.
 func (t *transport) sendHeartbeat(
 	to *peerTransport, target raft.ServerAddress, request raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -358,6 +367,8 @@ func (t *transport) sendHeartbeat(
 	if string(request.ID) == string(t.local) && string(request.Addr) == string(t.local) {
 		request.RPCHeader = withoutSender(request.RPCHeader)
 	}
+
+	// Tell the follower what it has acknowledged, so that it notices if its disk was rolled back.
 	setAcknowledged(&request, t.cfg.Progress.acknowledgedIndexFor(to.id, &request))
 
 	err := to.trans.AppendEntries(to.id, target, &request, resp)
@@ -381,8 +392,9 @@ func entryBytes(request *raft.AppendEntriesRequest) (size int64) {
 	return size
 }
 
-// awaitLocalWrite waits until the entries of a request are on this leader's own disk, or stop is closed. Only then may
-// Raft see a follower's acknowledgment of them; see [overlappedLog].
+// awaitLocalWrite waits until the entries of a request are on this leader's own disk, or stop is closed. A leader
+// writes in the background, and Raft must not count a follower's acknowledgment toward a commit before that; see
+// [overlappedLog].
 func awaitLocalWrite(
 	awaitDurable func(uint64, <-chan struct{}) error, args *raft.AppendEntriesRequest, stop <-chan struct{},
 ) error {
@@ -395,8 +407,8 @@ func awaitLocalWrite(
 	return nil
 }
 
-// RequestVote implements raft.Transport. While this node does not support its own candidacy, the request shows an empty
-// log; see [Region.supportsCandidate].
+// RequestVote implements raft.Transport. If this node has just started and knows a voter with a longer log, the request
+// shows an empty log, so that the other voter wins; see [Region.supportsCandidate].
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
@@ -405,7 +417,8 @@ func (t *transport) RequestVote(
 	return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, &request, resp) })
 }
 
-// RequestPreVote implements raft.WithPreVote, in the same way as [transport.RequestVote].
+// RequestPreVote implements raft.WithPreVote. If this node has just started and knows a voter with a longer log, the
+// request shows an empty log, so that the other voter wins; see [Region.supportsCandidate].
 func (t *transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
@@ -428,6 +441,7 @@ func (t *transport) InstallSnapshot(
 		return err
 	}
 
+	// While this is set, the peer's streams are reset if a write stalls.
 	to.layer.snapshotsSending.Add(1)
 	defer to.layer.snapshotsSending.Add(-1)
 

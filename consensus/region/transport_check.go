@@ -34,6 +34,8 @@ func (t *transport) checkRPC(from raft.ServerID, command any) error {
 
 	switch request := command.(type) {
 	case *raft.AppendEntriesRequest:
+		// Detect rolled-back disks: this node's own, if it lacks what it has acknowledged, and then those of the
+		// leader's majority, if the leader lacks what this node has applied.
 		if err := errors.Join(t.checkAcknowledged(from, request), sanitizeAppendEntries(request)); err != nil {
 			return err
 		}
@@ -44,6 +46,7 @@ func (t *transport) checkRPC(from raft.ServerID, command any) error {
 		}
 		return t.checkLeaderLog(from, request.Term, LogPosition{Term: request.LastLogTerm, Index: request.LastLogIndex})
 	case *raft.RequestVoteRequest:
+		// Right after its start, this node denies its vote to a candidate that is behind another running voter.
 		t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	case *raft.RequestPreVoteRequest:
 		t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
@@ -52,7 +55,8 @@ func (t *transport) checkRPC(from raft.ServerID, command any) error {
 	return nil
 }
 
-// checkLeaderLog calls the configured check of a leader's log, if there is one; see [Region.checkLeaderLog].
+// checkLeaderLog returns an error if the given positions in a leader's log show that it lacks entries that this node
+// has applied. It calls the configured check, if there is one; see [Region.checkLeaderLog].
 func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries ...LogPosition) error {
 	if t.cfg.CheckLeaderLog == nil {
 		return nil
@@ -72,8 +76,9 @@ func setAcknowledged(request *raft.AppendEntriesRequest, index uint64) {
 	request.Leader = binary.BigEndian.AppendUint64(nil, index) //nolint:staticcheck // no other field is free
 }
 
-// checkAcknowledged reads the index that [setAcknowledged] has put into a request, and returns an error if this node's
-// log ends before it.
+// checkAcknowledged returns an error if this node's log ends before the index that it has acknowledged according to the
+// leader, which means that its disk was rolled back. [setAcknowledged] has put that index into the request's deprecated
+// field Leader.
 func (t *transport) checkAcknowledged(from raft.ServerID, request *raft.AppendEntriesRequest) error {
 	encoded := request.Leader //nolint:staticcheck // see setAcknowledged
 
@@ -151,8 +156,8 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	return c, nil
 }
 
-// checkNoBoundaryEntries returns an error if an outgoing request has a boundary entry, which lacks its data and must
-// never be replicated. The error matches raft.ErrLogNotFound.
+// checkNoBoundaryEntries returns an error if an outgoing request has a boundary entry: a stub with only the index and
+// the term of an entry that a snapshot covers, which must never be replicated. The error matches raft.ErrLogNotFound.
 func checkNoBoundaryEntries(request *raft.AppendEntriesRequest) error {
 	for _, entry := range request.Entries {
 		if entry != nil && entry.Type == boundaryType {

@@ -28,7 +28,8 @@ type peerTransport struct {
 	pipeline atomic.Pointer[pipeline] // the latest, which may be closed; nil before the first
 }
 
-// newPeerTransport creates the NetworkTransport for one peer. It dials only when the first RPC is sent.
+// newPeerTransport creates the NetworkTransport for one peer. Each peer has its own, because a NetworkTransport does
+// not reveal who sent an RPC. It dials only when the first RPC is sent.
 func newPeerTransport(t *transport, id raft.ServerID) *peerTransport {
 	layer := &streamLayer{
 		ctx: t.ctx, network: t.cfg.Network, peer: id, timeout: t.cfg.RPCTimeout,
@@ -41,6 +42,8 @@ func newPeerTransport(t *transport, id raft.ServerID) *peerTransport {
 		Logger:  newRaftLogger(t.cfg.Logger.With("peer", string(id))),
 	})
 
+	// Raft scales a snapshot's timeout by its size. Make it practically unlimited, because the receiver also verifies
+	// it.
 	trans.TimeoutScale = snapshotBytesPerTimeout
 	return &peerTransport{
 		id: id, layer: layer, trans: trans, done: make(chan struct{}), heartbeatFailed: make(chan struct{}, 1),
@@ -81,7 +84,7 @@ type streamLayer struct {
 // enqueueInbound hands a stream that the peer has opened to Raft's Accept loop. It blocks until Raft takes it, or the
 // layer is closed.
 func (l *streamLayer) enqueueInbound(c net.Conn) error {
-	wrapped, err := l.trackConn(c, true)
+	wrapped, err := l.trackConn(c, true /* inbound */)
 	if err != nil {
 		return err
 	}
@@ -137,7 +140,7 @@ func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Con
 		return nil, err
 	}
 
-	wrapped, err := l.trackConn(c, false)
+	wrapped, err := l.trackConn(c, false /* inbound */)
 	if err != nil {
 		resetStream(c)
 		return nil, err

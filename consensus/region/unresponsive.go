@@ -28,7 +28,7 @@ type outage struct{ since, loggedAt time.Time }
 // failure.
 func observeHeartbeats(r *raft.Raft) (events <-chan raft.Observation, stop func()) {
 	c := make(chan raft.Observation, heartbeatEventsMax)
-	o := raft.NewObserver(c, false, func(o *raft.Observation) bool {
+	o := raft.NewObserver(c, false /* blocking */, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation:
 			return true
