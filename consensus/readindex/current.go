@@ -25,9 +25,9 @@ type Current[M Machine] struct {
 	reads   *sync.WaitGroup // active reads of machine; nil if there is no machine. Add is called only under mu
 }
 
-// Set makes m the current machine. closeMachine rejects new reads, waits for the active ones and closes m. If they
-// outlast closeTimeout, it leaves m open and returns an error. If m is no longer the current machine, closeMachine does
-// nothing.
+// Set makes m the state machine that reads use. closeMachine rejects new reads, waits for the active ones and closes m.
+// If they outlast closeTimeout, it leaves m open and returns an error. If m is no longer the current machine,
+// closeMachine does nothing.
 func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	reads := new(sync.WaitGroup)
 	c.mu.Lock()
@@ -54,7 +54,8 @@ func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	}
 }
 
-// removeIfCurrent unsets the current machine if reads belongs to it, and reports whether it did.
+// removeIfCurrent unsets the current machine if reads, the counter of active reads that Set created, belongs to it. It
+// reports whether it did.
 func (c *Current[M]) removeIfCurrent(reads *sync.WaitGroup) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

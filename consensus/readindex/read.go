@@ -77,8 +77,8 @@ type Prefix struct {
 	Root  merkle.Hash // of the first Size entries
 }
 
-// PrefixOf returns the prefix of a view's ledger that has the given size. If size is 0 or exceeds the ledger, the
-// prefix is the whole ledger.
+// PrefixOf returns the Merkle root of the first size entries of a view's ledger, by which two nodes compare their
+// ledgers. If size is 0 or exceeds the ledger, the prefix is the whole ledger.
 func PrefixOf(v *fsm.View, size int64) (p Prefix, err error) {
 	if p.Total, err = v.Ledger().Size(); err != nil {
 		return p, err
@@ -109,8 +109,8 @@ func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 	return v, nil
 }
 
-// checkPrefix returns [ErrLedgerDiffers] unless a view's ledger begins with want, the prefix that the leader has
-// reported. On a read replica, it also verifies the entries beyond that prefix.
+// checkPrefix returns [ErrLedgerDiffers] unless a view's ledger begins with want, the size and Merkle root that the
+// leader has reported. On a read replica, it also verifies the entries beyond that prefix.
 func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) error {
 	local, err := PrefixOf(v, want.Size)
 	switch {
@@ -120,7 +120,7 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 		return fsm.ErrNoState // the state was replaced in the meantime
 	case local.Root != want.Root:
 		return r.reportDivergence(local, want)
-	case local.Total == want.Total || r.Raft() != nil:
+	case local.Total == want.Total || r.Raft() != nil: // no later entries, or this node is a voter
 		return nil
 	}
 
@@ -128,8 +128,8 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 	return r.Confirm(ctx, v)
 }
 
-// Confirm verifies that a view's whole ledger is a prefix of the region's. It returns [ErrLedgerDiffers] if it is not,
-// and [ErrNoLeader] or [merkle.ErrPruned] if it cannot find out.
+// Confirm verifies that a view's whole ledger is a prefix of the region's, by comparing its Merkle root with a voter's.
+// It returns [ErrLedgerDiffers] if it is not, and [ErrNoLeader] or [merkle.ErrPruned] if it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	local, err := PrefixOf(v, 0)
 	if err != nil {
@@ -155,10 +155,11 @@ func (r *Reader) reportDivergence(local, want Prefix) error {
 	return err
 }
 
-// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It
-// returns [merkle.ErrPruned] if the leader no longer has the root of that size.
+// RegionPrefix returns the Merkle root of the first size entries of the region's ledger, or of a shorter prefix if the
+// region has fewer entries. It returns [merkle.ErrPruned] if the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
-	// Any voter that has applied these entries knows their root. Only the leader can tell that the region has fewer.
+	// Any voter that has applied these entries knows their root, so try a stale read (Applied) first. Only the leader
+	// can tell that the region has fewer.
 	if voter := r.preferredVoter(); voter != "" {
 		want, _, err = r.requestPrefix(ctx, voter, &request{Version: version, Size: size, Applied: true})
 		if err == nil && want.Size == size {
@@ -169,7 +170,7 @@ func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err
 }
 
 // CatchUp waits until this node has applied everything that the region acknowledged before the call, and returns the
-// leader's prefix. It does not compare the roots; [Reader.View] does.
+// size and Merkle root of the leader's ledger. It does not compare the roots; [Reader.View] does.
 func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 	if err := r.CanCatchUp(); err != nil {
 		return want, err
@@ -179,16 +180,19 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 	if want, err = r.readIndex(ctx, 0); err != nil {
 		return want, err
 	}
+
+	// A read replica then leaves a peer that withholds these entries.
 	r.Expect(want.Total)
 	return want, r.awaitSize(ctx, want.Total)
 }
 
-// readIndex returns the leader's prefix of the given size, or its whole ledger if size is 0. It retries for
-// leaderTimeout, and then returns [ErrNoLeader].
+// readIndex returns the size of the leader's ledger and the Merkle root of its first size entries, or of all if size is
+// 0, as a linearizable read. It retries for leaderTimeout, and then returns [ErrNoLeader].
 func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 
+	// A read replica, which has no Raft, may reach only one voter, so it lets that voter relay the request.
 	req := &request{Version: version, Size: size, Relay: r.Raft() == nil}
 	leaderHint := ""
 	attempts := map[peer.ID]int{}
@@ -205,9 +209,9 @@ func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err er
 	}
 }
 
-// tryReadIndex makes one attempt to get the leader's prefix. If this node is not the leader, it sends req to the peer
-// that [Reader.pickReadTarget] chooses, and counts that in attempts. If that peer is not the leader either, nextHint is
-// the one that it names.
+// tryReadIndex makes one attempt to get the size and Merkle root of the leader's ledger. If this node is not the
+// leader, it sends req to the peer that [Reader.pickReadTarget] chooses, and counts that in attempts. If that peer is
+// not the leader either, nextHint is the leader that it names.
 func (r *Reader) tryReadIndex(
 	ctx context.Context, leaderHint string, attempts map[peer.ID]int, req *request,
 ) (want Prefix, nextHint string, err error) {

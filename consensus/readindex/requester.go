@@ -29,7 +29,8 @@ type CertificateRequester struct {
 
 const senderIdleInterval = time.Hour // a new request wakes the sender earlier
 
-// NewCertificateRequester returns a CertificateRequester that uses the state and the peers of a reader.
+// NewCertificateRequester returns a CertificateRequester, which asks the leader to have the ledger certified for
+// waiting clients. It uses the state and the peers of reader, and runs until Close.
 func NewCertificateRequester(reader *Reader) *CertificateRequester {
 	c := &CertificateRequester{reader: reader}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -44,9 +45,9 @@ func (c *CertificateRequester) Close() error {
 	return nil
 }
 
-// Request requests a certificate that covers size ledger entries. It returns a channel that is closed when this node's
-// state gets another certificate, which may still cover fewer. It returns nil if the state already has a sufficient
-// one.
+// Request asks the leader for a certificate, a checkpoint cosigned by a quorum of regions, that covers size ledger
+// entries. It returns a channel that is closed when this node's state gets another certificate, which may still cover
+// fewer. It returns nil if the state already has a sufficient one.
 //
 // A request can be lost. The periodic checkpoint then covers the entries.
 func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err error) {
@@ -68,8 +69,8 @@ func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err er
 	return next, nil
 }
 
-// enqueueRequest queues a request for a ledger size, and returns true. It returns false instead if a request within the
-// last certifyTimeout already covers that size.
+// enqueueRequest queues a request to the leader for a certificate that covers a ledger size, and returns true. It
+// returns false instead if a request within the last certifyTimeout already covers that size.
 func (c *CertificateRequester) enqueueRequest(size int64) (isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,8 +107,9 @@ func (c *CertificateRequester) Notify() {
 	}
 }
 
-// sendToLeader sends the largest queued size to the leader. A read replica sends it through a voter. It is the function
-// of c.sender, and returns the delay until its next run.
+// sendToLeader asks the leader to have the ledger certified up to the largest size that a client waits for. A read
+// replica sends the request through a voter. The periodic task c.sender runs it, and it returns the delay until its
+// next run.
 func (c *CertificateRequester) sendToLeader() time.Duration {
 	c.mu.Lock()
 	size := c.unsentSize
@@ -123,7 +125,9 @@ func (c *CertificateRequester) sendToLeader() time.Duration {
 	defer cancel()
 
 	req := &request{Version: version, Certify: size, Relay: c.reader.Raft() == nil}
-	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{}) // best effort; see Request
+
+	// If the request is lost, the leader's periodic checkpoint covers the entries.
+	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{})
 	return senderIdleInterval
 }
 

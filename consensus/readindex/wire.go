@@ -45,8 +45,8 @@ type response struct {
 	Pruned    bool   `cbor:"6,keyasint,omitempty"` // the root of the requested size was pruned
 }
 
-// Serve handles the read requests of other nodes. raft returns this node's Raft, or nil while the node is a read
-// replica.
+// Serve handles other nodes' requests for the ledger's size and Merkle root, on which their linearizable reads rest.
+// raft returns this node's Raft, or nil while the node is a read replica.
 func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  1 << 10,
@@ -86,9 +86,9 @@ func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse
 	return &res
 }
 
-// handleRequest responds to a request from this node's own state. raft is nil on a read replica. If this node cannot
-// serve the read, the response has no result, and names the leader if that is known. Only an unsupported version is an
-// error.
+// handleRequest responds to a request for the ledger's size and Merkle root from this node's own state. raft is nil on
+// a read replica. If this node cannot serve the read, the response has no result, and names the leader if that is
+// known. Only an unsupported version is an error.
 func handleRequest(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if req.Version != version {
 		detail := fmt.Sprintf("version %d of the read request is not supported: this node supports version %d",
@@ -99,6 +99,7 @@ func handleRequest(ctx context.Context, raft Raft, req *request) (*response, err
 		return &response{}, nil
 	}
 
+	// This is not a read: a client is waiting for the ledger to be certified up to that size.
 	if req.Certify > 0 {
 		raft.RequestCertificate(req.Certify)
 		return &response{Leader: string(raft.LeaderID())}, nil
@@ -114,8 +115,8 @@ func handleRequest(ctx context.Context, raft Raft, req *request) (*response, err
 	return &response{Total: p.Total, HasResult: true, Size: p.Size, Root: p.Root[:]}, nil
 }
 
-// readLocalPrefix reads the requested prefix from this voter's state. The read is linearizable and works only on the
-// leader, unless req.Applied allows a stale read.
+// readLocalPrefix reads the size of the ledger and the Merkle root of the requested prefix from this voter's state. The
+// read is linearizable and works only on the leader, unless req.Applied allows a stale read.
 func readLocalPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err error) {
 	read := func(s region.StateMachine) (err error) {
 		p, err = fsm.Query(s, func(v *fsm.View) (Prefix, error) { return PrefixOf(v, req.Size) })
@@ -129,8 +130,8 @@ func readLocalPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, er
 	return p, err
 }
 
-// requestPrefix sends req to a voter, and validates the prefix in its response. If the voter cannot serve the read, it
-// returns an error, and leader is the voter's hint, or "".
+// requestPrefix sends req to a voter, and validates the ledger size and Merkle root in its response. If the voter
+// cannot serve the read, it returns an error, and leader is the voter's hint, or "".
 func (r *Reader) requestPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -139,7 +140,7 @@ func (r *Reader) requestPrefix(ctx context.Context, to peer.ID, req *request) (p
 	ctx, stop := submit.WhileLeader(ctx, to, r.Leader)
 	defer stop()
 
-	// A read replica may be unable to reach this voter at all, so dial with a shorter timeout.
+	// A read replica, which sets Relay, may be unable to reach this voter at all, so dial with a shorter timeout.
 	if req.Relay && !p2p.Connected(r.Host, to) {
 		dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
