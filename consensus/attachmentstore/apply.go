@@ -18,8 +18,8 @@ import (
 // erasure of a session or an agent covers them.
 const proposedEntryBase = 1 << 62
 
-// EncodeExtensions encodes attachments as the extensions of a Raft entry. attachments[i] belongs to the command's i-th
-// proof.
+// EncodeExtensions encodes attachments, the erasable texts that accompany proofs, as the extensions of a Raft entry.
+// attachments[i] belongs to the command's i-th proof.
 func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	size := 0
 	for _, ofProof := range attachments {
@@ -29,6 +29,7 @@ func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	block := make([]byte, 0, size)
 	for position, ofProof := range attachments {
 		for _, item := range ofProof {
+			// The proof has no ledger index yet, so use a placeholder that encodes its position in the command.
 			block = AppendRecord(block, &Record{Entry: proposedEntryBase + int64(position), Attachment: item})
 		}
 	}
@@ -43,8 +44,9 @@ func ExtensionBytes(attachments []attachment.Attachment) (size int) {
 	return size
 }
 
-// Apply stores the attachments of a Raft entry that the state machine has applied, given its receipts. They are durable
-// in [Log.Attachments] only after [Store.Sync].
+// Apply copies the attachments (erasable texts) of an applied Raft entry to the permanent store. receipts are the state
+// machine's results for its proofs, and say which ledger entry each belongs to. The copies are durable only after
+// [Store.Sync].
 func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 	block, _ := assignLedgerEntries(log.Extensions, receipts)
 	l.recordEntryRange(log.Index, block)
@@ -57,8 +59,9 @@ func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
 	return l.forEachBlockToRestore(state, last, l.Attachments.addUnsynced)
 }
 
-// RestoreTo is [Log.Restore] for a copy of the state that may never be installed. It adds the attachments to that
-// copy's directory, for [Store.MoveFrom].
+// RestoreTo is [Log.Restore] for a copy of the state that may never be installed, as in a recovery. It writes the
+// attachments of the Raft entries after the snapshot, up to last, to a file in that copy's directory, from which
+// [Store.MoveFrom] imports them.
 func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	var all []byte
 	err := l.forEachBlockToRestore(state, last, func(block []byte) error {
@@ -71,8 +74,9 @@ func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	return durable.Create(filepath.Join(dir, copyPrefix+stagedName), all, fileMode)
 }
 
-// forEachBlockToRestore calls visit for each staged Raft entry up to last, with the records that [Log.Apply] would
-// store for it. It looks up the receipts in state.
+// forEachBlockToRestore calls visit for each Raft entry after the snapshot, up to last, that has attachments. It reads
+// them from their staged copy, which was synced with the entry, and passes the block of encoded records that
+// [Log.Apply] would store. It looks up the proofs' receipts, which have their ledger indexes, in state.
 func (l *Log) forEachBlockToRestore(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
 	l.stagingMu.RLock()
 	defer l.stagingMu.RUnlock()
@@ -88,8 +92,8 @@ func (l *Log) forEachBlockToRestore(state fsm.ViewOpener, last uint64, visit fun
 			return fmt.Errorf("restore the attachments of Raft entry %d: %w", log.Index, err)
 		}
 
-		// A proof without a receipt may have been pruned, and a memory outlives its entry. So the range of ledger
-		// entries is certain only if no record is missing.
+		// A proof without a receipt may have been pruned from the ledger, while its attachment is still stored, as an
+		// agent's memory is. So the range of ledger entries is certain only if no record is missing.
 		block, dropped := assignLedgerEntries(staged, receipts)
 		if dropped == 0 && len(staged) == int(location.Length) {
 			l.recordEntryRange(log.Index, block)
@@ -98,8 +102,8 @@ func (l *Log) forEachBlockToRestore(state fsm.ViewOpener, last uint64, visit fun
 	})
 }
 
-// recordEntryRange remembers which ledger entries the records of a Raft entry belong to, so that [Log.readReleased] can
-// find them after the staged copy is gone.
+// recordEntryRange remembers which ledger entries the attachments of a Raft entry belong to. Once the log's own, staged
+// copy of them is gone, [Log.readReleased] finds them by that range to serve a lagging voter.
 func (l *Log) recordEntryRange(index uint64, block []byte) {
 	first, last := entryRangeOf(block)
 
@@ -108,16 +112,17 @@ func (l *Log) recordEntryRange(index uint64, block []byte) {
 	l.entryRanges[index] = entryRange{first, last}
 }
 
-// assignLedgerEntries rewrites the records in a Raft entry's extensions with the ledger index, session and agent from
-// their proofs' receipts. It drops and counts the records that the region does not keep.
+// assignLedgerEntries rewrites the attachment records in a Raft entry's extensions for the permanent store. A proposed
+// record has only a placeholder for the position of its proof, and gets the ledger index, session and agent from that
+// proof's receipt. It drops and counts the records that the region does not keep.
 func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
 	block = make([]byte, 0, 2*len(extensions)) // with room for the names of sessions and agents
 	forEachRecord(extensions, func(_ int, rec *parsedRecord) {
 		position := rec.entry - proposedEntryBase
 		switch {
 		case position < 0:
-			// The leader had already released the Raft entry, and sent the record from its store, with its ledger
-			// index.
+			// The record already has its ledger index, because the leader rebuilt this old Raft entry from its
+			// permanent store.
 			block = appendHeader(block, rec.entry, string(rec.session), string(rec.agent), rec.digest, len(rec.body))
 		case position < int64(len(receipts)) && keepsAttachments(&receipts[position]):
 			receipt := &receipts[position]
@@ -131,7 +136,8 @@ func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byt
 	return block, dropped
 }
 
-// keepsAttachments reports whether the attachments of the proof with this receipt are stored.
+// keepsAttachments reports whether the attachments (erasable texts) of the proof with this receipt are stored. It
+// refuses those that no quota limits, and those that the usual way of erasing them would miss.
 func keepsAttachments(receipt *fsm.Receipt) bool {
 	// Only a new ledger entry counts against a quota, so other proofs could fill the disk.
 	if !receipt.HasEntry || receipt.Repeated {
@@ -140,20 +146,23 @@ func keepsAttachments(receipt *fsm.Receipt) bool {
 
 	switch receipt.Action {
 	case action.MemoryStore, action.PatternReport:
-		// No agent could forget a denied memory, and no person has signed a denied report.
+		// A denied memory (an agent's note) does not exist, so no agent could delete it. No person has signed a denied
+		// report.
 		return receipt.Accepted()
 	case action.ApprovalGrant, action.ApprovalEnd:
-		// The erasure of a call finds only the decisions that took effect on its request.
+		// Erasing a tool call also erases the approvers' decisions on it, but finds only those that ended its wait for
+		// approval.
 		return receipt.Ends != 0
 	case action.SessionTransition:
-		// A denied result ends no call, so the erasure of its call would not find its output.
+		// A step with a verdict is a tool call, and is kept even if denied. Another step may report a call's output. If
+		// it is denied, it is not linked to that call, so erasing the call would miss it.
 		return receipt.Accepted() || receipt.Verdict != ""
 	default:
 		return true
 	}
 }
 
-// addUnsynced appends the records of a block that the store lacks, without syncing them.
+// addUnsynced appends those of the encoded records in block that the store lacks, without syncing them.
 func (s *Store) addUnsynced(block []byte) (err error) {
 	// Nearly all blocks belong to new entries, and need no lookup. The others are being reapplied after a crash.
 	if first, _ := entryRangeOf(block); s.hasEntryAtOrAfter(first) {

@@ -16,8 +16,8 @@ import (
 // therefore also receives the attachments.
 const copyPrefix = "attachments-"
 
-// LinkTo adds the attachments to the copy of the state in dir. It uses hard links, so erasing an attachment also erases
-// it in the copy.
+// LinkTo adds the store's segment files to the copy of the state in dir, which is sent as a Raft snapshot. It uses hard
+// links, so erasing an attachment also erases it in the copy.
 func (s *Store) LinkTo(dir string) error {
 	s.pruneMu.RLock()
 	defer s.pruneMu.RUnlock()
@@ -49,8 +49,9 @@ func listCopiedFiles(dir string) (paths []string, err error) {
 	return paths, err
 }
 
-// MoveFrom moves the attachments of a received copy into this store, except those that the store already has and those
-// that were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining attachments.
+// MoveFrom moves the attachments that came with a Raft snapshot, whose files are in dir, into this store, except those
+// that the store already has and those that were erased. Call [Store.Forbid] first, to tell the store which those are.
+// After a crash, the next call moves the remaining attachments.
 func (s *Store) MoveFrom(dir string) error {
 	paths, err := listCopiedFiles(dir)
 	if err != nil {
@@ -79,8 +80,8 @@ func (s *Store) addFile(path string) error {
 	return s.Add(b)
 }
 
-// CopyBefore imports the attachments of the ledger entries before index from the store in another directory, as
-// [Store.Add] does. It does not change that store.
+// CopyBefore imports the attachments of the ledger entries before index from the store in another directory, such as a
+// backup. Like [Store.Add], it skips duplicates and erased ones. It does not change that store.
 func (s *Store) CopyBefore(dir string, index int64) error {
 	names, err := Files(dir)
 	for _, name := range names {
@@ -125,8 +126,8 @@ type InspectedRecord struct {
 	Erased bool // one of the erasures covers it
 }
 
-// Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
-// changes nothing.
+// Inspect returns a function that lists the records in a segment file, up to the first one with a damaged header, and
+// says whether one of the ledger's erasures covers each. It changes nothing, and serves to check backups.
 func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, error) {
 	erased := newErasureSet(erasures)
 	return func(path string) (found []InspectedRecord, err error) {
@@ -140,7 +141,7 @@ func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, err
 	}
 }
 
-// Add durably appends the records of a block, except those that the store already has and those that were erased.
+// Add durably appends a block of encoded records, except those that the store already has and those that were erased.
 func (s *Store) Add(block []byte) error {
 	missing, err := s.Missing(block)
 	if err != nil {
@@ -161,7 +162,8 @@ func Discard(storeDir, copyDir string) error {
 	return err
 }
 
-// discardFile removes an attachment file from a copy of the state, after overwriting it if it was received.
+// discardFile removes an attachment file from a copy of the state, after overwriting it if it was received from another
+// voter. storeDir is the directory of this node's own store.
 func discardFile(storeDir, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // in the node's data directory
 	if err != nil {

@@ -22,9 +22,11 @@ type Count struct {
 	Unknown [][sha256.Size]byte // digests in [entry.Erasure.Attachments] that the store has no record of
 }
 
-// Count returns what an erasure would cover if it were the next ledger entry. It reads the whole store, as the erasure
-// would. It does not block pruning, so it may miss an attachment that is being moved.
+// Count previews an erasure, an order to overwrite certain attachments: it returns what the erasure would cover if it
+// were the next ledger entry. It reads the whole store, as the erasure would. It does not block pruning, so it may miss
+// an attachment that is being moved to another segment.
 func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
+	// An erasure of a session or an agent covers only the entries before its own index.
 	erasure.Index = math.MaxInt64
 	erased := newErasureSet([]entry.Erasure{erasure})
 
@@ -63,7 +65,8 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 	return count, nil
 }
 
-// add counts a record that the erasure covers.
+// add counts a record that an erasure would cover. If its text no longer matches its digest, it counts as already
+// erased.
 func (c *Count) add(rec *parsedRecord) {
 	if !rec.isIntact() {
 		c.Erased++

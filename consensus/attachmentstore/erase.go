@@ -22,13 +22,14 @@ func (s *Store) Forbid(erasures []entry.Erasure) {
 	s.erased.Store(newErasureSet(erasures))
 }
 
-// IsForbidden reports whether an erasure that was passed to [Store.Forbid] lists the attachment with this SHA-256.
+// IsForbidden reports whether the attachment with this SHA-256 was erased by digest, according to the erasures that
+// were passed to [Store.Forbid].
 func (s *Store) IsForbidden(sum [32]byte) bool {
 	_, named := s.erased.Load().digests[sum]
 	return named
 }
 
-// withoutErased returns the records of a block that [Store.Forbid] allows.
+// withoutErased returns a block of encoded records without those that the ledger has erased; see [Store.Forbid].
 func (s *Store) withoutErased(block []byte) []byte {
 	erased := s.erased.Load()
 	kept := make([]byte, 0, len(block))
@@ -40,9 +41,10 @@ func (s *Store) withoutErased(block []byte) []byte {
 	return kept
 }
 
-// Erase overwrites the erased attachments that are still in the store, and returns their number. erasures must list
-// every erasure in the ledger, in order. Erase skips those that an earlier call has completed, unless their ledger
-// index is at least from. When it returns without an error, no file of this store contains an erased attachment.
+// Erase overwrites the attachments (texts) that the ledger orders to be erased and that are still in the store, and
+// returns their number. erasures must list every erasure in the ledger, in order. Erase skips those that an earlier
+// call has completed, unless their ledger index is at least from. When it returns without an error, no file of this
+// store contains an erased attachment.
 func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err error) {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()
@@ -54,6 +56,8 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 	}
 
 	latest := erasures[len(erasures)-1].Index
+
+	// The cursor is the ledger index of the last completed erasure.
 	cursor, err := s.readErasureCursor()
 	cursor = min(cursor, from-1)
 	if err != nil || cursor >= latest {
@@ -69,7 +73,8 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 
 	erased := newErasureSet(due)
 	for i, seg := range s.listSegments() {
-		// Forgetting a memory need not read the segments that cannot contain it.
+		// Agents delete single memories (stored notes) by digest. The digest prefixes that an earlier scan has
+		// collected show which segments cannot contain them.
 		if seg.digestPrefixes != nil && erased.canSkipSegment(seg.digestPrefixes) {
 			continue
 		}
@@ -92,8 +97,9 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 	return count, s.writeErasureCursor(latest)
 }
 
-// eraseInSegment overwrites the attachments in a segment that the erasures cover. It returns their number, and the
-// segment's [segment.digestPrefixes].
+// eraseInSegment overwrites the attachments in a segment file that the erasures cover, and returns their number. It
+// also returns the digest prefixes of the attachments outside of sessions, which may be agents' memories (stored
+// notes). With those, the later deletion of a memory can skip this segment.
 func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, prefixes map[[4]byte]bool, err error) {
 	prefixes = map[[4]byte]bool{}
 	collectAndMatch := func(rec *parsedRecord) bool {

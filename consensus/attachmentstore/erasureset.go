@@ -16,6 +16,9 @@ type erasureSet struct {
 	memories map[entry.MemoryAttachment]int64
 }
 
+// newErasureSet indexes erasures by what they cover: attachments with given digests, or those of a memory (an agent's
+// note), a session or an agent. For the last three, it keeps the ledger index of the latest erasure, which covers only
+// earlier entries.
 func newErasureSet(erasures []entry.Erasure) *erasureSet {
 	e := &erasureSet{
 		digests:  map[[sha256.Size]byte]struct{}{},
@@ -45,7 +48,8 @@ func newErasureSet(erasures []entry.Erasure) *erasureSet {
 	return e
 }
 
-// covers reports whether one of the erasures applies to a record.
+// covers reports whether one of the erasures applies to a record: by its digest, or because its session, its agent or
+// its memory (an agent's note) was erased at a later ledger index.
 func (e *erasureSet) covers(rec *parsedRecord) bool {
 	_, named := e.digests[rec.digest]
 	if named || rec.entry < e.sessions[string(rec.session)] || rec.entry < e.agents[string(rec.agent)] {
@@ -57,8 +61,9 @@ func (e *erasureSet) covers(rec *parsedRecord) bool {
 		rec.entry < e.memories[entry.MemoryAttachment{Author: string(rec.agent), Text: rec.digest}]
 }
 
-// canSkipSegment reports whether a segment with these [segment.digestPrefixes] certainly has no record that the
-// erasures cover. The prefixes describe only memories, so it returns false if anything else is erased too.
+// canSkipSegment reports whether a segment certainly has no record that the erasures cover. digestPrefixes has the
+// first bytes of the digests of those records that may be memories (agents' notes). It says nothing about other
+// records, so the result is false if anything but memories is erased.
 func (e *erasureSet) canSkipSegment(digestPrefixes map[[4]byte]bool) bool {
 	for m := range e.memories {
 		if digestPrefixes[[4]byte(m.Text[:])] {

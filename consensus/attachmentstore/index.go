@@ -39,8 +39,9 @@ type span struct {
 // entryBit returns the bit that stands for a ledger entry within its group.
 func entryBit(entry int64) uint64 { return 1 << (entry % groupEntries) }
 
-// add indexes one record of a ledger entry. It extends the group's last span if the record directly follows it, and
-// otherwise starts a new span. The caller must hold mu.
+// add indexes one record of a ledger entry. To save memory, the index stores spans, runs of adjacent records, for each
+// group of consecutive entries. add extends the group's last span if the record directly follows it, and otherwise
+// starts a new one. The caller must hold mu.
 func (x *index) add(entry int64, location Location) {
 	group := entry / groupEntries
 	spans := x.spans[group]
@@ -58,8 +59,8 @@ func (x *index) add(entry int64, location Location) {
 	x.spans[group] = append(spans, span{Location: location, entries: entryBit(entry)})
 }
 
-// locationsOf returns the locations of the spans that have a record of a ledger entry. They may also contain records of
-// other entries. Call [Store.indexEntries] first.
+// locationsOf returns the locations of the spans, runs of adjacent records, that have a record of a ledger entry. They
+// may also contain records of other entries. Call [Store.indexEntries] first.
 func (x *index) locationsOf(entry int64) (locations []Location) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -73,7 +74,7 @@ func (x *index) locationsOf(entry int64) (locations []Location) {
 }
 
 // indexEntries reads the parts of segments that are not indexed yet and may have records of the ledger entries from
-// first to last, and adds them to the index.
+// first to last, and adds them to the in-memory index, which is built lazily in this way.
 func (s *Store) indexEntries(first, last int64) error {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
@@ -122,7 +123,8 @@ func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 // forEachRecordAt calls visit once for each record at the given locations, in the order in which they were written. It
 // reorders locations.
 func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedRecord)) error {
-	// A span may have grown between two lookups, so keep only the longest location at each offset.
+	// The index extends a location when an adjacent record is appended, so two lookups may return it with different
+	// lengths. Keep only the longest at each offset.
 	slices.SortFunc(locations, func(a, b Location) int {
 		longestFirst := cmp.Compare(b.Length, a.Length)
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)

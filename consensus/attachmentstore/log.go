@@ -50,8 +50,9 @@ type Log struct {
 // entryRange is an inclusive range of ledger entries. It is empty if first > last.
 type entryRange struct{ first, last int64 }
 
-// OpenLog opens the attachments in dir, and wraps a log store with them. snapshot is the index of the latest Raft
-// snapshot, or 0.
+// OpenLog opens the attachments in dir, and wraps a Raft log store so that the attachments of its entries go to
+// separate, erasable files. They are first staged in a subdirectory, and copied to the permanent store once applied.
+// snapshot is the index of the latest Raft snapshot, or 0. Entries up to it have no staged copy.
 func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
 	attachments, err := Open(dir)
 	if err != nil {
@@ -78,8 +79,9 @@ func (l *Log) Close() error { return errors.Join(l.staged.Close(), l.Attachments
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. It stages the attachments of the entries, and stores the entries with the staged
-// locations as their extensions.
+// StoreLogs implements raft.LogStore. The extensions of an entry hold attachments, texts that must stay erasable and so
+// must not enter Raft's own files. It writes them to separate staging files, and stores the entries with only their
+// locations.
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	hasAttachments := func(log *raft.Log) bool { return len(log.Extensions) > 0 }
 	if !slices.ContainsFunc(logs, hasAttachments) {
@@ -112,7 +114,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 
 	err := l.LogStore.StoreLogs(stored)
 	if err != nil {
-		l.appendFailed.Store(true)
+		l.appendFailed.Store(true) // keeps Release from overwriting what the entries may still need
 	}
 	return err
 }
@@ -132,6 +134,8 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	l.stagingMu.RLock()
 	defer l.stagingMu.RUnlock()
 
+	// The staged copy, which was written with the entry, is released once a snapshot covers the entry. After that, the
+	// attachments come from the permanent store.
 	if index > l.releasedIndex {
 		log.Extensions, err = l.readStaged(location)
 	} else {
@@ -140,8 +144,8 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// readStaged returns the staged records at a location. It returns [ErrDamaged] if any is missing, because an entry must
-// not be applied or replicated without its attachments.
+// readStaged returns the attachments that were staged at a location when their Raft entry was appended. It returns
+// [ErrDamaged] if any is missing, because an entry must not be applied or replicated without its attachments.
 func (l *Log) readStaged(location Location) ([]byte, error) {
 	block, err := l.staged.Read(location)
 	if err == nil && len(block) != int(location.Length) {
@@ -150,13 +154,15 @@ func (l *Log) readStaged(location Location) ([]byte, error) {
 	return block, err
 }
 
-// readReleased rebuilds the extensions of a released Raft entry from the store, for a lagging voter. The entry is
-// committed, so the records carry their ledger indexes. Erased attachments are omitted.
+// readReleased rebuilds the extensions of a Raft entry for a lagging voter. It reads the attachments from the permanent
+// store, because the log's own copy was released after a snapshot. The entry is committed, so the records carry their
+// ledger indexes. Erased attachments are omitted.
 func (l *Log) readReleased(index uint64) (block []byte, err error) {
 	l.mu.Lock()
 	entries, known := l.entryRanges[index]
 	l.mu.Unlock()
 
+	// The ranges are only in memory, so a restart loses them.
 	if !known {
 		return nil, ErrReleased
 	}
@@ -175,7 +181,8 @@ func (p Location) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, p.Length)
 }
 
-// decodeLocation returns the location of a stored Raft entry's staged attachments.
+// decodeLocation returns where a stored Raft entry's attachments are in the staging files. The log has this location in
+// place of the attachments.
 func decodeLocation(stored *raft.Log) (Location, error) {
 	b := stored.Extensions
 	if len(b) != locationBytes {

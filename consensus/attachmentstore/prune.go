@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// PruneBefore deletes the attachments of the ledger entries before first, in whole segments. The attachments of kept
-// entries, such as memories, move to the active segment. keptEntries returns their indexes, and is called only if a
-// segment can be pruned.
+// PruneBefore deletes the attachments of the ledger entries before first, in whole segments. The attachments of entries
+// that are never pruned, such as agents' stored notes (memories), move to the active segment. keptEntries returns their
+// indexes, and is called only if a segment can be pruned.
 //
 // A segment stays while Raft's log or a Raft snapshot refers to it, because another voter may still need its
 // attachments. A later call deletes it. Call PruneBefore from one goroutine at a time.
@@ -47,7 +47,8 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, keptEntries func() (
 	return errors.Join(failure, ctx.Err())
 }
 
-// oldestNeededEntry returns the lowest ledger entry whose attachments [Log.GetLog] may need, or [math.MaxInt64].
+// oldestNeededEntry returns the lowest ledger entry whose attachments [Log.GetLog] may need to rebuild a Raft entry
+// that is still in the log, or [math.MaxInt64].
 func (l *Log) oldestNeededEntry() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,8 +60,8 @@ func (l *Log) oldestNeededEntry() int64 {
 	return oldest
 }
 
-// prunableSegments returns the sealed segments that have only entries before first, oldest first. It omits those that
-// pruneSegment has already skipped at this boundary.
+// prunableSegments returns the sealed segments that have only ledger entries before first, the pruning boundary, oldest
+// first. It omits those in which pruneSegment has found nothing to delete at this boundary.
 func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,8 +83,9 @@ func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	return due, nil
 }
 
-// pruneSegment moves the attachments of the entries in keep out of a sealed segment, and removes the segment. It leaves
-// a segment that is in use, or that has nothing to delete. first is the pruning boundary.
+// pruneSegment moves the attachments of the entries in keep from a sealed segment to the active one, and removes the
+// sealed segment. It leaves a segment that is in use, or that has nothing to delete. first is the pruning boundary, the
+// oldest ledger entry that stays.
 func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) error {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()
@@ -116,7 +118,7 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 		return nil
 	}
 
-	// A crash may have interrupted an earlier attempt after the attachments were copied.
+	// Copy only what no other segment has. A crash may have interrupted an earlier attempt after it had copied them.
 	kept, err = s.missingExcept(seg.number, kept)
 	if err != nil {
 		return err
@@ -154,7 +156,8 @@ func (s *Store) removeSegment(seg *segment) error {
 	return nil
 }
 
-// dropSegment removes the spans of a segment from the index.
+// dropSegment removes a deleted segment's spans, its runs of adjacent records, from the index. They are listed by group
+// of consecutive ledger entries.
 func (x *index) dropSegment(seg *segment) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -19,8 +19,9 @@ type Reader struct {
 	erased   *erasureSet
 }
 
-// NewReader returns a Reader for the segments that are sealed in dir now. It omits the attachments that the erasures
-// cover, because the writer may not have overwritten them yet.
+// NewReader returns a Reader for the attachments in dir, where another process may be writing. It reads only the
+// segments that are sealed now. It omits the attachments that the ledger's erasures cover, because the writer may not
+// have overwritten them yet.
 func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
@@ -59,8 +60,9 @@ func NewStoppedReader(dir string) (*Reader, error) {
 	return reader, nil
 }
 
-// ReadRange returns the attachments of the ledger entries from first to last, as [Store.ReadRange] does. It holds one
-// segment in memory at a time.
+// ReadRange returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
+// bytesMax, it stops at the end of an entry. next is the first entry that it has not returned. It holds one segment in
+// memory at a time.
 func (r *Reader) ReadRange(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	next = last + 1
 	for _, seg := range r.segments {
@@ -78,6 +80,8 @@ func (r *Reader) ReadRange(first, last, bytesMax int64) (records []Record, next 
 				records = append(records, rec.toRecord())
 			}
 		})
+
+		// Limit after each segment. That lowers next, so that later segments may be skipped.
 		records, next = sortAndLimit(records, next, bytesMax)
 	}
 	return records, next, nil

@@ -42,7 +42,7 @@ func AppendRecord(b []byte, r *Record) []byte {
 	return append(b, r.Attachment.Text...)
 }
 
-// appendHeader appends a record's header, with its checksum, to b. The caller appends the body.
+// appendHeader appends the header of an attachment's record, with its checksum, to b. The caller appends the body.
 func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size]byte, bodyBytes int) []byte {
 	from := len(b)
 	b = append(b, make([]byte, checksumBytes)...)
@@ -58,7 +58,7 @@ func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size
 	return b
 }
 
-// parsedRecord is a parsed record. Its slices refer to the encoded bytes.
+// parsedRecord is a record whose slices refer to its encoded bytes.
 type parsedRecord struct {
 	entry             int64
 	digest            [sha256.Size]byte
@@ -67,13 +67,15 @@ type parsedRecord struct {
 	body              []byte
 }
 
-// parseRecord parses the record at the start of b. ok is false if the record is incomplete or its header is damaged. It
-// does not verify the body; see [parsedRecord.isIntact].
+// parseRecord parses the attachment record at the start of b. ok is false if the record is incomplete or its header is
+// damaged. It does not verify the body; see [parsedRecord.isIntact].
 func parseRecord(b []byte) (rec parsedRecord, ok bool) {
 	if len(b) < fixedHeaderBytes {
 		return rec, false
 	}
 
+	// The fixed header has a checksum at offset 0, the lengths of the session, the agent and the body at 4, 6 and 8,
+	// the ledger index at 12, and the body's digest at 20.
 	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
 	rec.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
 	bodyLen := binary.BigEndian.Uint32(b[8:])
@@ -97,7 +99,7 @@ func parseRecord(b []byte) (rec parsedRecord, ok bool) {
 }
 
 // forEachRecord calls visit for each record in b, with its offset. It stops at the first record that cannot be parsed.
-// The frame is valid only during the call.
+// The record is valid only during the call.
 func forEachRecord(b []byte, visit func(offset int, rec *parsedRecord)) {
 	var rec parsedRecord // one for all records, because it escapes to the heap
 	for offset := 0; offset < len(b); {
@@ -122,7 +124,7 @@ func (rec *parsedRecord) key() attachmentKey { return attachmentKey{rec.entry, r
 // isIntact reports whether the body matches its digest, which means that it is neither erased nor damaged.
 func (rec *parsedRecord) isIntact() bool { return sha256.Sum256(rec.body) == rec.digest }
 
-// toRecord copies the frame into a Record.
+// toRecord returns a copy that does not refer to the encoded bytes. The body is a random salt, followed by the text.
 func (rec *parsedRecord) toRecord() Record {
 	content := attachment.Attachment{
 		Salt: [attachment.SaltBytes]byte(rec.body),

@@ -11,13 +11,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// HasStaged reports whether any segment of staged attachments exists.
+// HasStaged reports whether any staged attachments, the copies that are written with Raft entries, are still on disk.
 func (l *Log) HasStaged() bool { return len(l.staged.listSegments()) > 0 }
 
-// Release durably overwrites every staged byte that no Raft entry after the snapshot index refers to. That includes the
-// attachments of rejected proofs, of entries that another leader has replaced, and of writes that a crash interrupted.
+// Release durably overwrites the staged attachments, the copies that are written with Raft entries, unless an entry
+// after the snapshot index refers to them. That includes the attachments of rejected proofs, of entries that another
+// leader has replaced, and of writes that a crash interrupted.
 //
-// [Log.Attachments] must have been synced for that snapshot. Call Release from one goroutine at a time.
+// The permanent store, [Log.Attachments], must have been synced for that snapshot. Call Release from one goroutine at a
+// time.
 func (l *Log) Release(snapshot uint64) error {
 	segments, err := l.sealStagedSegments(snapshot)
 	if err != nil {
@@ -45,9 +47,9 @@ func (l *Log) Release(snapshot uint64) error {
 	return nil
 }
 
-// sealStagedSegments marks the Raft entries up to snapshot as released, seals the active staged segment, and returns
-// all staged segments. Every Raft entry that refers to one of them is already in the log, because stagingMu excludes
-// [Log.StoreLogs].
+// sealStagedSegments prepares to overwrite the staged attachments, the copies that are written with Raft entries. It
+// stops reads of those up to the index snapshot, closes the active segment to appends, and returns all staged segments.
+// Every Raft entry that refers to one of them is already in the log, because stagingMu excludes [Log.StoreLogs].
 func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
 	l.stagingMu.Lock()
 	defer l.stagingMu.Unlock()
@@ -64,7 +66,8 @@ func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
 	return slices.Clone(l.staged.segments), l.staged.sealActiveSegment()
 }
 
-// forgetTruncated drops the entry ranges of the Raft entries that were compacted out of the log.
+// forgetTruncated forgets which ledger entries belong to the Raft entries that were compacted out of the log, so that
+// their attachments can be pruned.
 func (l *Log) forgetTruncated() error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -77,8 +80,8 @@ func (l *Log) forgetTruncated() error {
 	return nil
 }
 
-// forEachStagedEntry calls visit for each Raft entry from first to last that has staged attachments, with their
-// location.
+// forEachStagedEntry calls visit for each Raft entry from first to last that has attachments, with their location in
+// the staging files.
 func (l *Log) forEachStagedEntry(first, last uint64, visit func(*raft.Log, Location) error) error {
 	end, err := l.LastIndex()
 	if err != nil {

@@ -46,7 +46,7 @@ type Store struct {
 	active        *os.File   // the last segment, open for appending; nil if the next append creates one
 	activeSize    int64
 	failure       error // of a sync, after which the content of the disk is unknown
-	lowestArrived int64 // see Arrived
+	lowestArrived int64 // see TakeLowestArrived
 	pruneBoundary int64 // the highest first entry that was passed to [Log.PruneBefore]
 }
 
@@ -82,7 +82,7 @@ func parseSegmentName(name string) (s *segment, ok bool) {
 // the first append creates it.
 func Open(dir string) (*Store, error) {
 	store := &Store{dir: dir}
-	store.Forbid(nil)
+	store.Forbid(nil) // no erasures are known yet
 	store.index.spans = map[int64][]span{}
 	store.index.indexedBytes = map[uint32]int64{}
 
@@ -109,7 +109,8 @@ func Open(dir string) (*Store, error) {
 	return store, nil
 }
 
-// sealAfterCrash seals a segment that the previous process left open.
+// sealAfterCrash seals a segment that the previous process left open: it zeroes an unreadable tail, and adds the range
+// of ledger entries to the file name.
 func (s *Store) sealAfterCrash(seg *segment) error {
 	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 		content, err := readAt(file, 0, size)
@@ -155,8 +156,8 @@ func entryRangeOf(block []byte) (first, last int64) {
 	return first, last
 }
 
-// sealSegment durably renames a segment's file to its sealed name. The caller must hold mu, unless the store is still
-// being opened.
+// sealSegment durably renames a segment's file to its sealed name, which includes its range of ledger entries. Nothing
+// is appended to it afterward. The caller must hold mu, unless the store is still being opened.
 func (s *Store) sealSegment(seg *segment) error {
 	oldPath := s.path(seg)
 	seg.sealed = true
@@ -194,7 +195,8 @@ func (s *Store) Sync() error {
 	return s.failure
 }
 
-// appendUnsynced is [Store.Append] without the sync. It returns the zero Location if no record remains to be written.
+// appendUnsynced appends a block of encoded records, except those that were erased, and does not sync. It returns the
+// zero Location if no record remains to be written.
 func (s *Store) appendUnsynced(block []byte) (Location, error) {
 	// Filter and write under mu. An erasure lists the segments under mu too, so it either forbids a record in time, or
 	// finds it in a file.
@@ -213,8 +215,8 @@ func (s *Store) appendUnsynced(block []byte) (Location, error) {
 	return location, err
 }
 
-// writeBlock appends a block to the active segment, or to a new one if that is full. It does not sync the block. The
-// caller must hold mu.
+// writeBlock appends a block of encoded records to the active segment, or to a new one if that is full. It does not
+// sync the block. The caller must hold mu.
 func (s *Store) writeBlock(block []byte) (Location, error) {
 	if s.failure != nil {
 		return Location{}, s.failure
@@ -247,7 +249,8 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 }
 
 // TakeLowestArrived returns the lowest ledger entry that has received an attachment since the last call, or
-// [math.MaxInt64] if none has. The first call returns 0.
+// [math.MaxInt64] if none has. The first call returns 0. With it, a search index notices attachments that arrive after
+// their entry, such as with a snapshot.
 func (s *Store) TakeLowestArrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -364,7 +367,8 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 	return records, next, nil
 }
 
-// Missing returns the records of a block that the store lacks, without duplicates. It omits erased and damaged ones.
+// Missing returns those of the encoded records in block that the store lacks, without duplicates. It omits erased and
+// damaged ones.
 func (s *Store) Missing(block []byte) ([]byte, error) {
 	s.pruneMu.RLock()
 	defer s.pruneMu.RUnlock()
@@ -372,8 +376,9 @@ func (s *Store) Missing(block []byte) ([]byte, error) {
 	return s.missingExcept(0, block)
 }
 
-// missingExcept is [Store.Missing], but treats one segment as absent. 0 ignores no segment. The caller must hold
-// pruneMu.
+// missingExcept returns those of the encoded records in block that the store lacks, without duplicates and without
+// erased or damaged ones. It treats ignoredSegment as absent, because pruning is about to delete it; 0 ignores none.
+// The caller must hold pruneMu.
 func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
 	if err := s.indexEntries(entryRangeOf(block)); err != nil {
 		return nil, err
@@ -389,8 +394,8 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 		}
 		wanted[rec.key()] = true
 
-		// A span above spanBytesMax is a single record, so it can match only a record of the same size. Looking up a
-		// short attachment must not read the long ones of its entry.
+		// A location is a run of records of up to spanBytesMax, or a single longer record, which can match only one of
+		// the same size. Looking up a short attachment must not read the long ones of its entry.
 		for _, location := range s.index.locationsOf(rec.entry) {
 			mayHaveIt := location.Length <= spanBytesMax || int(location.Length) == rec.size
 			if mayHaveIt && location.Segment != ignoredSegment {
