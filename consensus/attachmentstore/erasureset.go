@@ -20,7 +20,7 @@ type erasureSet struct {
 // note), a session or an agent. For the last three, it keeps the ledger index of the latest erasure, which covers only
 // earlier entries.
 func newErasureSet(erasures []entry.Erasure) *erasureSet {
-	e := &erasureSet{
+	set := &erasureSet{
 		digests:  map[[sha256.Size]byte]struct{}{},
 		sessions: map[string]int64{},
 		agents:   map[string]int64{},
@@ -30,22 +30,22 @@ func newErasureSet(erasures []entry.Erasure) *erasureSet {
 	for i := range erasures {
 		erasure := &erasures[i]
 		for _, sum := range erasure.Attachments {
-			e.digests[sum] = struct{}{}
+			set.digests[sum] = struct{}{}
 		}
 
 		for _, memory := range erasure.Memories {
-			e.memories[memory] = max(e.memories[memory], erasure.Index)
+			set.memories[memory] = max(set.memories[memory], erasure.Index)
 		}
 
 		if erasure.Session != "" {
-			e.sessions[erasure.Session] = max(e.sessions[erasure.Session], erasure.Index)
+			set.sessions[erasure.Session] = max(set.sessions[erasure.Session], erasure.Index)
 		}
 		if erasure.Agent != "" {
-			e.agents[erasure.Agent] = max(e.agents[erasure.Agent], erasure.Index)
+			set.agents[erasure.Agent] = max(set.agents[erasure.Agent], erasure.Index)
 		}
 	}
 
-	return e
+	return set
 }
 
 // covers reports whether one of the erasures applies to a record: by its digest, or because its session, its agent or

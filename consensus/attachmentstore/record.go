@@ -67,18 +67,18 @@ type parsedRecord struct {
 	body              []byte
 }
 
-// parseRecord parses the attachment record at the start of b. ok is false if the record is incomplete or its header is
-// damaged. It does not verify the body; see [parsedRecord.isIntact].
-func parseRecord(b []byte) (rec parsedRecord, ok bool) {
-	if len(b) < fixedHeaderBytes {
+// parseRecord parses the attachment record at the start of data. ok is false if the record is incomplete or its header
+// is damaged. It does not verify the body; see [parsedRecord.isIntact].
+func parseRecord(data []byte) (rec parsedRecord, ok bool) {
+	if len(data) < fixedHeaderBytes {
 		return rec, false
 	}
 
 	// The fixed header has a checksum at offset 0, the lengths of the session, the agent and the body at 4, 6 and 8,
 	// the ledger index at 12, and the body's digest at 20.
-	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
-	rec.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
-	bodyLen := binary.BigEndian.Uint32(b[8:])
+	sessionLen := int(binary.BigEndian.Uint16(data[4:]))
+	rec.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(data[6:]))
+	bodyLen := binary.BigEndian.Uint32(data[8:])
 	bodyFits := bodyLen > attachment.SaltBytes && bodyLen <= bodyBytesMax
 	headerFits := sessionLen <= sessionBytesMax && rec.headerBytes <= fixedHeaderBytes+sessionBytesMax+agentBytesMax
 	if !bodyFits || !headerFits {
@@ -86,15 +86,15 @@ func parseRecord(b []byte) (rec parsedRecord, ok bool) {
 	}
 
 	rec.size = rec.headerBytes + int(bodyLen)
-	if rec.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:rec.headerBytes]) {
+	if rec.size > len(data) || binary.BigEndian.Uint32(data) != checksum(data[checksumBytes:rec.headerBytes]) {
 		return rec, false
 	}
 
-	rec.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
-	rec.digest = [sha256.Size]byte(b[20:])
-	rec.session = b[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
-	rec.agent = b[fixedHeaderBytes+sessionLen : rec.headerBytes]
-	rec.body = b[rec.headerBytes:rec.size]
+	rec.entry = int64(binary.BigEndian.Uint64(data[12:])) //nolint:gosec // written from an int64
+	rec.digest = [sha256.Size]byte(data[20:])
+	rec.session = data[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
+	rec.agent = data[fixedHeaderBytes+sessionLen : rec.headerBytes]
+	rec.body = data[rec.headerBytes:rec.size]
 	return rec, rec.entry >= 0
 }
 

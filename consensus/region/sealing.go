@@ -78,32 +78,32 @@ func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 // only the minimum gap between seals prevents it, wait is the remaining time. forPendingProofs means that a client is
 // waiting for proofs that are proposed but not applied yet.
 func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Duration) {
-	s := &r.seals
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	schedule := &r.seals
+	schedule.mu.Lock()
+	defer schedule.mu.Unlock()
 
 	// An on-demand seal waits until other regions have certified the previous one. A periodic seal does not.
-	demanded := forPendingProofs || s.wantedSize > max(r.sealedSize.Load(), 0)
-	blocked := s.uncertifiedSize > 0 || r.withheldSealRetryAt.Load() != nil
-	due := s.isPeriodicDue || (demanded && !blocked)
-	if !due || s.isProposing {
+	demanded := forPendingProofs || schedule.wantedSize > max(r.sealedSize.Load(), 0)
+	blocked := schedule.uncertifiedSize > 0 || r.withheldSealRetryAt.Load() != nil
+	due := schedule.isPeriodicDue || (demanded && !blocked)
+	if !due || schedule.isProposing {
 		return false, 0
 	}
 
 	// Gossip is rate limited, and sends only the latest checkpoint at each turn. The other regions need every
 	// uncertified one to cosign, so the previous checkpoint must get its turn first.
 	gap := r.cfg.SealGap()
-	if s.uncertifiedSize > 0 {
+	if schedule.uncertifiedSize > 0 {
 		gap = max(gap, r.cfg.SealInterval*9/10) // more than one turn, and less than the next tick
 	}
-	if wait := gap - time.Since(s.proposedAt); wait > 0 {
+	if wait := gap - time.Since(schedule.proposedAt); wait > 0 {
 		return false, wait
 	}
 
-	s.isPeriodicDue = false
-	s.wantedSize = 0
-	s.isProposing = true
-	s.proposedAt = time.Now()
+	schedule.isPeriodicDue = false
+	schedule.wantedSize = 0
+	schedule.isProposing = true
+	schedule.proposedAt = time.Now()
 	return true, 0
 }
 

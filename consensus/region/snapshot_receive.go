@@ -147,13 +147,13 @@ func (r *snapshotReceiver) dir() string { return r.store.path(incomingPrefix + r
 // storeAndVerify unpacks the snapshot stream into the receiver's directory, and verifies the state in it. When it
 // returns nil, the snapshot is complete, durable and verified, and has a pointer file with its Raft metadata.
 func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) error {
-	s := r.store
+	store := r.store
 	dir := r.dir()
-	if err := s.disk.mkdir(dir); err != nil {
+	if err := store.disk.mkdir(dir); err != nil {
 		return err
 	}
 
-	free, err := s.freeSpace(dir)
+	free, err := store.freeSpace(dir)
 	if err != nil {
 		return err
 	}
@@ -167,12 +167,12 @@ func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) e
 		r.logProgressIfDue()
 		return n, err
 	})
-	claimed, err := unpack(counted, dir, s.disk, free.Bytes-diskReserveBytes)
+	claimed, err := unpack(counted, dir, store.disk, free.Bytes-diskReserveBytes)
 	if err != nil {
 		return err
 	}
 
-	applied, err := s.verify(ctx, dir, func(stage string, done, total int64) {
+	applied, err := store.verify(ctx, dir, func(stage string, done, total int64) {
 		r.verifyProgress.Store(new(fmt.Sprintf("%s, %d of %d", stage, done, total)))
 		r.logProgressIfDue()
 	})

@@ -26,32 +26,32 @@ import (
 // openSnapshots prepares a snapshot store at startup. If a crash has interrupted the swap of the state for a received
 // snapshot, it completes that. It then removes temporary files, and reads the pointer, the metadata of the latest
 // snapshot.
-func openSnapshots(s *snapshotStore) error {
-	s.incoming = make(map[string]*snapshotReceiver)
-	if err := os.MkdirAll(s.dir, dirMode); err != nil {
+func openSnapshots(store *snapshotStore) error {
+	store.incoming = make(map[string]*snapshotReceiver)
+	if err := os.MkdirAll(store.dir, dirMode); err != nil {
 		return fmt.Errorf("create the snapshot directory: %w", err)
 	}
 
-	id, err := os.ReadFile(s.path(swapName))
+	id, err := os.ReadFile(store.path(swapName))
 	switch {
 	case err == nil:
-		s.logger.Info("completing the installation of a received snapshot", "id", string(id))
-		if err := s.finishSwap(string(id)); err != nil {
+		store.logger.Info("completing the installation of a received snapshot", "id", string(id))
+		if err := store.finishSwap(string(id)); err != nil {
 			return fmt.Errorf("install snapshot %s: %w", id, err)
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("read the marker file of an interrupted swap: %w", err)
 	}
 
-	if err := s.removeLeftovers(); err != nil {
+	if err := store.removeLeftovers(); err != nil {
 		return err
 	}
 
-	current, err := readPointer(s.path(pointerName))
-	s.mu.Lock() // Status may already be called
-	defer s.mu.Unlock()
+	current, err := readPointer(store.path(pointerName))
+	store.mu.Lock() // Status may already be called
+	defer store.mu.Unlock()
 
-	s.current = current
+	store.current = current
 	return err
 }
 

@@ -190,9 +190,9 @@ type peerConn struct {
 
 // Read implements net.Conn. On an inbound stream, it fails if a snapshot stalls, or if other requests exceed
 // rpcBytesMax without a response.
-func (c *peerConn) Read(b []byte) (int, error) {
+func (c *peerConn) Read(buf []byte) (int, error) {
 	if !c.isInbound {
-		return c.Conn.Read(b)
+		return c.Conn.Read(buf)
 	}
 
 	if c.layer.snapshotsReceiving.Load() > 0 {
@@ -215,7 +215,7 @@ func (c *peerConn) Read(b []byte) (int, error) {
 		}
 	}
 
-	n, err := c.Conn.Read(b)
+	n, err := c.Conn.Read(buf)
 	c.bytesSinceResponse.Add(int64(n))
 	return n, err
 }
