@@ -33,7 +33,7 @@ func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *in
 	if err == nil && found && index == pos.nextEntry {
 		// data stays empty if the follower has this document already.
 		var data []byte
-		if !bytes.Equal(digest[:], pos.heldDigest) {
+		if !bytes.Equal(digest[:], pos.followerDocument) {
 			if data, err = v.Documents().Text(digest); err != nil {
 				return false, err
 			}

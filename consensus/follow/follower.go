@@ -84,9 +84,9 @@ type Config struct {
 	checkpoints *checkpointTracker                                   // set by a mirror that follows its region
 	openStream  func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor    time.Duration                                        // changed by tests
-	// lock returns the tree head that this node's region is locked on for this ledger. It is nil unless the replica is
-	// a mirror.
-	lock func() (checkpoint.TreeHead, error)
+	// attestationLock returns the tree head that this node's region is locked on for this ledger. It is nil unless the
+	// replica is a mirror.
+	attestationLock func() (checkpoint.TreeHead, error)
 	// retainedHead returns the prefix of the replica's ledger that a snapshot must not contradict.
 	retainedHead func(*fsm.View) (checkpoint.TreeHead, error)
 	// prepareLightClient gives the light client of state sync the documents and vouchers that the node knows from
@@ -143,14 +143,14 @@ type Follower struct {
 	certifiedSize       int64            // of the last certificate from the current stream
 
 	// State sync.
-	survey             pruneSurvey
+	pruneSurvey        pruneSurvey
 	snapshotPeers      []peer.ID       // the peers that claimed in the last survey to have pruned
 	unconfirmedPruning progressMark    // since when only one peer has claimed that
-	snapshotFrom       peer.ID         // sent the snapshot that state sync imports, if known
+	snapshotSender     peer.ID         // sent the snapshot that state sync imports, if known
 	edgeAttempts       map[peer.ID]int // see [syncAttempt.fetchEdge]
 	snapshotFailed     bool            // a snapshot was invalid, so prefer entries even if they will be pruned
 	snapshotTrustErr   error           // why the light client last rejected a snapshot
-	retiredSince       time.Time       // when the first snapshot with a retired certificate was rejected
+	retiredRejectedAt  time.Time       // when the first snapshot with a retired certificate was rejected
 
 	expectedSize atomic.Int64                // see [Follower.Expect]
 	reader       atomic.Pointer[frameReader] // of the current or the last stream; nil before the first
@@ -175,10 +175,10 @@ type replicaPosition struct {
 func New(cfg Config) (*Follower, error) {
 	cfg = cfg.withDefaults()
 	f := &Follower{
-		cfg:      cfg,
-		history:  newPeerHistory(cfg.avoidFor),
-		suspects: map[peer.ID]struct{}{},
-		survey:   pruneSurvey{},
+		cfg:         cfg,
+		history:     newPeerHistory(cfg.avoidFor),
+		suspects:    map[peer.ID]struct{}{},
+		pruneSurvey: pruneSurvey{},
 	}
 	f.edgeAttempts = map[peer.ID]int{}
 	f.history.markSuspects(cfg.Suspects, time.Now())
@@ -269,7 +269,7 @@ func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
 
 	candidates := f.candidates()
 	if len(candidates) == 0 {
-		clear(f.survey) // the peers that it has yet to query are no longer listed
+		clear(f.pruneSurvey) // the peers that it has yet to query are no longer listed
 	}
 	return f.history.firstAvailable(candidates, time.Now())
 }

@@ -293,7 +293,7 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 		Replica:            limitedReplica{replica, m.region, m.parent.limiter},
 		Foreign:            true,
 		Sync:               m.sync,
-		lock:               m.attestationLock,
+		attestationLock:    m.attestationLock,
 		retainedHead:       m.retainedHead,
 		prepareLightClient: m.prepareLightClient,
 		awaitOwnRegion:     m.awaitOwnRegion,

@@ -32,8 +32,8 @@ type stateVerifier struct {
 	mirror  *Mirror
 	replica *storedMirror
 
-	failures   int          // consecutive
-	unverified progressMark // since when vouchers have been missing for the state at this size
+	failures    int          // consecutive
+	voucherWait progressMark // since when vouchers have been missing for the state at this size
 }
 
 // newVerifier returns a verifier for replica. It returns nil if the replica was replayed from entry 0, and so needs
@@ -75,7 +75,7 @@ func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	err := catchPanic(func() error { return v.verify(ctx) })
 	if err == nil {
 		v.failures = 0
-		v.unverified = progressMark{}
+		v.voucherWait = progressMark{}
 		return verifyInterval
 	}
 
@@ -168,10 +168,10 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 // restarts whenever the error names a different size.
 func (v *stateVerifier) reportUnvouched(unvouched *certificate.UnvouchedError) {
 	size := unvouched.State.Head.Size
-	if v.unverified.size != size {
-		v.unverified = progressMark{since: time.Now(), size: size}
+	if v.voucherWait.size != size {
+		v.voucherWait = progressMark{since: time.Now(), size: size}
 	}
-	if time.Since(v.unverified.since) < voucherGrace {
+	if time.Since(v.voucherWait.since) < voucherGrace {
 		return
 	}
 

@@ -15,17 +15,17 @@ type streamPosition struct {
 	nextSeal  int64 // number of the next seal
 	remaining int64 // how many entries may still be sent
 
-	documentOffset int64  // bytes sent of the document that the next entry needs
-	heldDigest     []byte // digest of the document that the follower has
-	sealsFrom      int64  // minimum size of the first seal
-	started        bool   // the first frame was built, and nextSeal is set
-	sparse         sparsePosition
+	documentOffset   int64  // bytes sent of the document that the next entry needs
+	followerDocument []byte // digest of the document that the follower has
+	sealSizeMin      int64  // minimum size of the first seal
+	started          bool   // the first frame was built, and nextSeal is set
+	sparse           sparsePosition
 }
 
 // start initializes the position for the first frame of a stream. It finds the first seal to send, and returns the root
 // of the entries that the follower has already.
 func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
-	if pos.nextSeal, err = v.SealCovering(pos.sealsFrom); err != nil {
+	if pos.nextSeal, err = v.SealCovering(pos.sealSizeMin); err != nil {
 		return nil, err
 	}
 	pos.started = true
@@ -60,8 +60,9 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 // hasSameNextFrame reports whether streams at both positions send the same frame next, and so can share it.
 func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 	sameEntry := pos.nextEntry == other.nextEntry && pos.started == other.started
-	sameSeal := pos.nextSeal == other.nextSeal && pos.sealsFrom == other.sealsFrom && pos.sparse == other.sparse
-	sameDocument := pos.documentOffset == other.documentOffset && bytes.Equal(pos.heldDigest, other.heldDigest)
+	sameSeal := pos.nextSeal == other.nextSeal && pos.sealSizeMin == other.sealSizeMin && pos.sparse == other.sparse
+	sameDocument := pos.documentOffset == other.documentOffset &&
+		bytes.Equal(pos.followerDocument, other.followerDocument)
 
 	// A stream that is close to its entry limit may need a shorter frame.
 	roomForFullFrame := min(pos.remaining, other.remaining) >= FrameEntriesMax
@@ -71,7 +72,7 @@ func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 // isAtEnd reports whether the stream has sent all entries and seals that the server had when it built f, and owes no
 // certificate.
 func (pos *streamPosition) isAtEnd(f *frame) bool {
-	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.pending
+	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.owesCertificate
 }
 
 // buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a pending
@@ -163,8 +164,8 @@ func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 
 	// Choose only once until the seal is sent. Otherwise, the target would keep moving, and a lagging follower would
 	// never reach a seal.
-	if pos.sparse.enabled && !pos.sparse.chosen {
-		pos.sparse.chosen = true
+	if pos.sparse.enabled && !pos.sparse.sealChosen {
+		pos.sparse.sealChosen = true
 		if s, err = skipSuperseded(v, s); err != nil {
 			return nil, err
 		}

@@ -48,7 +48,7 @@ func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 // that the current survey has already tried.
 func (f *Follower) candidates() []peer.ID {
 	return slices.DeleteFunc(f.cfg.checkpoints.sortPeers(f.peers()), func(p peer.ID) bool {
-		_, asked := f.survey[p]
+		_, asked := f.pruneSurvey[p]
 		return asked || f.history.isAvoided(p)
 	})
 }
@@ -57,28 +57,28 @@ func (f *Follower) candidates() []peer.ID {
 // requires a peer that claims to have pruned, and a finished survey. A replica that has entries also needs confirmation
 // of the claim. Finishing the survey clears it and sets f.snapshotPeers.
 func (f *Follower) needsSync(p peer.ID, cause error) bool {
-	f.survey[p] = 0
+	f.pruneSurvey[p] = 0
 	if prunedErr, ok := errors.AsType[*prunedError](cause); ok {
-		f.survey[p] = prunedErr.first
+		f.pruneSurvey[p] = prunedErr.first
 	}
 
-	pruned := f.survey.prunedPeers(f.pos.size)
+	pruned := f.pruneSurvey.prunedPeers(f.pos.size)
 	if len(pruned) == 0 {
 		// No survey is under way. A single pass still remembers the failed peers: it never retries one, so a later
 		// survey must not wait for them.
 		if !f.cfg.singlePass {
-			clear(f.survey)
+			clear(f.pruneSurvey)
 		}
 		return false
 	}
 
 	// Another peer may still have the entries. Try it first, unless the replica wants a snapshot anyway.
-	othersToAsk := len(f.survey) < surveyMax && len(f.candidates()) > 0
+	othersToAsk := len(f.pruneSurvey) < surveyMax && len(f.candidates()) > 0
 	if othersToAsk && !f.prefersSnapshot() {
 		return false
 	}
 
-	clear(f.survey)
+	clear(f.pruneSurvey)
 	f.snapshotPeers = pruned
 	if f.cfg.Sync == nil {
 		return false
@@ -127,7 +127,7 @@ func (f *Follower) prefersSnapshot() bool {
 // abandonObsoleteSync removes the files of an unfinished state sync, unless a peer in the current survey has pruned
 // entries that the replica still lacks.
 func (f *Follower) abandonObsoleteSync() {
-	if len(f.survey.prunedPeers(f.pos.size)) > 0 {
+	if len(f.pruneSurvey.prunedPeers(f.pos.size)) > 0 {
 		return
 	}
 	if err := f.cfg.Sync.Abandon(); err != nil {

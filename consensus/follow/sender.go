@@ -26,7 +26,7 @@ type sender struct {
 	task               periodic.Task
 	lastSendNanos      atomic.Int64  // when the last run that sent data began, in Unix nanoseconds
 	sentSize           atomic.Int64  // number of entries that the follower has
-	certificatePending atomic.Bool   // copy of pos.sparse.pending for [Feed.NotifyCertificate]
+	certificatePending atomic.Bool   // copy of pos.sparse.owesCertificate for [Feed.NotifyCertificate]
 	immediateLimiter   *rate.Limiter // limits undelayed runs for seals and certificates; may be nil
 
 	// Owned by the task's function.
@@ -48,10 +48,10 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 		ended:       make(chan struct{}),
 		heartbeatAt: time.Now(),
 		pos: streamPosition{
-			nextEntry:  req.From,
-			remaining:  merkle.SizeMax,
-			sealsFrom:  req.SealsFrom,
-			heldDigest: req.DocumentDigest,
+			nextEntry:        req.From,
+			remaining:        merkle.SizeMax,
+			sealSizeMin:      req.SealsFrom,
+			followerDocument: req.DocumentDigest,
 		},
 	}
 
@@ -103,7 +103,7 @@ func (s *sender) sendPending() time.Duration {
 	began := time.Now()
 	for {
 		// Set the flag before reading the ledger, so that a certificate that arrives after the read wakes this sender.
-		s.certificatePending.Store(s.pos.sparse.pending)
+		s.certificatePending.Store(s.pos.sparse.owesCertificate)
 		f, err := s.nextFrame()
 		if err != nil {
 			err = s.srv.sendIfRefusal(s.stream, f, err)
@@ -161,7 +161,7 @@ func (s *sender) nextFrame() (*frame, error) {
 	changed := s.src.Feed.Changed()
 	cached, mustBuild := s.srv.cache.lookupOrReserve(changed, &s.pos)
 	if mustBuild {
-		f, err := prepareFrame(&s.src, &cached.to)
+		f, err := prepareFrame(&s.src, &cached.posAfter)
 		if err == nil {
 			cached.frame = f
 		}
@@ -176,8 +176,8 @@ func (s *sender) nextFrame() (*frame, error) {
 	}
 
 	// Take over the shared position, but keep this stream's own count of entries that may still be sent.
-	remaining := s.pos.remaining - (cached.to.nextEntry - s.pos.nextEntry)
-	s.pos = cached.to
+	remaining := s.pos.remaining - (cached.posAfter.nextEntry - s.pos.nextEntry)
+	s.pos = cached.posAfter
 	s.pos.remaining = remaining
 	return cached.frame, nil
 }
@@ -185,13 +185,13 @@ func (s *sender) nextFrame() (*frame, error) {
 // cachedFrame is the next frame at a position. It is valid until the feed changes. The first sender that needs it
 // builds it, and the others wait for done.
 type cachedFrame struct {
-	changed   <-chan struct{} // the feed's channel when the frame was reserved
-	createdAt time.Time
-	from      streamPosition
+	feedChanged <-chan struct{} // the feed's channel when the frame was reserved
+	createdAt   time.Time
+	posBefore   streamPosition
 
-	done  chan struct{} // closed when the fields below are set
-	to    streamPosition
-	frame *frame // read-only; nil after an error
+	done     chan struct{} // closed when the fields below are set
+	posAfter streamPosition
+	frame    *frame // read-only; nil after an error
 }
 
 // sendCache holds the most recently built frames. All followers that are caught up need the same ones, so the ledger is
@@ -212,13 +212,19 @@ func (c *sendCache) lookupOrReserve(
 
 	for _, cached := range c.recent {
 		// A frame expires even if the feed has not changed, because it contains the age of the ledger.
-		if cached != nil && cached.changed == changed && time.Since(cached.createdAt) < frameInterval &&
-			cached.from.hasSameNextFrame(pos) {
+		if cached != nil && cached.feedChanged == changed && time.Since(cached.createdAt) < frameInterval &&
+			cached.posBefore.hasSameNextFrame(pos) {
 			return cached, false
 		}
 	}
 
-	cached = &cachedFrame{changed: changed, createdAt: time.Now(), from: *pos, done: make(chan struct{}), to: *pos}
+	cached = &cachedFrame{
+		feedChanged: changed,
+		createdAt:   time.Now(),
+		posBefore:   *pos,
+		done:        make(chan struct{}),
+		posAfter:    *pos,
+	}
 	c.recent[c.count%len(c.recent)] = cached
 	c.count++
 	return cached, true

@@ -25,12 +25,12 @@ const (
 
 // sparsePosition is the part of a [streamPosition] that only a sparse stream uses.
 type sparsePosition struct {
-	enabled  bool
-	chosen   bool  // the next seal is chosen, and its entries are being sent
-	lastSeal int64 // number of the last seal that was sent
+	enabled    bool
+	sealChosen bool  // the next seal is chosen, and its entries are being sent
+	lastSeal   int64 // number of the last seal that was sent
 
-	pending     bool  // the follower lacks the certificate of a seal that was sent
-	pendingFrom int64 // the first such seal
+	owesCertificate bool  // the follower lacks the certificate of a seal that was sent
+	owedFromSeal    int64 // the first such seal
 }
 
 // skipSuperseded starts at s, and skips each seal whose successor follows within supersedeMillis. It returns the seal
@@ -62,9 +62,9 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 		return nil
 	}
 
-	pos.sparse.chosen = false
+	pos.sparse.sealChosen = false
 	pos.sparse.lastSeal = s.Number
-	if pos.sparse.pending {
+	if pos.sparse.owesCertificate {
 		return nil
 	}
 
@@ -77,8 +77,8 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	}
 
 	if s.TimeMillis-previous.TimeMillis < ungossipedMillis {
-		pos.sparse.pending = true
-		pos.sparse.pendingFrom = s.Number
+		pos.sparse.owesCertificate = true
+		pos.sparse.owedFromSeal = s.Number
 	}
 	return nil
 }
@@ -87,11 +87,11 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 // returns nil if none is owed, or if it cannot be sent yet.
 func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	// Nothing may come between a document and its entry.
-	if !pos.sparse.pending || pos.documentOffset > 0 {
+	if !pos.sparse.owesCertificate || pos.documentOffset > 0 {
 		return nil, nil
 	}
 
-	list, err := v.CertificatesFrom(pos.sparse.pendingFrom, 1)
+	list, err := v.CertificatesFrom(pos.sparse.owedFromSeal, 1)
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
@@ -104,8 +104,8 @@ func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	}
 
 	// Further seals may have been sent while this certificate was missing. The last of them is pending next.
-	pos.sparse.pending = certified.Number < pos.sparse.lastSeal
-	pos.sparse.pendingFrom = pos.sparse.lastSeal
+	pos.sparse.owesCertificate = certified.Number < pos.sparse.lastSeal
+	pos.sparse.owedFromSeal = pos.sparse.lastSeal
 	return list[0].Note, nil
 }
 

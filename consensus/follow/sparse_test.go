@@ -128,7 +128,7 @@ func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
 	}
 	growBy(1000)
 
-	pos := streamPosition{remaining: merkle.SizeMax, sealsFrom: 1, sparse: sparsePosition{enabled: true}}
+	pos := streamPosition{remaining: merkle.SizeMax, sealSizeMin: 1, sparse: sparsePosition{enabled: true}}
 	for range 15 {
 		f, err := fsm.Query(o.machine, func(v *fsm.View) (*frame, error) { return buildNextFrame(v, 0, &pos) })
 		check.NoError(t, err)

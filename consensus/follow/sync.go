@@ -80,7 +80,7 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 		return ctx.Err()
 	case errors.Is(err, errOutdated), errors.Is(err, snapshot.ErrInvalid), errors.Is(err, ErrMirrorUnusable):
 		// Start over, and prefer the snapshot of another peer.
-		f.cfg.checkpoints.demotePeer(f.snapshotFrom)
+		f.cfg.checkpoints.demotePeer(f.snapshotSender)
 		f.snapshotFailed = !errors.Is(err, errOutdated)
 
 		// Flatten the error. If it wrapped ErrMirrorUnusable, the replica's own store would be discarded, although only
@@ -110,7 +110,7 @@ func (f *Follower) syncPeers() []peer.ID {
 // run builds the new store, and checks that it may replace the replica. It returns [ErrSynced] on success, and never
 // nil.
 func (a *syncAttempt) run(ctx context.Context) (err error) {
-	a.isClean = false
+	a.isWorkDirRemoved = false
 	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}

@@ -27,8 +27,8 @@ type syncBounds struct {
 // prefix of the replica that must be kept.
 func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	b.region = f.cfg.Region
-	if f.cfg.lock != nil {
-		if b.lock, err = f.cfg.lock(); err != nil {
+	if f.cfg.attestationLock != nil {
+		if b.lock, err = f.cfg.attestationLock(); err != nil {
 			return b, err
 		}
 	}

@@ -35,8 +35,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 
 	// The import has started, or has failed for a local reason.
 	if !isUnsuitable && !errors.Is(err, snapshot.ErrInvalid) {
-		a.follower.snapshotFrom = p
-		a.follower.retiredSince = time.Time{}
+		a.follower.snapshotSender = p
+		a.follower.retiredRejectedAt = time.Time{}
 		a.follower.history.retractClaim(p, snapshotClaim())
 		return err
 	}

@@ -39,7 +39,7 @@ type StateSync struct {
 	KeepAll bool
 	Logger  *slog.Logger
 
-	isClean bool // workDir is known not to exist
+	isWorkDirRemoved bool // workDir is known not to exist
 }
 
 // syncDirOf returns the directory in which state sync builds the replacement for the store in storeDir.
@@ -72,7 +72,7 @@ func (s *StateSync) finishSwap() error {
 
 // Abandon removes what an unfinished state sync has fetched. It does nothing if s is nil.
 func (s *StateSync) Abandon() error {
-	if s == nil || s.isClean {
+	if s == nil || s.isWorkDirRemoved {
 		return nil
 	}
 
@@ -83,7 +83,7 @@ func (s *StateSync) Abandon() error {
 	}
 
 	err := os.RemoveAll(s.workDir())
-	s.isClean = err == nil
+	s.isWorkDirRemoved = err == nil
 	return err
 }
 

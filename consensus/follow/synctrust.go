@@ -110,10 +110,10 @@ func (f *Follower) isInVoucherGrace(rejection error) bool {
 		return false
 	}
 
-	if f.retiredSince.IsZero() {
-		f.retiredSince = time.Now()
+	if f.retiredRejectedAt.IsZero() {
+		f.retiredRejectedAt = time.Now()
 	}
-	return time.Since(f.retiredSince) < voucherGrace
+	return time.Since(f.retiredRejectedAt) < voucherGrace
 }
 
 // snapshotClaim returns the claim that is recorded for a peer whose snapshot the light client rejects.
