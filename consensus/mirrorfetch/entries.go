@@ -18,7 +18,7 @@ import (
 // fetchEntries fetches, verifies and replays the entries up to the certificate that a server offers, and then records
 // that certificate. It returns nil early when the server's turn is over.
 func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
-	target := &from.served
+	target := &from.servedCheckpoint
 	for began := time.Now(); f.machine.Size() < target.Size; {
 		if time.Since(began) >= turnDuration {
 			return nil

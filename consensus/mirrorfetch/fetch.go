@@ -122,8 +122,8 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 
 	began := time.Now()
 	for {
-		mayWait := time.Since(began) < cfg.Wait
-		advanced, err := f.runRound(ctx, mayWait)
+		mayRetry := time.Since(began) < cfg.Wait
+		advanced, err := f.runRound(ctx, mayRetry)
 		if err := cmp.Or(context.Cause(ctx), err); err != nil {
 			return f.currentResult(), err
 		}
@@ -132,7 +132,7 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 		}
 
 		result := f.currentResult()
-		if !mayWait || result.isFinal(time.Since(began)) {
+		if !mayRetry || result.isFinal(time.Since(began)) {
 			return result, nil
 		}
 		if err := periodic.Sleep(ctx, pollInterval); err != nil {
@@ -161,9 +161,9 @@ func (r *Result) isFinal(waited time.Duration) bool {
 func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Busy || r.State == Failed }
 
 // runRound queries all servers, and gives each useful one a turn to send entries. If none sends any, it tries a
-// snapshot. It reports whether the ledger has grown. mayWait is true until [Config.Wait] has passed.
-func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, err error) {
-	if err := f.surveyServers(ctx, mayWait); err != nil {
+// snapshot. It reports whether the ledger has grown. mayRetry is true until [Config.Wait] has passed.
+func (f *fetcher) runRound(ctx context.Context, mayRetry bool) (advanced bool, err error) {
+	if err := f.surveyServers(ctx, mayRetry); err != nil {
 		return false, err
 	}
 	f.cfg.OnRound(f.currentResult())
@@ -172,10 +172,12 @@ func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, er
 	}
 
 	// Try the longest certificate first.
-	slices.SortStableFunc(f.servers, func(a, b *remoteServer) int { return cmp.Compare(b.served.Size, a.served.Size) })
+	slices.SortStableFunc(f.servers, func(a, b *remoteServer) int {
+		return cmp.Compare(b.servedCheckpoint.Size, a.servedCheckpoint.Size)
+	})
 
 	initialSize := f.machine.Size()
-	for from := range usefulServers(f.servers, mayWait, func(s *remoteServer) bool {
+	for from := range usefulServers(f.servers, mayRetry, func(s *remoteServer) bool {
 		return f.canRead(s) && f.hasNextEntry(s)
 	}) {
 		if err := recordTransferResult(from, f.fetchEntries(ctx, from)); err != nil {
@@ -189,15 +191,15 @@ func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, er
 	// A snapshot leaves a gap in the ledger, and a server cannot prove that it has pruned. So while another server has
 	// the entries and may still get an approval, wait for that.
 	offersEntries := func(s *remoteServer) bool { return f.hasNextEntry(s) && s.offer.Approval == approvalNone }
-	if mayWait && slices.ContainsFunc(f.servers, offersEntries) {
+	if mayRetry && slices.ContainsFunc(f.servers, offersEntries) {
 		return false, nil
 	}
-	return f.importSnapshot(ctx, mayWait)
+	return f.importSnapshot(ctx, mayRetry)
 }
 
-// usefulServers yields the servers for which isUseful is true at the time of their turn. If mayWait is true, further
+// usefulServers yields the servers for which isUseful is true at the time of their turn. If mayRetry is true, further
 // rounds follow, and it yields only one server of each region, so that a region gains no time by listing many voters.
-func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteServer) bool) iter.Seq[*remoteServer] {
+func usefulServers(servers []*remoteServer, mayRetry bool, isUseful func(*remoteServer) bool) iter.Seq[*remoteServer] {
 	return func(yield func(*remoteServer) bool) {
 		hadTurn := map[string]bool{}
 		for _, s := range servers {
@@ -205,7 +207,7 @@ func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteS
 				continue
 			}
 
-			hadTurn[s.region] = mayWait
+			hadTurn[s.region] = mayRetry
 			if !yield(s) {
 				return
 			}
@@ -214,7 +216,9 @@ func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteS
 }
 
 // hasLongerCertificate reports whether s serves a verified certificate beyond the end of the ledger.
-func (f *fetcher) hasLongerCertificate(s *remoteServer) bool { return s.served.Size > f.machine.Size() }
+func (f *fetcher) hasLongerCertificate(s *remoteServer) bool {
+	return s.servedCheckpoint.Size > f.machine.Size()
+}
 
 // hasNextEntry reports whether s serves a longer certificate, and claims not to have pruned the ledger's next entry.
 func (f *fetcher) hasNextEntry(s *remoteServer) bool {

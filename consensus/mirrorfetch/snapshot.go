@@ -32,16 +32,16 @@ var errSnapshotTimeout = errors.New("timed out waiting for the peer's snapshot")
 
 // importSnapshot tries the approving servers that have pruned the next entry, and replaces the machine with the first
 // valid snapshot. It reports whether it has done so. If a snapshot contradicts the ledger, it records a fork instead.
-func (f *fetcher) importSnapshot(ctx context.Context, mayWait bool) (advanced bool, err error) {
+func (f *fetcher) importSnapshot(ctx context.Context, mayRetry bool) (advanced bool, err error) {
 	if f.cfg.Replace == nil {
 		return false, nil
 	}
 
-	for from := range usefulServers(f.servers, mayWait, func(s *remoteServer) bool {
+	for from := range usefulServers(f.servers, mayRetry, func(s *remoteServer) bool {
 		return f.canRead(s) && !f.hasNextEntry(s)
 	}) {
 		limit := snapshotTimeoutMin << from.snapshotTimeouts
-		if !mayWait {
+		if !mayRetry {
 			limit = max(limit, snapshotTimeoutFinal)
 		}
 
@@ -130,7 +130,7 @@ func (f *fetcher) importIntoStore(
 	// A server may prune only up to the certified horizon. If that is not beyond the ledger, the snapshot does not
 	// justify the gap.
 	want, _ := importer.Next()
-	if want.First <= head.Size || want.Size > from.served.Size {
+	if want.First <= head.Size || want.Size > from.servedCheckpoint.Size {
 		return 0, fmt.Errorf("peer offered a snapshot of entries %d to %d, "+
 			"which does not match its certificate and this ledger", want.First, want.Size)
 	}

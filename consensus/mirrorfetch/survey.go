@@ -40,11 +40,11 @@ type remoteServer struct {
 	hintsUsed bool     // see [fetcher.addHintedServers]
 
 	// The result of the latest survey.
-	offer          offer
-	unreachableErr error                 // why there is no offer
-	offerErr       error                 // why the request was rejected, or the offer is invalid
-	served         checkpoint.Checkpoint // verified; zero if there is none
-	attestedSize   int64                 // size of its longest verified certificate
+	offer            offer
+	unreachableErr   error                 // why there is no offer
+	offerErr         error                 // why the request was rejected, or the offer is invalid
+	servedCheckpoint checkpoint.Checkpoint // verified; zero if there is none
+	attestedSize     int64                 // size of its longest verified certificate
 
 	// The result of transfers.
 	transferErr      error // of the latest one
@@ -158,7 +158,7 @@ func (f *fetcher) ledgerHead() (checkpoint.TreeHead, error) {
 
 // surveyServers requests an offer from each server, including those that it discovers on the way. It then verifies
 // their certificates under the latest federation document that any of them can prove.
-func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
+func (f *fetcher) surveyServers(ctx context.Context, mayRetry bool) error {
 	head, err := f.ledgerHead()
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
 		for _, s := range unqueried {
 			f.addHintedServers(s)
 		}
-		for s := range usefulServers(unqueried, mayWait, f.hasLaterDocument) {
+		for s := range usefulServers(unqueried, mayRetry, f.hasLaterDocument) {
 			f.followDocuments(ctx, s)
 		}
 		f.addListedServers()
@@ -277,7 +277,7 @@ func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte
 // updates the server's record and the fetcher's result. It returns only local errors: an invalid certificate is stored
 // in from.offerErr.
 func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head checkpoint.TreeHead) error {
-	from.served = checkpoint.Checkpoint{}
+	from.servedCheckpoint = checkpoint.Checkpoint{}
 	from.attestedSize = 0
 
 	for i, note := range [][]byte{from.offer.Served, from.offer.Latest} {
@@ -294,7 +294,7 @@ func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head chec
 		from.attestedSize = max(from.attestedSize, point.Size)
 		f.result.Attested = max(f.result.Attested, point.Size)
 		if isServed := i == 0; isServed {
-			from.served = point
+			from.servedCheckpoint = point
 		}
 		if err := f.compareCertificate(&point, note); err != nil {
 			return err
@@ -304,7 +304,8 @@ func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head chec
 	// The server's root at this ledger's size may differ from the local one. That is a fork only if a consistency proof
 	// ties it to the certificate. Otherwise, the server may have made it up.
 	certified := checkpoint.TreeHead{Size: head.Size, Root: from.offer.Root}
-	isProven := from.served.Size > head.Size && checkpoint.HeadOf(&from.served).Extends(certified, from.offer.Proof)
+	isProven := from.servedCheckpoint.Size > head.Size &&
+		checkpoint.HeadOf(&from.servedCheckpoint).Extends(certified, from.offer.Proof)
 	if isProven && certified != head {
 		f.result.Forked = true
 	}
