@@ -44,30 +44,30 @@ type Driver struct {
 	CosignKey  func() (pci.Signer, error)
 	Log        *slog.Logger
 
-	round      int64     // latest round of this region
-	roundSince time.Time // when this node first saw that round
-	lastStep   string    // stepName of the step that this node committed last
-	endedBy    atomic.Int64
-	replacedBy atomic.Int64
-	pending    atomic.Int64
+	round             int64     // latest round of this region
+	roundSince        time.Time // when this node first saw that round
+	lastStep          string    // stepName of the step that this node committed last
+	endedByVersion    atomic.Int64
+	replacedByVersion atomic.Int64
+	pendingOrigins    atomic.Int64
 }
 
 // EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
-func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
+func (d *Driver) EndedBy() int64 { return d.endedByVersion.Load() }
 
 // ReplacedBy returns the same as [Driver.EndedBy] if that document begins a new generation of this region and its
 // decision is verified, and otherwise 0. Any goroutine may call it.
-func (d *Driver) ReplacedBy() int64 { return d.replacedBy.Load() }
+func (d *Driver) ReplacedBy() int64 { return d.replacedByVersion.Load() }
 
 // Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
 // 0 unless this node was the leader at the last poll. Any goroutine may call it.
-func (d *Driver) Pending() int64 { return d.pending.Load() }
+func (d *Driver) Pending() int64 { return d.pendingOrigins.Load() }
 
 // Poll takes the region's next step, if there is one and this node is the leader. It returns the delay until the next
 // call. Calls must not overlap.
 func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
-		d.pending.Store(0)
+		d.pendingOrigins.Store(0)
 		return IdleInterval
 	}
 
@@ -165,10 +165,10 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 	// Being replaced stops this region, so verify the decision instead of trusting a mirror.
 	_, listed := next.Region(f.Region)
 	if listed && next.Digest() == s.Digest && f.Document.CheckDecision(s.Decision()) == nil {
-		d.replacedBy.Store(next.Version)
+		d.replacedByVersion.Store(next.Version)
 	}
 
-	if d.endedBy.Swap(next.Version) == 0 {
+	if d.endedByVersion.Swap(next.Version) == 0 {
 		d.Log.Warn("this region is no longer part of the federation: the other regions adopted a federation "+
 			"document without its keys and no longer attest its proofs",
 			"version", next.Version)

@@ -27,9 +27,9 @@ import (
 
 // handoverProgress is how far a region has got with the handover to the active document.
 type handoverProgress struct {
-	needsKeys bool     // the region takes no part until a document gives it new keys
-	taken     bool     // it has done step 2 at least once
-	pending   []string // origins whose locks it has not taken over; all other regions until taken is true
+	needsKeys     bool     // the region takes no part until a document gives it new keys
+	hasTakenLocks bool     // it has done step 2 at least once
+	pending       []string // origins whose locks it has not taken over; all other regions until taken is true
 }
 
 // readProgress reads from this region's state how far it has got with the handover to doc.
@@ -37,11 +37,11 @@ func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
 		p.needsKeys, err1 = v.Documents().NeedsKeys()
-		p.taken, err2 = v.Attestation().LocksTaken()
+		p.hasTakenLocks, err2 = v.Attestation().LocksTaken()
 		p.pending, err3 = v.Attestation().PendingOrigins()
 		return errors.Join(err1, err2, err3)
 	})
-	if !p.taken {
+	if !p.hasTakenLocks {
 		p.pending = slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return name == l.Region })
 	}
 	return p, err
@@ -55,7 +55,7 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 		return false, err
 	}
 
-	d.pending.Store(int64(len(progress.pending)))
+	d.pendingOrigins.Store(int64(len(progress.pending)))
 	if progress.needsKeys {
 		return false, nil
 	}
@@ -64,7 +64,7 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 	}
 
 	// Pending origins do not prevent voting. Otherwise, an origin that forked could block its own removal.
-	return progress.taken, err
+	return progress.hasTakenLocks, err
 }
 
 // takeLocks takes one step of the handover to doc. It proposes the region's report if that is missing. Otherwise, it
@@ -104,13 +104,13 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	if err := ledgers.readReports(h); err != nil {
 		return err
 	}
-	h.earlier = ledgers.documentsBefore(before)
+	h.olderDocuments = ledgers.documentsBefore(before)
 
 	moves, stillPending, err := ledgers.selectLocks(h, progress.pending)
 	if err != nil {
 		return err
 	}
-	if progress.taken && len(stillPending) == len(progress.pending) {
+	if progress.hasTakenLocks && len(stillPending) == len(progress.pending) {
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
@@ -230,11 +230,11 @@ func provesBootstrap(v *fsm.View, version int64) bool {
 
 // handover holds the lock reports that this node knows for the change from the document before to doc.
 type handover struct {
-	before, doc *federation.Document
-	reporters   []string // the regions whose reports count
-	reports     []attestation.LockReport
-	earlier     []*federation.Document // the versions that precede before, latest first
-	isRestart   bool                   // doc was adopted by a restart, so the guarantee begins anew
+	before, doc    *federation.Document
+	reporters      []string // the regions whose reports count
+	reports        []attestation.LockReport
+	olderDocuments []*federation.Document // the versions that precede before, latest first
+	isRestart      bool                   // doc was adopted by a restart, so the guarantee begins anew
 }
 
 // newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
@@ -482,7 +482,7 @@ func (h *handover) largestLock(
 // same handover, because forged reports can reach different regions in each one.
 func (h *handover) canRelyOnEarlierHandover(origin string, reports []*attestation.LockReport) bool {
 	regions := max(len(h.doc.Regions), len(h.before.Regions))
-	for _, base := range h.earlier {
+	for _, base := range h.olderDocuments {
 		regions = max(regions, len(base.Regions))
 
 		finished := 0

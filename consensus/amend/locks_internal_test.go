@@ -127,7 +127,7 @@ func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
 		{"a region that has not stayed", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "d": finished(2)}, false},
 	} {
 		h := newHandover(fourth.Document, fifth.Document)
-		h.earlier = []*federation.Document{third.Document, second.Document, first.Document}
+		h.olderDocuments = []*federation.Document{third.Document, second.Document, first.Document}
 		for region, earlier := range c.earlier {
 			h.addReport(attestation.LockReport{Region: region, Version: h.doc.Version, Earlier: earlier})
 		}
