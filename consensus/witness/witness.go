@@ -61,7 +61,7 @@ type Client struct {
 type witness struct {
 	verifier      *torchwood.CosignatureVerifier
 	url           string
-	origin        string // owned by its goroutine: the log to which knownSize belongs
+	logOrigin     string // owned by its goroutine: the log to which knownSize belongs
 	knownSize     int64  // owned by its goroutine: size of its last cosigned checkpoint, as far as this node knows
 	cosignedBody  string // under mu: body of the checkpoint that signatureLine cosigns
 	signatureLine []byte // under mu: the signature line
@@ -195,8 +195,8 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	}
 
 	req = &request{doc: doc, cert: cert, checkpoint: seal.Checkpoint()}
-	if to.origin != req.checkpoint.Origin { // to a witness, each generation is a different log
-		to.origin = req.checkpoint.Origin
+	if to.logOrigin != req.checkpoint.Origin { // to a witness, each generation is a different log
+		to.logOrigin = req.checkpoint.Origin
 		to.knownSize = 0
 	}
 

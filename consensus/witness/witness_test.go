@@ -307,7 +307,7 @@ func repeatConfig(key string, count int) (list []Config) {
 func TestClient_StartsOverForNewGeneration(t *testing.T) {
 	r, _, w := newWitnessedRegion(t)
 	x := w.witnesses[0]
-	x.origin, x.knownSize = "test/a/2", 1000
+	x.logOrigin, x.knownSize = "test/a/2", 1000
 	seal := certifyNextSeal(t, r)
 	if err := w.requestCosignature(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("the witness has not cosigned the new generation: %v", err)
