@@ -20,8 +20,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// followPeer opens a stream to p and applies its frames until the stream fails or ctx ends. The error says why it ended
-// and is never nil. It is a [*peerFault] if the peer or the connection is to blame.
+// followPeer opens a stream to p and applies the ledger entries in its frames to the replica, until the stream fails or
+// ctx ends. The error says why it ended and is never nil. It is a [*peerFault] if the peer or the connection is to
+// blame.
 func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -76,13 +77,15 @@ func classifyStreamError(err error) *peerFault {
 	}
 }
 
-// newRequest returns the request for all entries and seals after the replica's position.
+// newRequest returns the request for all entries and seals (unsigned checkpoints) that the replica lacks.
 func (f *Follower) newRequest() *requestBody {
 	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, SealsFrom: max(f.pos.size, f.pos.sealedSize+1)}
 	req.PrefersSnapshot = f.prefersSnapshot()
+
+	// A sparse stream omits seals that follow each other closely, and carries certificates.
 	req.Sparse = f.cfg.OnCertificate != nil
 	if digest, ok := f.cfg.Replica.OwnDocumentDigest(); ok {
-		req.DocumentDigest = digest[:]
+		req.DocumentDigest = digest[:] // the server need not send this federation document
 	}
 	if f.cfg.singlePass {
 		req.EntriesMax = merkle.SizeMax // the stream ends when there is no more
@@ -99,7 +102,7 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.ParseEntries, frames: f.cfg.Frames}
 	reader.watchdog = startWatchdog(stream)
 	defer reader.watchdog.stop()
-	f.reader.Store(reader)
+	f.reader.Store(reader) // lets Mirror.checkSilence interrupt the stream
 
 	applyResult := make(chan error, 1) // result of the previous frame
 	applyResult <- nil
@@ -118,7 +121,8 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 			return err
 		}
 		if next.err != nil {
-			// In a single pass, the server closes the stream once it has sent everything.
+			// In a single pass, which only catches up and then ends, the server closes the stream once it has sent
+			// everything.
 			if f.cfg.singlePass && !first && errors.Is(next.err, io.EOF) && f.pos.size == peerSize {
 				return errCaughtUp
 			}
@@ -150,15 +154,15 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 		}
 
 		go func() {
-			periodic.GrowStack()
+			periodic.GrowStack() // once, instead of repeatedly during the apply
 			apply()
 		}()
 	}
 }
 
 // handleFrame applies one frame from p, and does the work that follows each frame. first is true for the first frame of
-// a stream, which must prove by its root that the peer's ledger extends the replica's. In a single pass, handleFrame
-// returns errCaughtUp once the peer has nothing more to send.
+// a stream, which must prove by its root that the peer's ledger extends the replica's. If the follower only catches up
+// once ([Config.singlePass]), handleFrame returns errCaughtUp once the peer has nothing more to send.
 func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receivedFrame, first bool) error {
 	if first {
 		f.logFollowing(p, received.frame)
@@ -173,7 +177,7 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 		return err
 	}
 
-	// The replica has caught up by replaying entries, so an unfinished state sync may no longer be needed.
+	// The replica has caught up by replaying entries, so a partly imported snapshot may no longer be needed.
 	if received.frame.Kind == frameSeal && received.frame.Size == f.pos.size {
 		f.abandonObsoleteSync()
 	}
@@ -207,6 +211,8 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receiv
 		if err != nil && !isEarly {
 			return err
 		}
+
+		// Leave a peer that is too slow to deliver a checkpoint that its region has signed.
 		if err := f.checkSignedCheckpoints(received.frame.Kind == frameDocument); err != nil {
 			return err
 		}
@@ -238,8 +244,8 @@ func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.pos.size, "peer_size", fr.Size)
 }
 
-// applyFrame dispatches a frame by its kind. It reports whether the replica gained an entry or a seal, which is
-// possible even if it also returns an error.
+// applyFrame dispatches a frame by its kind. It reports whether the replica gained an entry or a seal (an unsigned
+// checkpoint), which is possible even if it also returns an error.
 func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error) {
 	fr := received.frame
 	if err := f.checkDocumentSequence(fr); err != nil {
@@ -272,7 +278,8 @@ func outOfOrder(format string, args ...any) error {
 const emptyPeerAgeMax = 2 * time.Second // maximum age of a peer without a ledger
 
 // checkHeartbeat returns a fault if the peer's copy of the ledger is stale and there is another peer to try, or if the
-// heartbeat arrived before all entries that it announces.
+// heartbeat arrived before all entries that it announces. The age in a heartbeat is the time since the peer was last
+// known to be up to date with its region.
 func (f *Follower) checkHeartbeat(fr *frame) error {
 	// A server sends heartbeats only after everything else.
 	if fr.Size != f.pos.size {
@@ -282,8 +289,8 @@ func (f *Follower) checkHeartbeat(fr *frame) error {
 	age := time.Duration(fr.AgeMillis) * time.Millisecond
 	knowsNothing := f.pos.size == 0 || age == ageUnknown
 
-	// A region that is just starting has no ledger or no leader yet. Its other voters know no more, so leaving them all
-	// would only add a backoff.
+	// Another region that is just starting has no ledger or no leader yet. Its other voters know no more, so leaving
+	// them all would only add a backoff.
 	if knowsNothing && f.cfg.Foreign && time.Since(f.firstStreamAt) < emptyPeerAgeMax {
 		return nil
 	}
@@ -305,7 +312,8 @@ func (f *Follower) checkHeartbeat(fr *frame) error {
 	return &peerFault{reason: reasonStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
 }
 
-// faultForRefusal converts a refusal frame into the fault for which the peer is left.
+// faultForRefusal converts a refusal frame, with which the server ends a stream, into the fault for which the peer is
+// left.
 func (f *Follower) faultForRefusal(fr *frame) error {
 	if fr.Code == refusedPruned {
 		return &peerFault{reason: reasonPruned, err: &prunedError{fr.First}}
@@ -313,8 +321,9 @@ func (f *Follower) faultForRefusal(fr *frame) error {
 
 	refusal := &refusalError{fr.Code, fr.Detail}
 	if fr.Code == refusedBeyond {
-		// A forged ledger can be longer than the real one. If the mirror contradicts a signed checkpoint, a peer with
-		// fewer entries may be right, so its refusal counts as a claim of a fork.
+		// The peer has fewer entries than this replica. Usually it lags, but a forged ledger can be longer than the
+		// real one. If the replica contradicts a checkpoint that the region has signed, the peer may be right, so count
+		// it among the peers that claim a fork.
 		if signed := f.contradictedCheckpoint(); signed != nil && fr.Size >= signed.Size {
 			return &peerFault{
 				reason: reasonFork,
@@ -351,9 +360,9 @@ func (f *Follower) applyEntries(received *receivedFrame) (advanced bool, err err
 	return valid > 0, verifyErr
 }
 
-// verifyEntries returns how many leading entries of a frame have a valid format, valid signatures and, in a foreign
-// ledger, valid log times. The frame reader has already checked the first two. If an entry is invalid or too early,
-// invalidErr says why.
+// verifyEntries returns how many leading entries of a frame have a valid format, valid signatures and, in another
+// region's ledger, valid timestamps. The frame reader has already checked the first two. If an entry is invalid or too
+// far ahead of this node's clock, invalidErr says why.
 func (f *Follower) verifyEntries(received *receivedFrame) (valid int, invalidErr error) {
 	valid = received.valid
 	invalidErr = received.invalidErr
@@ -405,12 +414,13 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 }
 
 // rejectEntry classifies err, the error for the entry at index whose encoding is data. It returns [ErrReplica] if the
-// replica's store failed, and otherwise a fault with a claim that identifies the entry.
+// replica's store failed, and otherwise a fault with a claim: a digest of the entry, by which the follower counts the
+// peers that sent the same one.
 func (f *Follower) rejectEntry(index int64, data []byte, err error) error {
 	e, parseErr := entry.Parse(data)
 
 	// A storage error must not count against the peer, or a full disk would look like a divergence. An unparsable entry
-	// and a rejected genesis entry always count against it.
+	// and a rejected genesis entry, the first of a ledger, always count against it.
 	if parseErr == nil && e.Kind != entry.KindGenesis && !isCausedByEntry(err) {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
@@ -436,7 +446,8 @@ func (f *Follower) checkReplicaHealth() error {
 }
 
 // advancePosition updates the position and the metrics after the replica has applied a non-empty batch of entries.
-// Unlike [Follower.readPosition], it opens no view, because entries don't change the seals.
+// Unlike [Follower.readPosition], it does not read the store, because the rest of the position describes the last
+// checkpoint, which entries don't change.
 func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) error {
 	f.metrics.entries.Add(float64(len(entries)))
 	f.metrics.bytes.Add(float64(entryBytes(entries)))
@@ -451,8 +462,9 @@ func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) erro
 	return nil
 }
 
-// applySeal has the replica compute a seal at its current size and compare it with the peer's. If they differ, it
-// returns a fault with a claim that identifies the peer's seal.
+// applySeal checks a seal from the peer: an unsigned checkpoint with the ledger's size, root and state hash. The
+// replica computes its own, and records it if they match. Otherwise, applySeal returns a fault with a claim, a digest
+// by which the follower counts the peers that sent the same seal.
 func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.pos.size || w.Size <= f.pos.sealedSize {
 		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
@@ -463,6 +475,7 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	seal := w.toSeal()
 	seal.Number = f.pos.seals
 	if err := f.cfg.Replica.ApplySeal(seal); err != nil {
+		// Rule out a failure of the local store before the peer is blamed.
 		if err := f.checkReplicaHealth(); err != nil {
 			return false, err
 		}

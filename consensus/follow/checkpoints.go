@@ -51,8 +51,8 @@ type demotion struct {
 	at   time.Time
 }
 
-// ExpectCheckpoint tells the mirror that its region has signed a checkpoint. A peer whose entries do not reproduce it
-// in time is left.
+// ExpectCheckpoint tells the mirror that the mirrored region has signed a checkpoint. The mirror switches to another
+// peer if the current one goes silent, or if its entries do not reproduce that checkpoint in time.
 func (m *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	m.checkpoints.expect(&signed)
 
@@ -70,8 +70,9 @@ func (m *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	m.silenceCheck.RunWithin(checkpointSilenceMax)
 }
 
-// resetSilenceLimit undoes the doubling in [Mirror.checkSilence]. It is called whenever a peer delivers a seal, and not
-// only when the mirror has caught up, because under load that may never happen.
+// resetSilenceLimit restores the time for which a peer may send nothing, which [Mirror.checkSilence] doubles at each
+// failover. It is called whenever a peer delivers a checkpoint, and not only when the mirror has caught up, because
+// under load that may never happen.
 func (m *Mirror) resetSilenceLimit() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -79,8 +80,8 @@ func (m *Mirror) resetSilenceLimit() {
 	m.silenceLimit = checkpointSilenceMax
 }
 
-// lacksSignedCheckpoint reports whether the mirror's latest seal is behind the last checkpoint that its region signed.
-// The caller must hold mu.
+// lacksSignedCheckpoint reports whether the mirrored region has signed a checkpoint beyond the latest seal, which is
+// the last checkpoint that the mirror has reproduced. The caller must hold mu.
 func (m *Mirror) lacksSignedCheckpoint() bool {
 	var sealed int64
 	if m.status.Seal != nil {
@@ -89,9 +90,9 @@ func (m *Mirror) lacksSignedCheckpoint() bool {
 	return sealed < m.lastSignedSize
 }
 
-// checkSilence interrupts the stream if the peer has been silent for too long while the mirror lacks the last signed
-// checkpoint, and there is another peer to try. This fails over much faster than the heartbeat timeout. It runs as a
-// [periodic.Task], and returns the delay until its next run.
+// checkSilence interrupts the stream if the peer has been silent for too long while the mirror lacks the last
+// checkpoint that the mirrored region has signed, and there is another peer to try. This fails over much faster than
+// the heartbeat timeout. It runs as a [periodic.Task], and returns the delay until its next run.
 func (m *Mirror) checkSilence() time.Duration {
 	m.mu.Lock()
 	f := m.follower
@@ -117,23 +118,24 @@ func (m *Mirror) checkSilence() time.Duration {
 	m.silenceLimit = min(2*limit, silenceMax)
 	m.mu.Unlock()
 
-	// Leave only one peer for each checkpoint, because a Byzantine region can sign one that no peer has.
+	// Go idle after the interruption, until the next checkpoint. A Byzantine region can sign one that no peer has, and
+	// the mirror must not leave one peer after another for it.
 	reader.interrupt()
 	return silenceCheckIdle
 }
 
 const silenceCheckIdle = time.Hour // or until the next checkpoint
 
-// expect records a signed checkpoint that the mirror must reproduce. Of all pending checkpoints, the tracker keeps only
-// the smallest and the largest.
+// expect records a signed checkpoint that the mirror must reproduce by replaying its region's entries. Of all pending
+// checkpoints, the tracker keeps only the smallest and the largest.
 func (t *checkpointTracker) expect(c *checkpoint.Checkpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	switch {
 	case t.oldest == nil || c.Document > t.oldest.Document:
-		// Forget checkpoints under an earlier document. They may have been signed with stolen keys that are now
-		// retired.
+		// Forget checkpoints under an earlier version of the federation document, which lists the regions' keys. They
+		// may have been signed with stolen keys that are now retired.
 		t.oldest = c
 		t.latest = nil
 	case c.Size < t.oldest.Size:
@@ -153,7 +155,8 @@ func (t *checkpointTracker) oldestPending() *checkpoint.Checkpoint {
 	return t.oldest
 }
 
-// resolve stops waiting for c, a result of oldestPending. It does nothing if expect has displaced c since.
+// resolve stops waiting for the checkpoint c, a result of oldestPending, and waits for the latest pending one instead.
+// It does nothing if a concurrent call of expect has displaced c.
 func (t *checkpointTracker) resolve(c *checkpoint.Checkpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -163,7 +166,8 @@ func (t *checkpointTracker) resolve(c *checkpoint.Checkpoint) {
 	}
 }
 
-// demotePeer moves p to the end of the order that sortPeers produces.
+// demotePeer makes p the last peer to try; see [checkpointTracker.sortPeers]. Unlike a backoff, that still allows p to
+// be used, because an honest peer can be too slow as well.
 func (t *checkpointTracker) demotePeer(p peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +176,8 @@ func (t *checkpointTracker) demotePeer(p peer.ID) {
 }
 
 // sortPeers sorts peers in place by preference, and returns them. Peers without a recent demotion come first, in their
-// original order. The most recently demoted peer comes last.
+// original order. Peers that were demoted, usually for failing to deliver a signed checkpoint, follow, the most recent
+// one last.
 func (t *checkpointTracker) sortPeers(peers []peer.ID) []peer.ID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -186,9 +191,10 @@ func (t *checkpointTracker) sortPeers(peers []peer.ID) []peer.ID {
 	return peers
 }
 
-// checkSignedCheckpoints compares the replica with the pending signed checkpoints, and resolves those that it has
-// passed. It returns a fault if the current peer has missed the deadline for one, or has omitted its seal. inDocument
-// is true if the last frame was a part of a federation document.
+// checkSignedCheckpoints compares the replica with the checkpoints that the followed region has signed, and stops
+// waiting for those that it has reproduced. It returns a fault if the current peer has missed the deadline for one, or
+// has omitted its seal, the unsigned checkpoint that belongs in the stream at that size. inDocument is true if the last
+// frame was a part of a federation document, which extends the deadline.
 func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 	for signed := f.cfg.checkpoints.oldestPending(); signed != nil; signed = f.cfg.checkpoints.oldestPending() {
 		mayStillCome := f.pos.size <= signed.Size && f.pos.sealedSize < signed.Size
@@ -202,7 +208,8 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 			return err
 		})
 		if errors.Is(err, merkle.ErrPruned) {
-			// The mirror has passed a later checkpoint that is certified, so no peer owes this one.
+			// Only certified entries are pruned, so the replica has passed a later checkpoint, and no peer owes this
+			// one.
 			f.cfg.checkpoints.resolve(signed)
 			f.checkpointOwedSince = time.Time{}
 			continue
@@ -230,9 +237,10 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 	return nil
 }
 
-// checkReproduceDeadline returns a fault if the current peer has owed the signed checkpoint for too long, and there is
-// another peer to try. The first call starts the timer. inDocument selects the longer timeout that applies while a
-// federation document arrives.
+// checkReproduceDeadline returns a fault if the current peer takes too long to send the entries that reproduce a
+// checkpoint signed by its region, and there is another peer to try. The first call starts the timer. inDocument
+// selects the longer timeout that applies while a federation document arrives, because the next peer would have to send
+// that from its start.
 func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocument bool) error {
 	limit := reproduceTimeout
 	if inDocument {
@@ -252,13 +260,15 @@ func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocum
 	}
 }
 
-// compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it also has a seal
-// equal to c. The ledger must have at least c.Size entries.
+// compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it also has a seal (a
+// locally computed checkpoint) equal to c. The ledger must have at least c.Size entries.
 func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSeal bool, err error) {
 	root, err := v.Ledger().Root(c.Size)
 	if err != nil || root != c.Root {
 		return false, false, err
 	}
+
+	// Find the first seal of at least that size. If there is none, number is the count of seals.
 	number, err := v.SealFrom(c.Size)
 	if err != nil || number == v.Seals() {
 		return true, false, err
@@ -267,8 +277,8 @@ func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSea
 	return true, err == nil && *seal.Checkpoint() == *c, err
 }
 
-// contradictedCheckpoint returns the oldest pending signed checkpoint if the mirror has a different root at that size,
-// and otherwise nil.
+// contradictedCheckpoint takes the oldest checkpoint that the followed region has signed and the replica has not
+// reproduced. It returns that if the replica has a different root at its size, and otherwise nil.
 func (f *Follower) contradictedCheckpoint() *checkpoint.Checkpoint {
 	c := f.cfg.checkpoints.oldestPending()
 	if c == nil || c.Size > f.pos.size {
@@ -281,8 +291,9 @@ func (f *Follower) contradictedCheckpoint() *checkpoint.Checkpoint {
 	return c
 }
 
-// demoteForgers demotes every peer that has not claimed a fork. It is called when most peers have a different ledger
-// than the mirror, so that the rebuilt mirror starts with one of them, and not with the peer that forged the old one.
+// demoteForgers moves every peer to the end of the list that has not reported a different root than the mirror's (the
+// fork claim). It is called when most peers have, so that the rebuilt mirror starts with one of them, and not with the
+// peer that forged the old one.
 func (f *Follower) demoteForgers() {
 	for _, p := range f.peers() {
 		if f.history.countClaimants(*forkClaim(), []peer.ID{p}) == 0 {

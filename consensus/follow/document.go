@@ -23,12 +23,14 @@ func (f *frame) checkDocument() error {
 	return nil
 }
 
-// nextDocumentPart makes sure that the follower gets each federation document before the entry that needs it.
+// nextDocumentPart makes sure that the follower gets each federation document before the entry that needs it, because
+// that entry contains only the document's digest.
 //
 // If the next entry at pos needs a document that the follower doesn't have completely, it puts the next part into f,
 // advances pos, and returns true. Otherwise, it lowers *entriesEnd, the exclusive end of the entries to send next, so
 // that they stop before any later entry that needs a document.
 func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *int64) (filled bool, err error) {
+	// Find the first entry from pos on that needs a document.
 	index, digest, found, err := v.Documents().Next(pos.nextEntry)
 	if err == nil && found && index == pos.nextEntry {
 		// data stays empty if the follower has this document already.
@@ -88,7 +90,8 @@ func (f *Follower) receiveDocumentPart(fr *frame) error {
 }
 
 // checkDocumentSequence is called for every frame. It returns a fault if a frame of another kind interrupts the parts
-// of a document. After a complete document, such a frame resets the state, so that the next document may begin.
+// of a federation document. After a complete document, such a frame resets the state, so that the next document may
+// begin.
 func (f *Follower) checkDocumentSequence(fr *frame) error {
 	if fr.Kind == frameDocument {
 		return nil

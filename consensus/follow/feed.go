@@ -15,8 +15,8 @@ func NewFeed(size int64) *Feed {
 	return &Feed{size: size, senders: map[*sender]bool{}}
 }
 
-// Advance announces the new size of the ledger, and whether there may be a new seal. Call it when the entries can be
-// read. It doesn't block.
+// Advance announces the new size of the ledger, and whether there may be a new seal (an unsigned checkpoint), to the
+// senders of all streams. Call it when the entries can be read. It doesn't block.
 func (f *Feed) Advance(size int64, sealed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -29,8 +29,8 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.notifyLocked()
 }
 
-// NotifyCertificate announces that the ledger may have a new certificate, and wakes the senders that are waiting for
-// one. It doesn't block.
+// NotifyCertificate announces that the ledger may have a new certificate (a checkpoint signed by a quorum of regions),
+// and wakes the senders that owe one to their follower. It doesn't block.
 func (f *Feed) NotifyCertificate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -38,6 +38,7 @@ func (f *Feed) NotifyCertificate() {
 	f.notifyLocked()
 	for s := range f.senders {
 		if s.certificatePending.Load() {
+			// As for a new checkpoint, true skips the delay that batches entries.
 			s.notify(f.size, true)
 		}
 	}
@@ -70,8 +71,8 @@ func (f *Feed) Size() int64 {
 	return f.size
 }
 
-// Changed returns a channel that the next call of Advance or Certified closes. Call it before you read the ledger, so
-// that you miss no change.
+// Changed returns a channel that the next call of Advance or NotifyCertificate closes. Call it before you read the
+// ledger, so that you miss no change.
 func (f *Feed) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -117,7 +117,7 @@ func (c Config) withDefaults() Config {
 	c.checkpoints = cmp.Or(c.checkpoints, &checkpointTracker{})
 	c.Logger = c.Logger.With("region", c.Region)
 	if c.retainedHead == nil {
-		c.retainedHead = latestCertifiedHead
+		c.retainedHead = latestCertifiedHead // the prefix of the ledger that a snapshot must not contradict
 	}
 	if c.openStream == nil {
 		c.openStream = func(ctx context.Context, p peer.ID) (Stream, error) {
@@ -181,6 +181,8 @@ func New(cfg Config) (*Follower, error) {
 		pruneSurvey: pruneSurvey{},
 	}
 	f.edgeAttempts = map[peer.ID]int{}
+
+	// Avoid the peers that may have forged the ledger of an earlier follower.
 	f.history.markSuspects(cfg.Suspects, time.Now())
 	if err := f.readPosition(); err != nil {
 		return nil, err
@@ -191,7 +193,8 @@ func New(cfg Config) (*Follower, error) {
 	return f, nil
 }
 
-// readPosition reloads f.pos from the replica. Its error wraps [ErrReplica].
+// readPosition reloads f.pos from the replica: its number of entries, and the number and last size of its seals
+// (unsigned checkpoints). Its error wraps [ErrReplica].
 func (f *Follower) readPosition() error {
 	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
 		f.pos = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
@@ -209,10 +212,12 @@ func (f *Follower) readPosition() error {
 
 // Run follows one peer at a time, and fails over to the next when that peer fails. It returns the error of ctx when
 // that ends. It also returns if the replica fails ([ErrReplica]), differs from its region ([ErrDiverged], [ErrForked]),
-// or must be replaced after state sync ([ErrSynced]). It must be called only once.
+// or must be replaced by the store that state sync has built from a snapshot ([ErrSynced]). It must be called only
+// once.
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.metrics.Unregister()
 
+	// Only catch up once, without failing over repeatedly.
 	if f.cfg.singlePass {
 		return f.runSinglePass(ctx)
 	}
@@ -244,7 +249,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		})
 
 		switch {
-		// A panic must halt the mirror even if ctx has ended meanwhile.
+		// Report a recovered panic even if ctx has ended meanwhile, or the caller would replay the same entry again.
 		case isPanic(err):
 			return err
 		case ctx.Err() != nil:
@@ -268,15 +273,18 @@ func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
 	f.history.forgetUnlisted(f.peers(), time.Now())
 
 	candidates := f.candidates()
+
+	// The candidates exclude the peers that were already asked for entries that another peer has pruned. If none is
+	// left, for example because the list of peers has changed, start over.
 	if len(candidates) == 0 {
-		clear(f.pruneSurvey) // the peers that it has yet to query are no longer listed
+		clear(f.pruneSurvey)
 	}
 	return f.history.firstAvailable(candidates, time.Now())
 }
 
-// leavePeerAndMaybeSync records why the stream from p ended, and attempts state sync if the peers have pruned the
-// entries that the replica needs. It returns nil if Run should try the next peer, and otherwise the error that ends
-// Run.
+// leavePeerAndMaybeSync records why the stream from p ended, and attempts state sync, the import of a snapshot, if the
+// peers have pruned the entries that the replica needs. It returns nil if Run should try the next peer, and otherwise
+// the error that ends Run.
 func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause error) error {
 	if err := f.leavePeer(p, cause); err != nil || !f.needsSync(p, cause) {
 		return err
@@ -287,8 +295,9 @@ func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause e
 	requiresSnapshot := !f.prefersSnapshot()
 	err := f.attemptSync(ctx)
 
-	// Only a mirror stops if the snapshot contradicts it. A read replica keeps running, so that others can copy the
-	// entries that its region has lost.
+	// If a certified snapshot contradicts the replica, the region has rewritten its ledger. Only a mirror of another
+	// region stops then, as it does if it cannot compare the snapshot with what its own region has cosigned
+	// (errLockUnproven). A read replica keeps running, so that others can copy the entries that its region has lost.
 	isRewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
 	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || isRewritten || isPanic(err) {
 		return err
@@ -335,8 +344,9 @@ func (f *Follower) leavePeer(id peer.ID, err error) error {
 
 	repeated := f.history.recordFault(id, fault, time.Now())
 
-	// Demote a peer that owes a checkpoint, whatever ended its stream. Otherwise, it could hang up just before its
-	// deadline and be chosen again with a new one.
+	// If the region has signed a checkpoint that the replica has not reproduced, make this peer the last to try,
+	// whatever ended its stream. Otherwise, it could hang up just before its deadline for that checkpoint, and be
+	// chosen again with a new one.
 	owesCheckpoint := fault.reason != reasonPruned && f.cfg.checkpoints.oldestPending() != nil
 	if fault.reason == reasonCheckpoint || owesCheckpoint {
 		f.cfg.checkpoints.demotePeer(id)
@@ -344,6 +354,7 @@ func (f *Follower) leavePeer(id peer.ID, err error) error {
 
 	f.logPeerFault(id, fault, repeated)
 
+	// A claim identifies data that the replica rejected.
 	switch {
 	case fault.claim == nil:
 		return nil
@@ -374,9 +385,9 @@ func (f *Follower) logPeerFault(p peer.ID, fault *peerFault, repeated bool) {
 	}
 }
 
-// handleOwnClaim decides who is wrong after the replica rejected data from a peer of its own region. It returns nil
-// until a majority of the voters has sent the same data. Then the replica is wrong, and the error is [ErrForked] if its
-// ledger may be forged, or else [ErrDiverged].
+// handleOwnClaim decides who is wrong after the replica rejected data from a peer of its own region. fault.claim is a
+// digest of that data. It returns nil until a majority of the voters has sent the same data. Then the replica is wrong,
+// and the error is [ErrForked] if its ledger may be forged, or else [ErrDiverged].
 func (f *Follower) handleOwnClaim(fault *peerFault) error {
 	voters := f.otherPeers(f.cfg.Voters())
 	agreeing := f.history.countClaimants(*fault.claim, voters)
@@ -384,8 +395,8 @@ func (f *Follower) handleOwnClaim(fault *peerFault) error {
 		return nil
 	}
 
-	// A non-voter may have forged earlier entries. While there is such a suspect, treat any difference as a fork, which
-	// a rebuild repairs.
+	// Suspects are non-voters whose entries no voter has confirmed, and which may be forged. While there is one, treat
+	// any difference as a fork, which a rebuild repairs.
 	if fault.reason == reasonFork || len(f.Suspects()) > 0 {
 		return &forkError{agreeing: agreeing, peers: len(voters), size: f.pos.size, err: fault.err}
 	}

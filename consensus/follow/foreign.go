@@ -93,15 +93,16 @@ func (e *earlyEntryError) Error() string {
 
 var errTimeWentBack = errors.New("log time went backward")
 
-// checkLogTimes checks the timestamps of parsed, the entries of fr. Log time must not go backward, and the leader's
-// clock must not be more than [ClockSkewMax] ahead of this node's. It returns how many leading entries pass, and the
-// error for the next one, if any.
+// checkLogTimes checks the timestamps of parsed, the entries of fr. An entry has its log time, which must not go
+// backward, and the clock of the leader that created it, which must not be more than [ClockSkewMax] ahead of this
+// node's. It returns how many leading entries pass, and the error for the next one, if any.
 func (f *Follower) checkLogTimes(parsed []*entry.Entry, fr *frame) (int, error) {
 	previousMillis := f.pos.timeMillis
 	limitMillis := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
 	// The region's clocks may have been far ahead and have since been corrected. Waiting for the entries from that
-	// period could take years, so accept them if the leader's clock in the peer's latest entry is no longer ahead.
+	// period could take years, so accept them if the leader's clock in the peer's latest entry, fr.TimeMillis minus
+	// fr.AheadMillis, is no longer ahead.
 	clocksRecovered := func(e *entry.Entry) bool {
 		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= limitMillis
 	}
@@ -118,8 +119,8 @@ func (f *Follower) checkLogTimes(parsed []*entry.Entry, fr *frame) (int, error) 
 	return len(parsed), nil
 }
 
-// recordEarlyEntry shows in the status and the metrics that the next entry is early. It returns how long to wait for
-// that entry, at most earlyRetryMax.
+// recordEarlyEntry shows in the status and the metrics that the next entry is early: its timestamp is too far ahead of
+// this node's clock. It returns how long to wait for that entry, at most earlyRetryMax.
 func (f *Follower) recordEarlyEntry(e *earlyEntryError) time.Duration {
 	f.metrics.early.Inc()
 	f.setStatus(func(s *FollowerStatus) { s.EarlyUntil = e.until })
@@ -127,7 +128,8 @@ func (f *Follower) recordEarlyEntry(e *earlyEntryError) time.Duration {
 }
 
 // checkRoot compares the root in the first frame of a stream with the replica's root, so that the replica never mixes
-// two ledgers. If they differ, it returns a fault with the fork claim.
+// two ledgers. If they differ, it returns a fault with the fork claim, by which the follower counts the peers that have
+// a different ledger.
 func (f *Follower) checkRoot(fr *frame) error {
 	// A refusal ends the stream without entries, and usually has no root.
 	if fr.Kind == frameRefusal {
@@ -150,9 +152,10 @@ func (f *Follower) checkRoot(fr *frame) error {
 	return nil
 }
 
-// handleForeignClaim handles data from a peer of another region that the replica has rejected. It reports an invalid
-// entry or seal to OnRefused, with the number of peers that sent the same. For a different root, it returns [ErrForked]
-// once a majority of the peers agrees. If it returns an error, Run must end with it.
+// handleForeignClaim handles data from a peer of another region that the replica has rejected, and of which fault.claim
+// is a digest. It reports an invalid entry or checkpoint to OnRefused, with the number of peers that sent the same. For
+// a different root, it returns [ErrForked] once a majority of the peers agrees. If it returns an error, Run must end
+// with it.
 func (f *Follower) handleForeignClaim(fault *peerFault) error {
 	// This binary is too old, which is not the region's fault.
 	if fault.code == codeUnknownVersion {
@@ -226,6 +229,7 @@ func refusalCodeOf(err error, parsed *entry.Entry) string {
 		return RefusedSignature
 	case errors.Is(err, errTimeWentBack):
 		return RefusedTime
+	// The ledger's first entry names a federation document that this node does not accept.
 	case parsed.Kind == entry.KindGenesis && !errors.Is(err, fsm.ErrDiverged):
 		return RefusedGenesis
 	default:

@@ -44,7 +44,8 @@ type peerFault struct {
 func (f *peerFault) Error() string { return f.err.Error() }
 func (f *peerFault) Unwrap() error { return f.err }
 
-// isMisbehavior reports whether the peer sent invalid data, as opposed to being slow, behind or unreachable.
+// isMisbehavior reports whether the peer sent invalid data, as opposed to being slow, behind or unreachable. Such a
+// peer is avoided for longer.
 func (f *peerFault) isMisbehavior() bool {
 	return f.reason == reasonMalformed || f.reason == reasonOrder || f.reason == reasonEntry || f.reason == reasonFork
 }
@@ -57,7 +58,8 @@ type claim [sha256.Size]byte
 // when the replica advances.
 func forkClaim() *claim { return newClaim(reasonFork, nil) }
 
-// newClaim returns the claim for rejected data. kind says where the data belongs, such as "entry 5".
+// newClaim returns the digest of data that a peer sent and the replica rejected, so that the follower can count the
+// peers that sent the same. kind says where the data belongs, such as "entry 5".
 func newClaim(kind string, data []byte) *claim {
 	return new(claim(sha256.Sum256(slices.Concat([]byte(kind), []byte{0}, data))))
 }
@@ -97,15 +99,16 @@ func (h *peerHistory) firstAvailable(peers []peer.ID, now time.Time) (p peer.ID,
 // replica to fetch the whole ledger again.
 const suspectFor = time.Hour
 
-// markSuspects avoids each of peers for suspectFor.
+// markSuspects avoids each of peers for suspectFor, because they may have forged entries.
 func (h *peerHistory) markSuspects(peers []peer.ID, now time.Time) {
 	for _, p := range peers {
 		h.records[p] = &peerRecord{notBefore: now.Add(suspectFor)}
 	}
 }
 
-// forgetUnlisted drops the records of all peers that are not in peers. It keeps those of suspects, which it recognizes
-// by a backoff that is longer than h.avoidFor.
+// forgetUnlisted drops the records of all peers that are not in peers. It keeps those of suspects, the peers that may
+// have forged entries, so that they cannot escape their backoff by disappearing briefly. It recognizes them by a
+// backoff that is longer than h.avoidFor.
 func (h *peerHistory) forgetUnlisted(peers []peer.ID, now time.Time) {
 	maps.DeleteFunc(h.records, func(p peer.ID, record *peerRecord) bool {
 		return record.notBefore.Sub(now) <= h.avoidFor && !slices.Contains(peers, p)
@@ -121,7 +124,8 @@ func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (r
 		h.records[p] = record
 	}
 
-	// An early entry is not the peer's fault, so it does not count as a failure. Retry when the entry is due.
+	// An entry that is ahead of this node's clock is not the peer's fault, so it does not count as a failure. Retry
+	// when the entry is due.
 	if e, ok := errors.AsType[*earlyEntryError](fault.err); ok {
 		record.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyRetryMax))
 		return false
@@ -129,7 +133,8 @@ func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (r
 
 	record.failures++
 
-	// A later fault without a claim, such as a network error, does not withdraw an earlier claim.
+	// A claim identifies the rejected data, to count the peers that sent the same. A later fault without one, such as a
+	// network error, does not withdraw it.
 	if fault.claim != nil {
 		record.claim = fault.claim
 	}
@@ -145,8 +150,8 @@ func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (r
 	return record.failures > 1
 }
 
-// isAvoided reports whether the remaining backoff of p is longer than any ordinary failure causes, as for a suspect or
-// after invalid data.
+// isAvoided reports whether the remaining backoff of p is longer than any ordinary failure causes, because p has sent
+// invalid data or may have forged entries.
 func (h *peerHistory) isAvoided(p peer.ID) bool {
 	return h.records[p] != nil && time.Until(h.records[p].notBefore) > retryMax
 }
@@ -156,8 +161,8 @@ func (h *peerHistory) isFailing(p peer.ID) bool {
 	return h.records[p] != nil && h.records[p].failures > 0
 }
 
-// recordSuccess records that p has delivered a valid frame, which clears its failures and its claim. advanced says
-// whether the replica has gained an entry or a seal.
+// recordSuccess records that p has delivered a valid frame, which clears its failures and its claim, the digest of what
+// the replica last rejected from it. advanced says whether the replica has gained an entry or a checkpoint.
 func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	if record := h.records[p]; record != nil {
 		record.failures = 0
@@ -168,7 +173,7 @@ func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	}
 
 	// The other peers' claims were about the replica's previous position, so they are obsolete. Only a fork claim,
-	// which is about earlier entries, still holds.
+	// which says that the peer has different earlier entries, still holds.
 	fork := forkClaim()
 	for _, record := range h.records {
 		if record.claim != nil && *record.claim != *fork {
@@ -177,14 +182,15 @@ func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	}
 }
 
-// retractClaim clears the claim of p if it equals target.
+// retractClaim stops counting p among the peers that sent the rejected data whose digest is target.
 func (h *peerHistory) retractClaim(p peer.ID, target *claim) {
 	if record := h.records[p]; record != nil && record.claim != nil && *record.claim == *target {
 		record.claim = nil
 	}
 }
 
-// countClaimants returns how many of peers currently make the claim target.
+// countClaimants returns how many of peers have sent the same rejected data, whose digest is target. If most of them
+// have, the problem is not one faulty peer.
 func (h *peerHistory) countClaimants(target claim, peers []peer.ID) int {
 	n := 0
 	for _, p := range peers {

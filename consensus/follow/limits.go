@@ -27,8 +27,9 @@ func newReplayLimiter(processors int) *replayLimiter {
 	return &replayLimiter{slots: make(chan struct{}, max(1, processors/2)), usage: newUsage()}
 }
 
-// acquire blocks until a slot is free, and returns the function that releases it and records how long it was held.
-// executed is the batch of entries of region that the caller will apply, or nil if it only parses.
+// acquire limits the CPU use of the mirrors of other regions' ledgers. It blocks until a slot is free, and returns the
+// function that releases it and records how long it was held. executed is the batch of entries of region that the
+// caller will apply, or nil if it only parses.
 func (l *replayLimiter) acquire(region string, executed [][]byte) (release func()) {
 	l.slots <- struct{}{}
 	began := time.Now()
@@ -39,7 +40,8 @@ func (l *replayLimiter) acquire(region string, executed [][]byte) (release func(
 	}
 }
 
-// wrapParser returns a parser that holds a slot while it calls parse.
+// wrapParser returns a parser that holds a slot while it calls parse, so that signature checks count toward the CPU
+// limit too. region is the one whose entries it parses.
 func (l *replayLimiter) wrapParser(region string, parse EntryParser) EntryParser {
 	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		release := l.acquire(region, nil)
@@ -62,8 +64,9 @@ func (r limitedReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) err
 	return r.MirrorReplica.ApplyParsed(parsed, entries)
 }
 
-// waitWhilePaused blocks while [MirrorsConfig.Pause] forbids the mirror to grow, or until ctx ends. It reports whether
-// the mirror was paused. The mirror stays open for readers while it waits, and is closed afterward.
+// waitWhilePaused blocks while [MirrorsConfig.Pause] forbids the mirror to grow, for example because disk space is low,
+// or until ctx ends. It reports whether the mirror was paused. The mirror stays open for readers while it waits, and is
+// closed afterward.
 func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 	reason := m.parent.cfg.Pause(m.region)
 	if reason == "" {
@@ -73,6 +76,8 @@ func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 	m.parent.cfg.Logger.Warn("paused mirroring another region's ledger", "mirror_of", m.region, "reason", reason)
 	for reason != "" && ctx.Err() == nil {
 		m.setStatus(func(st *MirrorStatus) { st.Paused = reason })
+
+		// Keep the store open without following the region. If a reader has reported an error, reopen and check it.
 		m.closeUnreadable()
 		if err := m.openStandby(ctx); err != nil && ctx.Err() == nil {
 			m.recordFailure(err) // the next iteration discards a damaged mirror, which frees disk space
@@ -86,8 +91,8 @@ func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 	return true
 }
 
-// checkPause calls stop if the mirror may no longer grow. It runs as a [periodic.Task] while the mirror follows its
-// region, and returns the delay until its next run.
+// checkPause calls stop if the mirror may no longer grow, for example because disk space is low. It runs as a
+// [periodic.Task] while the mirror follows its region, and returns the delay until its next run.
 func (m *Mirror) checkPause(stop context.CancelCauseFunc) time.Duration {
 	if m.parent.cfg.Pause(m.region) != "" {
 		stop(errPaused)

@@ -85,8 +85,8 @@ type MirrorStatus struct {
 	Unverified checkpoint.StateID
 }
 
-// newMirror returns a closed mirror of region. It registers the mirror's metrics and starts its silence check, both of
-// which [Mirrors.Close] undoes.
+// newMirror returns a closed mirror, this node's copy of the ledger of another region. It registers the mirror's
+// metrics and starts the task that detects a silent peer, both of which [Mirrors.Close] undoes.
 func newMirror(parent *Mirrors, region string) *Mirror {
 	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
 	m.status.Region = region
@@ -120,6 +120,8 @@ func (m *Mirror) Status() MirrorStatus {
 	f := m.follower
 	m.mu.Unlock()
 
+	// A state that no signatures confirm is either that of a rejected snapshot, which is part of the blame on the
+	// region, or the mirror's own.
 	if st.Blame != nil {
 		st.Unverified = cmp.Or(st.Blame.Unverified, st.Unverified)
 	}
@@ -151,12 +153,13 @@ func (m *Mirror) ReportReadError(err error) {
 		return
 	}
 
-	// A standby or paused mirror has no follower to stop. Its goroutine polls this flag in closeUnreadable.
+	// A mirror that is paused, or only updated periodically, has no follower to stop. Its goroutine polls this flag in
+	// closeUnreadable.
 	m.unreadable = m.status.Open
 }
 
-// run follows the region until ctx ends or a panic halts the mirror. After a failure, it backs off and then reopens or
-// rebuilds the mirror.
+// run keeps this node's copy of another region's ledger up to date, until ctx ends or a panic halts the mirror. After a
+// failure, it backs off and then reopens or rebuilds the mirror.
 func (m *Mirror) run(ctx context.Context) {
 	log := m.parent.cfg.Logger.With("mirror_of", m.region)
 	for ctx.Err() == nil {
@@ -191,7 +194,8 @@ func (m *Mirror) run(ctx context.Context) {
 				"wait", wait, "error", err)
 		}
 
-		// A mirror that is kept may be the last copy of its entries, so it stays readable.
+		// The region may have dropped entries that this region has cosigned. The mirror may be their last copy, so it
+		// stays readable.
 		if errors.Is(err, errMirrorKept) {
 			m.sleepWhileReadable(ctx, wait)
 		} else {
@@ -200,14 +204,15 @@ func (m *Mirror) run(ctx context.Context) {
 	}
 }
 
-// sleepWhileReadable keeps the mirror open for readers, without following, until wait has passed or ctx ends. If the
-// region is readmitted with new keys, this mirror shows whether it has rewritten its ledger.
+// sleepWhileReadable keeps the mirror open for readers, without following, until wait has passed or ctx ends. It is for
+// a mirror with cosigned entries that its region no longer proves to have. If that region later asks to rejoin the
+// federation with new keys, this mirror shows whether it has rewritten its ledger.
 func (m *Mirror) sleepWhileReadable(ctx context.Context, wait time.Duration) {
 	blame := m.Status().Blame
 	if err := m.openStandby(ctx); err != nil && ctx.Err() == nil {
 		m.recordFailure(err)
 	}
-	// Opening a mirror clears its blame, so restore that.
+	// Opening a mirror clears its blame, the alarm about its region, so raise that again.
 	if blame != nil {
 		m.setStatus(func(st *MirrorStatus) { st.Blame = blame })
 		m.parent.cfg.OnRefused(blame)
@@ -217,8 +222,8 @@ func (m *Mirror) sleepWhileReadable(ctx context.Context, wait time.Duration) {
 }
 
 // openAndFollow opens the replica, runs a follower on it until that stops, and closes the replica. It returns why the
-// follower stopped, or nil if state sync has replaced the store. advanced reports whether the mirror has gained
-// entries.
+// follower stopped, or nil if state sync has replaced the store with one built from a snapshot. advanced reports
+// whether the mirror has gained entries.
 func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	replica, err := m.openReplica(ctx)
 	if err != nil {
@@ -241,22 +246,30 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	defer pauseWatch.Stop()
 	defer stop(nil)
 
+	// If the mirror started from a snapshot, verify that state in the background after each key change.
 	stopVerifier := m.startVerifier(followCtx, replica)
 	err = f.Run(followCtx)
 	stopVerifier()
 
-	// If checkPause or Suspect has stopped the follower, Run returns only context.Canceled. Use their cause instead.
+	// If checkPause or ReportReadError has stopped the follower, Run returns only context.Canceled. Use their cause
+	// instead.
 	if ctx.Err() == nil && followCtx.Err() != nil && !isPanic(err) {
 		err = context.Cause(followCtx)
 	}
+
+	// Most peers have a different ledger than the mirror.
 	if fork, ok := errors.AsType[*forkError](err); ok {
 		f.demoteForgers()
 		err = m.handleFork(ctx, f, fork)
 	}
+
+	// A certified snapshot contradicts the mirror. A certificate represents the whole region, so no majority of peers
+	// is needed.
 	if errors.Is(err, ErrContradicted) {
-		// A certificate represents the whole region, so no majority of peers is needed.
 		err = m.blameFork(&forkError{agreeing: 1, peers: 1, size: replica.Size(), err: err})
 	}
+
+	// The snapshot lacks the hashes to show that it extends what this region has cosigned.
 	if errors.Is(err, errLockUnproven) {
 		err = m.keepAndBlame(&Refusal{
 			Origin:   m.region,
@@ -283,8 +296,9 @@ func (m *Mirror) swapStore() error {
 	return m.sync.Swap()
 }
 
-// followerConfig returns the configuration of a follower that applies entries to replica. It leaves OnRefused and the
-// checkpoint tracker unset, because a standby uses neither.
+// followerConfig returns the configuration of a follower that applies the mirrored region's entries to replica. It
+// leaves OnRefused and the tracker of signed checkpoints unset. Both serve to blame peers, which a standby mirror, one
+// that is only updated periodically, never does.
 func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	cfg := &m.parent.cfg
 	return Config{
@@ -311,8 +325,9 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	}
 }
 
-// certificateRecorder returns a [Config.afterFrame] hook that stores the region's certificates in replica, once that
-// has their seals. A mirror needs them to write snapshots and to prune. It returns nil if replica cannot store
+// certificateRecorder returns a [Config.afterFrame] hook that stores the region's certificates (checkpoints signed by a
+// quorum of regions) in replica, once that has computed the same checkpoints, its seals. The hook gets the size of the
+// last seal. A mirror needs certificates to write snapshots and to prune. It returns nil if replica cannot store
 // certificates, or if there is no source of them.
 func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int64) error {
 	stored, hasStore := replica.(*storedMirror)
@@ -348,15 +363,16 @@ func (m *Mirror) recordFailure(err error) {
 	}
 
 	if errors.Is(err, ErrMirrorUnusable) || errors.Is(err, ErrForked) {
-		m.discardReason = err
+		m.discardReason = err // openReplica acts on this, and on needsCheck
 	} else {
 		m.needsCheck = m.needsCheck || errors.Is(err, ErrReplica)
 	}
 }
 
 // handleFork decides what to do with a mirror whose ledger differs from that of most of the region's peers. It returns
-// fork, which makes the caller discard the mirror, unless the region no longer has entries that were voted for or
-// certified. In that case, it blames the region and returns [errMirrorKept].
+// fork, which makes the caller discard the mirror, unless the region no longer has entries that this region has
+// cosigned or a quorum has certified. The mirror may then be their last copy, so it blames the region and returns
+// [errMirrorKept].
 func (m *Mirror) handleFork(ctx context.Context, f *Follower, fork *forkError) error {
 	var keep int64
 	var root tlog.Hash
@@ -384,7 +400,8 @@ func (m *Mirror) handleFork(ctx context.Context, f *Follower, fork *forkError) e
 	return m.blameFork(fork)
 }
 
-// blameFork raises the alarm that the region has dropped entries that were voted for, and returns [errMirrorKept].
+// blameFork raises the alarm that the mirrored region has dropped entries that were cosigned. It returns
+// [errMirrorKept], so that the mirror, which still has them, is not discarded.
 func (m *Mirror) blameFork(fork *forkError) error {
 	return m.keepAndBlame(&Refusal{
 		Origin:   m.region,
@@ -396,8 +413,9 @@ func (m *Mirror) blameFork(fork *forkError) error {
 	}, fork.err)
 }
 
-// keepAndBlame shows r in the status and reports it to OnRefused. It returns [errMirrorKept], which keeps the mirror
-// from being discarded, together with cause.
+// keepAndBlame raises the alarm about the mirrored region: it shows r, which says what was rejected, in the status and
+// reports it to OnRefused. It returns [errMirrorKept], which keeps the mirror from being discarded, together with
+// cause.
 func (m *Mirror) keepAndBlame(r *Refusal, cause error) error {
 	m.setStatus(func(st *MirrorStatus) { st.Blame = r })
 	m.parent.cfg.OnRefused(r)
@@ -412,6 +430,7 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 		return nil, m.haltErr
 	}
 
+	// Limit how many mirrors are opened or checked at the same time.
 	select {
 	case m.parent.openSlots <- struct{}{}:
 		defer func() { <-m.parent.openSlots }()
@@ -476,14 +495,15 @@ func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error 
 	}
 }
 
-// attachReplica makes an open replica visible to readers, and announces its size and voters. f is its follower, and
-// stop cancels that. Both are nil for a mirror that is only open for reading, such as a standby.
+// attachReplica makes an open replica visible to readers, and announces its size and the mirrored region's voters. f is
+// its follower, and stop cancels that. Both are nil for a mirror that is only open for reading.
 func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
 	m.replicaMu.Lock()
 	m.replica = replica
 	m.replicaMu.Unlock()
 
-	// After an error, last is nil, and the follower will report the error.
+	// Read the latest seal, the last checkpoint that the replica has computed. After an error, last is nil, and the
+	// follower will report the error.
 	last, _ := fsm.Query(replica, (*fsm.View).LastSeal)
 	m.mu.Lock()
 	m.follower = f
@@ -494,6 +514,7 @@ func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.
 	m.status.Size = replica.Size()
 	m.mu.Unlock()
 
+	// true tells the streams that serve this mirror that there may be a new seal.
 	m.handleAdvance(replica, replica.Size(), true)
 	if last != nil {
 		m.parent.cfg.OnOpened(m.region)
@@ -515,12 +536,13 @@ func (m *Mirror) detachReplica(replica MirrorReplica) error {
 	m.stopFollowing = nil
 	m.status.Open = false
 	m.status.Unverified = checkpoint.StateID{}
-	m.closeErr = err
+	m.closeErr = err // for Mirrors.Close
 	return err
 }
 
-// handleAdvance is called after each commit and each seal of replica, and when it is attached. It publishes the new
-// size and any change of the region's voters, and clears the blame.
+// handleAdvance is called after replica has committed entries or a seal (an unsigned checkpoint), and when it is
+// opened. It publishes the new size and any change of the mirrored region's voters. It also clears the blame, the alarm
+// that the region sends data that replay rejects.
 func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
@@ -539,20 +561,20 @@ func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.feed.Advance(size, sealed)
 }
 
-// handleSeal is called with each seal that the mirror has reproduced. It records it as the latest one, and passes it on
-// to [MirrorsConfig.OnExecuted].
+// handleSeal is called with each seal (unsigned checkpoint) of the mirrored region that replay has reproduced. It
+// records it as the latest one, and passes it on to [MirrorsConfig.OnExecuted].
 func (m *Mirror) handleSeal(s *entry.Seal) {
 	m.setStatus(func(st *MirrorStatus) { st.Seal = s })
 	m.resetSilenceLimit()
 	m.parent.cfg.OnExecuted(m.region, s)
 }
 
-// handleRefusal is called when replay rejects an entry or a seal, and passes r on to [MirrorsConfig.OnRefused]. If most
-// peers sent the same data, it blames the region, but only after it has ruled out that the mirror is at fault. If the
-// mirror is, it returns an error that stops the follower.
+// handleRefusal is called when replay rejects an entry or a checkpoint from another region, and passes r on to
+// [MirrorsConfig.OnRefused]. If most peers sent the same data, it blames the region, but only after it has ruled out
+// that the mirror is at fault. If the mirror is, it returns an error that stops the follower.
 func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Refusal) error {
-	// An imported state that is not verified may be forged. If it gives different results than the region, rebuild the
-	// mirror instead of blaming the region.
+	// Replay gave a different result than the region. If the mirror started from a snapshot that is not verified under
+	// the active keys, its state may be forged. Then rebuild the mirror instead of blaming the region.
 	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
 		if _, verified, err := m.isVerified(replica); err == nil && !verified {
 			return fmt.Errorf("%w: its imported state is unverified and differs from its region: %s",

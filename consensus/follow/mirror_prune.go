@@ -29,6 +29,7 @@ func (m *Mirror) View() (*fsm.View, error) {
 // Prune calls [fsm.Machine.Prune] on the mirror's replica, to delete the entries before first. Closing the mirror
 // interrupts it. It returns [fsm.ErrNoState] if the mirror is closed already.
 func (m *Mirror) Prune(ctx context.Context, first int64) error {
+	// Do not hold the lock while pruning, or closing the mirror would have to wait for it.
 	m.replicaMu.RLock()
 	stored, isOpen := m.replica.(*storedMirror)
 	m.replicaMu.RUnlock()

@@ -36,8 +36,8 @@ type stateVerifier struct {
 	voucherWait progressMark // since when vouchers have been missing for the state at this size
 }
 
-// newVerifier returns a verifier for replica. It returns nil if the replica was replayed from entry 0, and so needs
-// none, or if it has no store in which to record a verification.
+// newVerifier returns a verifier for a replica that started from a snapshot, and so relies on signatures for its state.
+// It returns nil if the replica was replayed from entry 0, or if it has no store in which to record a verification.
 func (m *Mirror) newVerifier(replica MirrorReplica) *stateVerifier {
 	stored, hasStore := replica.(*storedMirror)
 	if !hasStore {
@@ -45,14 +45,16 @@ func (m *Mirror) newVerifier(replica MirrorReplica) *stateVerifier {
 	}
 
 	list, err := fsm.Query(replica, (*fsm.View).Verifications)
+
+	// A replayed state depends on no signatures, so it counts as verified under any version of the keys.
 	if err == nil && list.VersionAt(0) == fsm.AnyVersion {
 		return nil
 	}
 	return &stateVerifier{mirror: m, replica: stored}
 }
 
-// startVerifier starts a background task that verifies the imported state of replica whenever that is necessary. Call
-// stop before the replica is closed.
+// startVerifier starts a background task that verifies the state of a replica that started from a snapshot: after the
+// import, and again after each change of the federation's keys. Call stop before the replica is closed.
 func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop func()) {
 	verifier := m.newVerifier(replica)
 	if verifier == nil {
@@ -69,8 +71,9 @@ func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop
 	}
 }
 
-// poll verifies the state if it is not verified under the active keys, and raises the alarm if vouchers stay missing.
-// It returns the delay until the next call.
+// poll verifies the state that a mirror imported from a snapshot, unless that is verified under the federation's active
+// keys. It raises the alarm if vouchers, other regions' signed statements that the state is correct, stay missing. It
+// returns the delay until the next call.
 func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	err := catchPanic(func() error { return v.verify(ctx) })
 	if err == nil {
@@ -91,8 +94,9 @@ func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	return periodic.Backoff(verifyInterval, verifyRetryMax, v.failures)
 }
 
-// verify makes sure that the mirror's state is verified under the active keys of this node's region. If it is not,
-// verify checks a certificate or vouchers, and records the result in the mirror. It returns nil only if the state is
+// verify makes sure that the state that a mirror imported from a snapshot is verified under the keys in this region's
+// active federation document. If it is not, verify checks a certificate, or else vouchers (other regions' signed
+// statements that the state is correct), and records the result in the mirror. It returns nil only if the state is
 // verified.
 func (v *stateVerifier) verify(ctx context.Context) error {
 	cfg := &v.mirror.parent.cfg
@@ -106,8 +110,8 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 		return err
 	}
 
-	// The safety argument counts regions that adopted new keys late, not lagging voters. So catch up with this region's
-	// leader, and check that the region still had these keys after the signatures arrived.
+	// If this voter lags, doc may have keys that its region has already retired, and that may have leaked. So catch up
+	// with the leader, and check that the keys are still the same after the signatures arrived.
 	if err := v.mirror.awaitOwnRegion(ctx); err != nil {
 		return err
 	}
@@ -126,12 +130,13 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 	cfg.Logger.Info("verified the mirror's imported state under the active keys",
 		"mirror_of", v.mirror.region, "size", size, "version", doc.Version)
 	v.mirror.setStatus(func(st *MirrorStatus) { st.Unverified = checkpoint.StateID{} })
-	cfg.OnOpened(v.mirror.region)
+	cfg.OnOpened(v.mirror.region) // announce the mirror again, now that its state can be trusted
 	return nil
 }
 
-// verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc. It tries the
-// latest certified seal first, and then the latest seal.
+// verifySeal returns the size of a seal, a checkpoint that the mirror has computed, whose state is confirmed by
+// signatures under the keys in doc. It tries the seal of the latest certificate first. If the keys have changed since,
+// it needs vouchers instead: other regions' signed statements that the state is correct.
 func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
 	var certified, last *entry.Seal
 	var note []byte
@@ -145,7 +150,8 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 		return 0, err
 	}
 
-	// Do not let the client follow documents from mirrors, because retired keys can forge a chain to any version.
+	// Trust only doc. Do not let the client advance to later federation documents from mirrors, because retired keys
+	// can forge a chain of documents to any version.
 	client := certificate.NewClient(doc)
 	if err := v.mirror.allowVouchers(ctx, client); err != nil {
 		return 0, err
@@ -164,8 +170,9 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 	return 0, err
 }
 
-// reportUnvouched raises the alarm once the vouchers for one state have been missing for voucherGrace. The grace period
-// restarts whenever the error names a different size.
+// reportUnvouched is called when too few regions have vouched for the state that a mirror imported from a snapshot. It
+// raises the alarm only after voucherGrace, because right after a key change, the others may not be ready yet. The
+// grace period restarts whenever the error names a different ledger size.
 func (v *stateVerifier) reportUnvouched(unvouched *certificate.UnvouchedError) {
 	size := unvouched.State.Head.Size
 	if v.voucherWait.size != size {
@@ -186,7 +193,8 @@ func (v *stateVerifier) reportUnvouched(unvouched *certificate.UnvouchedError) {
 	})
 }
 
-// isVerified returns the active document of this node's region, and whether a replica is verified under its keys.
+// isVerified returns the active federation document of this node's region, and whether the replica's state can be
+// trusted under its keys: it was replayed from entry 0, or signatures under these keys have confirmed it.
 func (m *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, verified bool, err error) {
 	if doc, err = fsm.Query(m.parent.cfg.Own, (*fsm.View).Document); err != nil {
 		return nil, false, err

@@ -43,9 +43,9 @@ type MirrorReplica interface {
 	Close() error
 }
 
-// OpenMirror opens the replica of a mirror in st, and takes ownership of st: it closes the store after an error, and
-// otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the state machine can't continue from the
-// data.
+// OpenMirror opens the replica of a mirror, a copy of another region's ledger, in st, and takes ownership of st: it
+// closes the store after an error, and otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the
+// state machine can't continue from the data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -80,8 +80,9 @@ func markUnusable(err error) error {
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-// StoreError wraps an error from opening the store of a mirror with [ErrMirrorUnusable], unless the error is transient.
-// A locked store and all system call errors, such as a full disk, count as transient, except for a missing file.
+// StoreError wraps an error from opening the store of a mirror with [ErrMirrorUnusable], which makes the caller discard
+// and rebuild the store, unless the error is transient. A locked store and all system call errors, such as a full disk,
+// count as transient, except for a missing file.
 func StoreError(err error) error {
 	var errno syscall.Errno
 	isTransient := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
@@ -185,7 +186,8 @@ type Mirrors struct {
 	votersByRegion map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
 }
 
-// NewMirrors starts to mirror the regions in the background. It doesn't wait until the mirrors are open.
+// NewMirrors starts to copy and replay the ledgers of cfg.Regions in the background. It doesn't wait until the mirrors
+// are open.
 func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
 	ms := &Mirrors{
@@ -219,8 +221,9 @@ func (ms *Mirrors) Status() []MirrorStatus {
 	return list
 }
 
-// Voters returns the voters in the mirrored ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the
-// order in which mirrors were opened. The caller must not change it.
+// Voters returns the voters of the other regions, as this node's mirrors of their ledgers list them, for
+// [p2p.AccessConfig.Foreign]. The result doesn't depend on the order in which mirrors were opened. The caller must not
+// change it.
 func (ms *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	if all := ms.mergedVoters.Load(); all != nil {
 		return *all
@@ -248,7 +251,7 @@ func (ms *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	return all
 }
 
-// Close stops following and closes all mirrors.
+// Close stops following and closes all mirrors. It returns the errors from closing their stores.
 func (ms *Mirrors) Close() error {
 	ms.cancel()
 	ms.wg.Wait()
@@ -275,7 +278,8 @@ func (ms *Mirrors) setVoters(region string, voters []registry.Voter) {
 	ms.mergedVoters.Store(nil) // recomputed lazily, because many regions change while a node starts
 }
 
-// Source returns the mirror of a region for a [Server]. Other voters of this region update their mirrors from it.
+// Source returns this node's mirror of a region's ledger, for a [Server] to stream, or false if there is none. Other
+// voters of this region update their mirrors from it.
 func (ms *Mirrors) Source(region string) (Source, bool) {
 	m := ms.mirrors[region]
 	if m == nil {

@@ -44,7 +44,8 @@ func catchPanic(work func() error) (err error) {
 }
 
 // catchForeignPanic calls work, and recovers from a panic only if the follower is a mirror of another region's ledger.
-// A panic on the node's own ledger propagates, because the node cannot continue without that ledger.
+// Otherwise, that region could crash the voters of all others with one entry. A panic on the node's own ledger
+// propagates, because the node cannot continue without that ledger.
 func (f *Follower) catchForeignPanic(work func() error) error {
 	if f.cfg.Foreign {
 		return catchPanic(work)
@@ -52,8 +53,8 @@ func (f *Follower) catchForeignPanic(work func() error) error {
 	return work()
 }
 
-// haltAfterPanic keeps the mirror from being reopened, logs the stack trace, and shows the panic as the mirror's blame.
-// Only the first call has an effect.
+// haltAfterPanic keeps the mirror from being reopened, because it would replay the entry that caused the panic again.
+// It logs the stack trace, and raises the alarm in the status. Only the first call has an effect.
 func (m *Mirror) haltAfterPanic(cause *panicError) {
 	if m.haltErr != nil {
 		return

@@ -15,8 +15,9 @@ import (
 )
 
 // peers returns the peers from which the mirror fetches entries: the known voters of its region. If none of them is
-// connected and the mirror lacks voted or certified entries, it appends the other voters of this node's region, which
-// have mirrors too. The known voters may all have been replaced, and only the missing entries name their successors.
+// connected and the mirror lacks cosigned or certified entries, it appends the other voters of this node's region,
+// which have mirrors too. The known voters may all have been replaced, and only the missing entries name their
+// successors.
 func (m *Mirror) peers() []peer.ID {
 	cfg := &m.parent.cfg
 	ids := cfg.Peers(m.region)
@@ -27,7 +28,7 @@ func (m *Mirror) peers() []peer.ID {
 	wantedSize := cfg.Certified(m.region)
 	size := m.Status().Size
 
-	// If the lock cannot be read, use only the certified size.
+	// The lock covers all that this region has cosigned. If it cannot be read, use only the certified size.
 	if lock, err := m.attestationLock(); err == nil {
 		wantedSize = max(wantedSize, lock.Size)
 	}
@@ -37,8 +38,8 @@ func (m *Mirror) peers() []peer.ID {
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// attestationLock returns the size and root of the mirrored ledger that this node's region is locked on. The region
-// cosigns only checkpoints that extend it.
+// attestationLock returns the lock of this node's region on the mirrored ledger: the size and root that it has
+// committed to. The region cosigns only checkpoints that extend it.
 func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
 	lock, err := fsm.Query(m.parent.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
 		return own.Attestation().Lock(m.region)
@@ -49,11 +50,13 @@ func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
 	return lock.Head, nil
 }
 
-// EntriesToKeep implements [MirrorsConfig.Keep]. It returns the size of the largest prefix of mirror that is certified,
-// or that this node's region is locked on or has voted for. certified is the latest certified checkpoint, and may be
-// nil. readOwn reads the state of this node's region.
+// EntriesToKeep implements [MirrorsConfig.Keep]. It returns how many entries of mirror, this node's copy of the ledger
+// of region, must survive a rebuild. That is the largest prefix that is certified, that this node's region has voted
+// for (cosigned), or that is its lock: the tree head that all its future votes must extend. certified is the latest
+// certified checkpoint, and may be nil. readOwn reads the state of this node's region.
 //
-// The lock counts even if it is beyond the certificate, because a readmission needs a proof that reaches it.
+// The lock counts even if it is beyond the certificate. If region ever rejoins with new keys, this region needs a
+// consistency proof that reaches the lock.
 func EntriesToKeep(
 	region string, mirror *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
@@ -102,8 +105,8 @@ func EntriesToKeep(
 		}
 	}
 
-	// Only certified entries are ever pruned, so the pruned prefix must be kept too. That does not hold for an
-	// unverified mirror, whose snapshot may have been forged with retired keys.
+	// Only certified entries are ever pruned, so the pruned prefix must be kept too. That does not hold if the mirror
+	// started from a snapshot that is not verified under the active keys, because retired keys may have forged it.
 	if !verified {
 		return keep, nil
 	}
@@ -111,8 +114,8 @@ func EntriesToKeep(
 	return max(keep, pruned), err
 }
 
-// retainedHead returns the size and root of the prefix of the mirror v that must be kept, or the zero value if there is
-// none; see [MirrorsConfig.Keep].
+// retainedHead returns the size and root of the prefix of the mirror v that must be kept because it was cosigned or
+// certified, or the zero value if there is none; see [MirrorsConfig.Keep].
 func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	keep, err := m.parent.cfg.Keep(m.region, v)
 	if err != nil || keep == 0 {
@@ -126,9 +129,10 @@ func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 // PauseReason implements [MirrorsConfig.Pause] for the mirror of region in dir. It returns why the mirror must not
 // grow, or "".
 //
-// A mirror is paused if there is evidence against its region, or if it exceeds its disk quota. The mirror and the
-// region's set-aside stores, which take asideBytes, may together use as much space as is still free. So a region that
-// writes or starts over endlessly cannot stop this region or the other mirrors.
+// A mirror is paused if there is evidence that its region has signed conflicting statements, or if it exceeds its disk
+// quota. The mirror and the earlier mirrors of that region, which were set aside instead of deleted and take
+// asideBytes, may together use as much space as is still free. So a region that writes or starts over endlessly cannot
+// stop this region or the other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return hasCredibleEvidence(v, region) })
 	if err == nil && hasEvidence {
@@ -175,9 +179,9 @@ func hasCredibleEvidence(own *fsm.View, region string) (bool, error) {
 		}
 	}
 
-	// Evidence against more regions than may be Byzantine suggests that it was forged with retired keys. Only the
-	// mirrors can deliver the document that retired them, so they must keep running. The accused regions still get no
-	// votes.
+	// Evidence against more regions than may be Byzantine suggests that it was forged with keys that were retired
+	// without this region knowing. It can learn that only from its mirrors of the other ledgers, so the caller must not
+	// pause them. The accused regions still get no cosignatures.
 	return accused <= max(1, federation.FaultsTolerated(len(doc.Regions))), nil
 }
 

@@ -22,8 +22,8 @@ type streamPosition struct {
 	sparse           sparsePosition
 }
 
-// start initializes the position for the first frame of a stream. It finds the first seal to send, and returns the root
-// of the entries that the follower has already.
+// start initializes the position for the first frame of a stream. It finds the first seal (unsigned checkpoint) to
+// send, and returns the root of the entries that the follower has already.
 func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 	if pos.nextSeal, err = v.SealCovering(pos.sealSizeMin); err != nil {
 		return nil, err
@@ -34,8 +34,8 @@ func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 }
 
 // checkPruned returns a refusal if the next entry has been pruned, which can also happen in the middle of a stream. It
-// then adds the first retained index to fr. Otherwise, it moves the position past pruned seals, which is safe because
-// followers number their own seals.
+// then adds the first retained index to fr. Otherwise, it moves the position past pruned seals (unsigned checkpoints).
+// The follower sees no gap, because it numbers its own seals.
 func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 	first, err := v.Ledger().First()
 	if err != nil {
@@ -47,8 +47,8 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 		return err
 	}
 
-	// Hashes are kept longer than entries. The root shows a mirror that the region still has the entries that the
-	// mirror's region voted for.
+	// Hashes are kept longer than entries, so the root may still be known. It shows a follower in another region that
+	// this ledger still begins with the entries that its region has cosigned.
 	if root, err := v.Ledger().Root(pos.nextEntry); err == nil && !pos.started {
 		fr.Root = root[:]
 	}
@@ -69,14 +69,16 @@ func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 	return sameEntry && sameSeal && sameDocument && roomForFullFrame
 }
 
-// isAtEnd reports whether the stream has sent all entries and seals that the server had when it built f, and owes no
-// certificate.
+// isAtEnd reports whether the stream has sent all entries and seals (unsigned checkpoints) that the server had when it
+// built f, and owes no certificate.
 func (pos *streamPosition) isAtEnd(f *frame) bool {
 	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.owesCertificate
 }
 
-// buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a pending
-// certificate, a seal that is due, a part of a document, entries, or else a heartbeat. age is the staleness of view.
+// buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a certificate (a
+// checkpoint signed by a quorum) that the follower is owed, a seal (an unsigned checkpoint) whose entries have been
+// sent, a part of the federation document that the next entry needs, entries, or else a heartbeat. age is the staleness
+// of view.
 //
 // If the stream can't continue with this view, the error is a [*refusalError], and the frame has the server's status to
 // send with it.
@@ -154,8 +156,9 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 	return fr, nil
 }
 
-// findSeal returns the next seal to send, and moves the position to it. That skips seals that this node does not have
-// and, on a sparse stream, seals that are superseded.
+// findSeal returns the next seal (unsigned checkpoint) to send, and moves the position to it. That skips seals that
+// this node does not have. On a sparse stream, which a read replica requests because it needs few seals, it also skips
+// those that another one follows closely.
 func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 	s, err := v.NextSeal(pos.nextSeal)
 	if err != nil {

@@ -44,8 +44,9 @@ func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 	return peers
 }
 
-// candidates returns the peers that may be followed next, in order of preference. It omits avoided peers, and those
-// that the current survey has already tried.
+// candidates returns the peers that may be followed next, in order of preference. It omits peers that are avoided for
+// invalid data. After one peer has claimed to have pruned the next entry, it also omits those that were already asked
+// for it.
 func (f *Follower) candidates() []peer.ID {
 	return slices.DeleteFunc(f.cfg.checkpoints.sortPeers(f.peers()), func(p peer.ID) bool {
 		_, asked := f.pruneSurvey[p]
@@ -53,19 +54,20 @@ func (f *Follower) candidates() []peer.ID {
 	})
 }
 
-// needsSync adds p, whose stream ended with cause, to the survey, and reports whether to start state sync now. That
-// requires a peer that claims to have pruned, and a finished survey. A replica that has entries also needs confirmation
-// of the claim. Finishing the survey clears it and sets f.snapshotPeers.
+// needsSync records that the stream from p ended with cause, and reports whether to import a snapshot now (state sync).
+// A peer cannot prove that it has pruned the next entry, so such a claim first starts a survey, in which the other
+// peers are tried once each. A replica that has entries also needs confirmation of the claim. Finishing the survey
+// clears it, and sets f.snapshotPeers to the peers that claim to have pruned.
 func (f *Follower) needsSync(p peer.ID, cause error) bool {
-	f.pruneSurvey[p] = 0
+	f.pruneSurvey[p] = 0 // tried, but it did not claim to have pruned
 	if prunedErr, ok := errors.AsType[*prunedError](cause); ok {
 		f.pruneSurvey[p] = prunedErr.first
 	}
 
 	pruned := f.pruneSurvey.prunedPeers(f.pos.size)
 	if len(pruned) == 0 {
-		// No survey is under way. A single pass still remembers the failed peers: it never retries one, so a later
-		// survey must not wait for them.
+		// No survey is under way. A follower that tries each peer only once (singlePass) still remembers the failed
+		// ones, or a later survey would wait for them.
 		if !f.cfg.singlePass {
 			clear(f.pruneSurvey)
 		}
@@ -88,9 +90,10 @@ func (f *Follower) needsSync(p peer.ID, cause error) bool {
 	return nothingToLose || f.isPruningCredible(pruned) || f.hasWaitedForSecondPeer(pruned[0])
 }
 
-// hasWaitedForSecondPeer reports whether claimant has been the only peer to claim pruning for secondPeerWait, so that
-// no other peer may exist. That happens to a read replica whose region was recovered while it was offline. If the claim
-// is false, little is lost, because the old store is only set aside.
+// hasWaitedForSecondPeer reports whether claimant has been the only peer for secondPeerWait that claims to have pruned
+// the replica's next entry. The follower then imports a snapshot without a second peer's confirmation, because there
+// may be none: the region may have been recovered with a single voter while this node was offline. If the claim is
+// false, little is lost, because the old store is set aside and not deleted.
 //
 // The first call at each size of the replica starts the timer and logs a warning.
 func (f *Follower) hasWaitedForSecondPeer(claimant peer.ID) bool {
@@ -102,15 +105,15 @@ func (f *Follower) hasWaitedForSecondPeer(claimant peer.ID) bool {
 	return time.Since(f.unconfirmedPruning.since) >= secondPeerWait
 }
 
-// isPruningCredible reports whether the peers that claim to have pruned are enough to give up data. That takes two
-// peers, or the region's only voter.
+// isPruningCredible reports whether the peers that claim to have pruned are enough to believe it and use a later
+// snapshot instead. Pruning cannot be proven, so that takes two peers, or the region's only voter.
 func (f *Follower) isPruningCredible(peers []peer.ID) bool {
 	onlyVoter := len(peers) == 1 && slices.Equal(peers, f.regionVoters())
 	return len(peers) > 1 || onlyVoter
 }
 
-// regionVoters returns the voters of the region that is followed, without this node. For a mirror, these are all its
-// peers.
+// regionVoters returns the voters of the region that is followed, without this node. For another region's ledger, these
+// are all peers of the follower.
 func (f *Follower) regionVoters() []peer.ID {
 	if f.cfg.Foreign {
 		return f.peers()
@@ -124,8 +127,8 @@ func (f *Follower) prefersSnapshot() bool {
 	return f.pos.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
 }
 
-// abandonObsoleteSync removes the files of an unfinished state sync, unless a peer in the current survey has pruned
-// entries that the replica still lacks.
+// abandonObsoleteSync removes the files of an unfinished snapshot import (state sync), after the replica has caught up
+// by replaying entries. It keeps them if a recently queried peer has pruned entries that the replica still lacks.
 func (f *Follower) abandonObsoleteSync() {
 	if len(f.pruneSurvey.prunedPeers(f.pos.size)) > 0 {
 		return

@@ -77,7 +77,8 @@ func (r *frameReader) silentFor() time.Duration {
 	return time.Since(time.Unix(0, since))
 }
 
-// interrupt resets the stream, and makes the pending read fail with reasonSilent. Any goroutine may call it.
+// interrupt resets the stream, and makes the pending read fail with reasonSilent. It is for a peer that sends nothing
+// although its region has signed a new checkpoint. Any goroutine may call it.
 func (r *frameReader) interrupt() {
 	r.interrupted.Store(true)
 	_ = r.stream.Reset()
@@ -161,8 +162,9 @@ func parseEntries(
 	return parsed, len(parsed), invalidErr
 }
 
-// checkSignatures verifies the envelope signatures of parsed in one batch, and skips entries without an envelope. If a
-// signature is invalid, it returns the index in parsed of the first such entry, and an error that wraps errSignature.
+// checkSignatures verifies the signatures of the envelopes (the agents' signed messages) in parsed in one batch, and
+// skips entries without an envelope. If a signature is invalid, it returns the index in parsed of the first such entry,
+// and an error that wraps errSignature.
 func checkSignatures(verifier *pci.Verifier, parsed []*entry.Entry) (firstInvalid int, err error) {
 	envelopes := make([]*pci.Envelope, 0, len(parsed))
 	entryIndexes := make([]int, 0, len(parsed))

@@ -37,7 +37,8 @@ type sender struct {
 	err   error         // why it was the last run; nil if everything was sent
 }
 
-// newSender returns a sender that serves req from src on stream. The caller must set its watchdog and start its task.
+// newSender returns a sender that serves req from src on stream. The caller must set its watchdog, which enforces the
+// write timeout, and start its task.
 func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *requestBody) *sender {
 	s := &sender{
 		srv:         srv,
@@ -59,6 +60,8 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 	if s.singlePass {
 		s.pos.remaining = req.EntriesMax
 	}
+
+	// A sparse stream omits checkpoints that follow each other closely, and sends only a few a second without delay.
 	if req.Sparse {
 		s.pos.sparse.enabled = true
 		s.immediateLimiter = rate.NewLimiter(immediatePerSecond, immediateBurst)
@@ -82,13 +85,15 @@ const (
 )
 
 // notify schedules the sender's next run after the ledger has changed. size is the ledger's new size, and sealed says
-// that there may be a new seal or certificate, which is sent at once. Entries are batched until the frame interval has
-// passed since the last send. notify does not block.
+// that there may be a new seal (unsigned checkpoint) or certificate. That is sent at once, within the stream's rate
+// limit, because other regions must cosign it. Entries are batched until the frame interval has passed since the last
+// send. notify does not block.
 func (s *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
 	case sealed && (s.immediateLimiter == nil || s.immediateLimiter.Allow()):
 		wait = 0
+	// Another region needs entries only to cosign the next seal, so a small backlog can wait longer.
 	case s.foreign && size-s.sentSize.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
 	}
@@ -102,7 +107,8 @@ func (s *sender) notify(size int64, sealed bool) {
 func (s *sender) sendPending() time.Duration {
 	began := time.Now()
 	for {
-		// Set the flag before reading the ledger, so that a certificate that arrives after the read wakes this sender.
+		// The feed wakes this sender for a new certificate only if this flag is set. Set it before reading the ledger,
+		// so that a certificate that arrives after the read is not missed.
 		s.certificatePending.Store(s.pos.sparse.owesCertificate)
 		f, err := s.nextFrame()
 		if err != nil {
@@ -123,7 +129,7 @@ func (s *sender) sendPending() time.Duration {
 			s.sentSize.Store(s.pos.nextEntry)
 
 			// After the last frame, skip the extra read of the ledger: the feed announces the next change. A single
-			// pass instead continues until it finds nothing more to send.
+			// pass, which ends the stream instead of waiting, continues until it finds nothing more to send.
 			if s.singlePass || !s.pos.isAtEnd(f) {
 				continue
 			}
@@ -157,7 +163,8 @@ func (s *sender) finish(err error) time.Duration {
 // nextFrame returns the next frame and advances the position. Senders at the same position share one frame: the first
 // one builds it, and the others wait for it.
 func (s *sender) nextFrame() (*frame, error) {
-	// Get the channel before the ledger is read, so that no change is missed.
+	// The ledger's next change closes this channel, so it identifies the current state in the cache. Get it before the
+	// ledger is read, so that no change is missed.
 	changed := s.src.Feed.Changed()
 	cached, mustBuild := s.srv.cache.lookupOrReserve(changed, &s.pos)
 	if mustBuild {
@@ -202,8 +209,9 @@ type sendCache struct {
 	count  int
 }
 
-// lookupOrReserve returns the cached frame at pos for the state of the feed that changed identifies. On a miss, it
-// reserves a new one and sets mustBuild. The caller must then build the frame and close its done channel.
+// lookupOrReserve returns the cached frame at pos for the current state of the ledger. changed, the channel from
+// [Feed.Changed], identifies that state, because each change replaces it. On a miss, it reserves a new one and sets
+// mustBuild. The caller must then build the frame and close its done channel.
 func (c *sendCache) lookupOrReserve(
 	changed <-chan struct{}, pos *streamPosition,
 ) (cached *cachedFrame, mustBuild bool) {
@@ -211,7 +219,7 @@ func (c *sendCache) lookupOrReserve(
 	defer c.mu.Unlock()
 
 	for _, cached := range c.recent {
-		// A frame expires even if the feed has not changed, because it contains the age of the ledger.
+		// A frame expires even if the ledger has not changed, because it says how stale this node's copy is.
 		if cached != nil && cached.feedChanged == changed && time.Since(cached.createdAt) < frameInterval &&
 			cached.posBefore.hasSameNextFrame(pos) {
 			return cached, false

@@ -60,8 +60,8 @@ type Source struct {
 	Snapshots func() *snapshot.Dir
 }
 
-// sourceFor returns the ledger of region that the peer from may read: this region's own, or a mirror. Otherwise, it
-// returns a refusal.
+// sourceFor returns the ledger of region that the peer from may read: this region's own, or this node's mirror of
+// another region's ledger. Otherwise, it returns a refusal.
 func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
@@ -78,7 +78,8 @@ func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 	return Source{}, &refusalError{refusedRegion, detail}
 }
 
-// mayReadMirrors reports whether the peer belongs to this node's region.
+// mayReadMirrors reports whether the peer may read this node's copies of other regions' ledgers. Only nodes of this
+// region may.
 func (srv *Server) mayReadMirrors(from peer.ID) bool {
 	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).IsInRegion(srv.cfg.Region)
 }
@@ -176,6 +177,8 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 		return srv.sendIfRefusal(stream, &frame{}, err)
 	}
 
+	// Most requests are for the ledger's entries. These are from followers that start from a snapshot instead: for its
+	// file, or for the batches of hashes and entries that belong to it.
 	switch {
 	case req.Snapshot != nil:
 		return srv.sendIfRefusal(stream, &frame{}, srv.sendSnapshot(stream, &src, *req.Snapshot))
@@ -271,7 +274,8 @@ func (srv *Server) sendIfRefusal(s Stream, f *frame, err error) error {
 	return err
 }
 
-// writeFrame is [Server.writeWatched] with a watchdog for this frame only.
+// writeFrame writes a single frame to s, and resets the stream if the follower reads too slowly; see
+// [Server.writeWatched].
 func (srv *Server) writeFrame(s Stream, f *frame) error {
 	watchdog := startWatchdog(s)
 	defer watchdog.stop()

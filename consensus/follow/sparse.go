@@ -33,15 +33,17 @@ type sparsePosition struct {
 	owedFromSeal    int64 // the first such seal
 }
 
-// skipSuperseded starts at s, and skips each seal whose successor follows within supersedeMillis. It returns the seal
-// at which it stops.
+// skipSuperseded thins out the seals (unsigned checkpoints) for a read replica, because a busy region creates hundreds
+// a second. It starts at s, skips each seal whose successor follows within supersedeMillis, and returns the seal at
+// which it stops.
 func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil {
 		return nil, err
 	}
 
-	// Never skip the latest certified seal, because those after it may never get a certificate.
+	// Never skip the latest seal that has a certificate, the signatures of a quorum, because those after it may never
+	// get one.
 	for s.Number < certified-1 {
 		next, err := v.NextSeal(s.Number + 1)
 		if err != nil {
@@ -55,8 +57,9 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	return s, nil
 }
 
-// recordSealSent updates a sparse position after the seal s was sent. If s follows the previous seal too closely for
-// gossip to deliver its certificate, it marks that certificate as pending.
+// recordSealSent updates the position of a sparse stream, one that omits some seals (unsigned checkpoints) and carries
+// certificates, after the seal s was sent. Followers usually get a seal's certificate by gossip, but that is rate
+// limited. So if s follows the previous seal too closely, the stream owes its certificate.
 func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	if !pos.sparse.enabled {
 		return nil
@@ -83,10 +86,11 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	return nil
 }
 
-// takePendingCertificate returns the certificate that a sparse stream owes its follower, and marks it as sent. It
-// returns nil if none is owed, or if it cannot be sent yet.
+// takePendingCertificate returns the certificate (the signatures of a quorum) that the stream owes its follower for a
+// seal (an unsigned checkpoint) that it has sent, and marks it as sent. It returns nil if none is owed, or if it cannot
+// be sent yet.
 func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
-	// Nothing may come between a document and its entry.
+	// No other frame may come between the parts of a federation document and the entry that needs it.
 	if !pos.sparse.owesCertificate || pos.documentOffset > 0 {
 		return nil, nil
 	}
@@ -109,8 +113,9 @@ func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	return list[0].Note, nil
 }
 
-// receiveCertificate passes a certificate from a sparse stream to [Config.OnCertificate]. It returns a fault if the
-// certificate is unsolicited, out of order or invalid.
+// receiveCertificate passes a certificate (a checkpoint signed by a quorum of regions) from the stream to
+// [Config.OnCertificate], which verifies it. It returns a fault if the certificate is unsolicited, out of order or
+// invalid.
 func (f *Follower) receiveCertificate(note []byte) error {
 	if f.cfg.OnCertificate == nil {
 		return outOfOrder("unsolicited certificate")

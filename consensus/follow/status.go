@@ -47,7 +47,8 @@ func (f *Follower) setStatus(change func(*FollowerStatus)) {
 }
 
 // updateStatus records the replica's position, lag and age after fr, which arrived at the time received. advanced says
-// whether the replica gained an entry or a seal from it. It also maintains the set of [Follower.Suspects].
+// whether the replica gained an entry or a checkpoint from it. It also maintains the set of [Follower.Suspects], the
+// non-voters whose entries no voter has confirmed yet.
 func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,7 +58,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.status.Seals = f.pos.seals
 	switch {
 	case f.status.PeerIsVoter:
-		clear(f.suspects) // a voter has confirmed the root
+		clear(f.suspects) // the voter's stream began with the same root as the replica's
 	case advanced && len(f.suspects) < peersMax:
 		f.suspects[f.status.Peer] = struct{}{}
 	}
@@ -68,7 +69,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 		f.status.LagMillis = max(0, fr.TimeMillis-f.pos.timeMillis)
 	}
 
-	f.status.EarlyUntil = time.Time{}
+	f.status.EarlyUntil = time.Time{} // no longer waiting for an entry that is ahead of the clock
 	if advanced {
 		f.status.Refused = ""
 		f.status.SyncError = ""

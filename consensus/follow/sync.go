@@ -62,8 +62,9 @@ type syncAttempt struct {
 	loggedAt    time.Time
 }
 
-// attemptSync makes one attempt at state sync, and never returns nil. It returns [ErrSynced] if the new store is ready,
-// an error of [syncBounds.check] if it conflicts with this node's data, or else why another attempt is needed.
+// attemptSync makes one attempt at state sync, which builds a new store from a peer's snapshot. It never returns nil.
+// It returns [ErrSynced] if the new store is ready, an error of [syncBounds.check] if it conflicts with this node's
+// data, or else why another attempt is needed.
 func (f *Follower) attemptSync(ctx context.Context) error {
 	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
 	err := f.catchForeignPanic(func() error { return attempt.run(ctx) })
@@ -79,7 +80,7 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, errOutdated), errors.Is(err, snapshot.ErrInvalid), errors.Is(err, ErrMirrorUnusable):
-		// Start over, and prefer the snapshot of another peer.
+		// Start over, and prefer the snapshot of another peer. After an invalid one, prefer entries to any snapshot.
 		f.cfg.checkpoints.demotePeer(f.snapshotSender)
 		f.snapshotFailed = !errors.Is(err, errOutdated)
 
@@ -97,7 +98,8 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 }
 
 // syncPeers returns up to syncPeersMax peers to fetch a snapshot from. It prefers those that have just claimed to have
-// pruned, because they should have one, and puts demoted peers last.
+// pruned, because they should have one, and puts peers last that were demoted for a bad snapshot or a missed
+// checkpoint.
 func (f *Follower) syncPeers() []peer.ID {
 	all := f.candidates()
 	offering := slices.DeleteFunc(slices.Clone(all), func(p peer.ID) bool {
@@ -107,10 +109,13 @@ func (f *Follower) syncPeers() []peer.ID {
 	return f.cfg.checkpoints.sortPeers(peers[:min(len(peers), syncPeersMax)])
 }
 
-// run builds the new store, and checks that it may replace the replica. It returns [ErrSynced] on success, and never
-// nil.
+// run builds a new store from a snapshot, and checks that it may replace the replica. It returns [ErrSynced] on
+// success, and never nil.
 func (a *syncAttempt) run(ctx context.Context) (err error) {
 	a.isWorkDirRemoved = false
+
+	// The bounds are the prefixes that the new ledger must extend. One is this region's lock, the tree head that its
+	// cosignatures must extend.
 	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}
@@ -150,6 +155,7 @@ func (a *syncAttempt) buildStore(ctx context.Context) error {
 		return err
 	}
 
+	// The first batch decides how far back the new store's hashes reach, so it is chosen among all peers.
 	err := a.fetchEdge(ctx)
 	if err == nil {
 		err = a.fetchRoundRobin(ctx, a.fetchBatches)
@@ -215,7 +221,7 @@ func (a *syncAttempt) closeStore() error {
 }
 
 // fetchRoundRobin calls fetch with one peer after another, until a call succeeds, all peers have failed in the same
-// round, or most of them have pruned. It returns the result of the last call.
+// round, or most of them have pruned what the snapshot needs. It returns the result of the last call.
 func (a *syncAttempt) fetchRoundRobin(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
 	for {
 		unfinished, err := a.runRound(ctx, fetch)
@@ -229,8 +235,9 @@ func (a *syncAttempt) fetchRoundRobin(ctx context.Context, fetch func(context.Co
 	}
 }
 
-// runRound calls fetch once for each peer that is not avoided. It stops early if a call succeeds, or fails for a local
-// reason. unfinished is true if a peer was still sending when its turn ended, so that another round may succeed.
+// runRound calls fetch once for each peer that is not avoided for invalid data. It stops early if a call succeeds, or
+// fails for a local reason. unfinished is true if a peer was still sending when its time slice ended, so that another
+// round may succeed.
 func (a *syncAttempt) runRound(
 	ctx context.Context, fetch func(context.Context, peer.ID) error,
 ) (unfinished bool, err error) {
@@ -253,7 +260,7 @@ func (a *syncAttempt) runRound(
 }
 
 // recordPeerFault reports whether err is a [*peerFault]. If so, it counts and logs the fault, and starts the backoff of
-// p.
+// p. It also remembers the peers that have pruned what the snapshot needs.
 func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
 	fault, ok := errors.AsType[*peerFault](err)
 	if !ok {
@@ -270,11 +277,12 @@ func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
 	return true
 }
 
-// fetchEdge imports the first batch, unless the import has one already. That batch carries the edge of the Merkle tree
-// before its first leaf, and so determines where the new store's hashes begin.
+// fetchEdge fetches the first batch of hashes or entries for a snapshot import, unless that has one already. The batch
+// carries the edge of the Merkle tree before its first leaf, and so determines where the new store's hashes begin.
 //
-// A peer that withheld old hashes would keep this region from proving that the ledger extends its lock. So fetchEdge
-// queries all peers, and prefers the batch that begins earliest.
+// This region must prove that the new ledger extends its lock, the tree head that its cosignatures must extend. A peer
+// could prevent that by withholding old hashes. So fetchEdge queries all peers, and prefers the batch that begins
+// earliest.
 func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	want, more := a.importer.Next()
 	if !more || !want.Edge {
@@ -291,7 +299,7 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	for _, p := range a.peers {
 		err = a.requestFrames(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
 			offers = append(offers, offer{p, fr.toBatch()})
-			return true, nil
+			return true, nil // done after one frame
 		})
 		a.recordPeerFault(p, err)
 	}
@@ -319,7 +327,8 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	return err
 }
 
-// fetchBatches imports batches from p until the import is complete or the peer's turn is over.
+// fetchBatches imports the hashes and entries that belong to the snapshot from p, in batches, until the import is
+// complete or the peer's time slice is over.
 func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
 	want, more := a.importer.Next()
 	if !more {
@@ -346,7 +355,8 @@ func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
 
 	done, total := a.importer.Progress()
 
-	// The import has got past the hashes, so the peer that sent the edge has not stalled it.
+	// Entries have arrived, so the import has got past the hashes. Stop counting it against the peer that sent the
+	// first batch; see fetchEdge.
 	if done > 0 {
 		clear(a.follower.edgeAttempts)
 	}

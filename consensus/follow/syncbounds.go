@@ -23,8 +23,9 @@ type syncBounds struct {
 	retained checkpoint.TreeHead // the certified or cosigned prefix of the current replica
 }
 
-// readSyncBounds returns the current bounds for a snapshot: this region's lock if the replica is a mirror, and the
-// prefix of the replica that must be kept.
+// readSyncBounds returns the prefixes that the ledger of a snapshot must extend: the certified or cosigned prefix of
+// the replica and, for another region's ledger, this region's lock, the tree head that all its future cosignatures must
+// extend.
 func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	b.region = f.cfg.Region
 	if f.cfg.attestationLock != nil {
@@ -37,8 +38,8 @@ func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	return b, err
 }
 
-// latestCertifiedHead returns the size and root of the latest certificate in v, or the zero value if it has none. It is
-// the [Config.retainedHead] of a read replica.
+// latestCertifiedHead returns the size and root of the latest certificate in v, or the zero value if it has none. For a
+// read replica, that is the prefix that a snapshot must not contradict ([Config.retainedHead]).
 func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil {
@@ -47,8 +48,8 @@ func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	return checkpoint.HeadOf(seal.Checkpoint()), nil
 }
 
-// firstHash returns the index of the first leaf hash that an import must fetch to be comparable with the bounds. That
-// is wanted, or the last leaf of a bound if that comes earlier.
+// firstHash returns the index of the first leaf hash that a snapshot import must fetch, so that it can be compared with
+// the bounds, the tree heads that it must extend. That is wanted, or the last leaf of a bound if that comes earlier.
 func (b syncBounds) firstHash(wanted int64) int64 {
 	for _, head := range []checkpoint.TreeHead{b.lock, b.retained} {
 		if head.Size > 0 {
@@ -58,30 +59,34 @@ func (b syncBounds) firstHash(wanted int64) int64 {
 	return wanted
 }
 
-// reachesLock reports whether a ledger whose hashes begin at the index firstHash can be compared with the lock.
+// reachesLock reports whether a ledger whose hashes begin at the index firstHash can be compared with the lock, the
+// tree head that this region's cosignatures must extend.
 func (b syncBounds) reachesLock(firstHash int64) bool {
 	return b.lock.Size == 0 || firstHash <= b.lock.Size
 }
 
-// lockUnprovenError returns [errLockUnproven] with advice for the operator.
+// lockUnprovenError returns [errLockUnproven] with advice for the operator. It means that a snapshot lacks the hashes
+// to be compared with the lock, the tree head that this region's cosignatures must extend.
 func (b syncBounds) lockUnprovenError() error {
 	return fmt.Errorf("%w, because no peer offers the hashes of entry %d; if this region was offline for months, "+
 		"see `bizra region lock %s`", errLockUnproven, b.lock.Size, b.region)
 }
 
-// check compares an imported ledger with the bounds. It returns [ErrContradicted] if the ledger has a different root at
-// either of them, and [errLockUnproven] if it lacks the hashes of the lock.
+// check compares a ledger that was imported from a snapshot with two prefixes: the lock, the tree head that all future
+// cosignatures of this region must extend, and the certified or cosigned prefix of the current replica. It returns
+// [ErrContradicted] if the ledger has a different root at either of them, and [errLockUnproven] if it lacks the hashes
+// of the lock.
 //
-// A snapshot is usually shorter than the lock. That is safe to accept, because each vote and each handover needs a
-// consistency proof from the lock, and so waits until the mirror has reached it.
+// A snapshot is usually shorter than the lock. That is safe to accept, because the lock moves only with a consistency
+// proof, so the region cosigns nothing until the new ledger has reached it.
 func (b syncBounds) check(imported *fsm.View) error {
 	lockErr := imported.Contains(b.lock)
 	if errors.Is(lockErr, merkle.ErrPruned) {
 		return b.lockUnprovenError()
 	}
 
-	// Unlike the lock, the retained prefix need not be comparable: the old store is set aside, and nothing is signed
-	// because of it. Only a proven contradiction counts.
+	// Unlike the lock, the retained prefix need not be comparable: the old store is set aside and not deleted, and no
+	// signature depends on it. Only a proven contradiction counts.
 	retainedErr := imported.Contains(b.retained)
 	for _, err := range []error{lockErr, retainedErr} {
 		switch {

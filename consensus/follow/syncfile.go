@@ -33,7 +33,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	err = a.beginImport(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
 	isUnsuitable := errors.Is(err, errOutdated) || errors.Is(err, errNoSpace)
 
-	// The import has started, or has failed for a local reason.
+	// The import has started, or has failed for a local reason. Either way, stop counting p among the peers that offer
+	// an untrusted snapshot.
 	if !isUnsuitable && !errors.Is(err, snapshot.ErrInvalid) {
 		a.follower.snapshotSender = p
 		a.follower.retiredRejectedAt = time.Time{}
@@ -41,9 +42,9 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	// An invalid snapshot is usually misbehavior. But a crash of this node may have damaged the earlier parts of a
-	// resumed file. And after a key change, an honest peer has only a retired certificate until it writes its next
-	// snapshot.
+	// An invalid snapshot is usually misbehavior, for which the peer is avoided. But a crash of this node may have
+	// damaged the earlier parts of a resumed file. And after a key change, the snapshot of an honest peer is signed
+	// with retired keys until it writes its next one. Those cases get only an ordinary backoff.
 	fault := &peerFault{reason: reasonEntry, err: err}
 	if resumed || isUnsuitable || errors.Is(err, certificate.ErrRetired) {
 		fault.reason = reasonBehind
@@ -56,7 +57,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		fault.err = &retiredError{err}
 	}
 
-	// If most peers make this claim, blameSnapshots reports their region.
+	// Count p among the peers that offer an untrusted snapshot, except right after a key change. If most do,
+	// blameSnapshots reports their region.
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
 		if !a.follower.isInVoucherGrace(err) {
 			fault.claim = snapshotClaim()
@@ -149,7 +151,8 @@ func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.
 }
 
 // beginImport verifies the snapshot in file, imports its state into a new, empty store, and sets a.importer. It returns
-// errOutdated if the snapshot's horizon is not beyond the replica's ledger.
+// errOutdated if the snapshot's horizon, the oldest entry that its state can still read, is not beyond the end of the
+// replica.
 func (a *syncAttempt) beginImport(ctx context.Context, file io.Reader) error {
 	if err := a.closeStore(); err != nil {
 		return err
@@ -172,8 +175,8 @@ func (a *syncAttempt) beginImport(ctx context.Context, file io.Reader) error {
 		return err
 	}
 
-	// Peers may prune only up to the certified horizon. If that is not beyond the replica, the snapshot does not
-	// justify their claim, and they should still have the missing entries.
+	// Peers may prune only up to the certified horizon, want.First. If that is not beyond the replica, they should
+	// still have the missing entries, whatever they claim.
 	if want, _ := importer.Next(); want.First <= a.follower.pos.size {
 		return fmt.Errorf("%w: it requires entries from %d onward, but this node has %d",
 			errOutdated, want.First, a.follower.pos.size)

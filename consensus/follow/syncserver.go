@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// listSnapshots returns the snapshots that match the ledger, oldest first. It returns none if the ledger or the
-// directory cannot be read.
+// listSnapshots returns the snapshots that can be imported together with the ledger's entries, oldest first. It returns
+// none if the ledger or the directory cannot be read.
 func (src *Source) listSnapshots() []snapshot.Info {
 	if src.Snapshots == nil {
 		return nil
@@ -30,7 +30,7 @@ func (src *Source) listSnapshots() []snapshot.Info {
 }
 
 // firstEntryWithSnapshot returns the index of the first entry that a replica still needs if it starts from the latest
-// snapshot, or 0 if there is no snapshot.
+// snapshot, or 0 if there is no snapshot. A snapshot has the state, but execution also reads recent entries.
 func (src *Source) firstEntryWithSnapshot() int64 {
 	list := src.listSnapshots()
 	if len(list) == 0 {
@@ -47,6 +47,7 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 		return &refusalError{refusedSnapshot, "this node has no snapshot yet; try another node"}
 	}
 
+	// A snapshot is identified by Size, the number of entries that it covers.
 	chosen := slices.IndexFunc(list, func(s snapshot.Info) bool { return s.Size == at.Size && s.Bytes >= at.Offset })
 	if chosen < 0 {
 		chosen = len(list) - 1
@@ -75,8 +76,8 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 	}
 }
 
-// sendBatches sends the hashes and entries that an import wants, in batches that each have a proof against the
-// snapshot's root.
+// sendBatches sends the hashes and entries that a follower needs to complete the import of a snapshot, in batches that
+// each have a proof against the snapshot's root.
 func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.BatchRequest) error {
 	for {
 		// Open a new view for each batch, so that a slow reader never delays pruning.
@@ -101,7 +102,8 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.BatchRequest
 			return err
 		}
 
-		// A request for the edge gets only one batch, because the follower compares those of several peers.
+		// The first request of an import asks for the edge, the Merkle hashes before its first leaf. It gets only one
+		// batch, because the follower compares those of several peers.
 		want.From = batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 		if want.Edge || want.From >= want.Size {
 			return nil

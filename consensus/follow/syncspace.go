@@ -16,7 +16,8 @@ const (
 var errNoSpace = errors.New("not enough disk space for the snapshot: free up space")
 
 // checkDiskSpace returns a fault if the snapshot that part belongs to is larger than its share of the free disk space.
-// The bytes that were downloaded already count as free.
+// A snapshot can be verified only after its last byte, so a peer could otherwise fill the disk. The bytes that were
+// downloaded already count as free.
 func (s *StateSync) checkDiskSpace(part *filePart) error {
 	free, err := s.FreeBytes()
 	if err != nil {

@@ -48,8 +48,9 @@ func syncDirOf(storeDir string) string { return storeDir + ".sync" }
 func (s *StateSync) workDir() string           { return syncDirOf(s.Dir) }
 func (s *StateSync) path(subdir string) string { return filepath.Join(s.workDir(), subdir) }
 
-// Swap sets the closed replica's store aside, and moves the new store into its place. Call it after [ErrSynced]. If the
-// node crashes between the two renames, it starts with an empty replica, whose state sync finds the new store complete.
+// Swap sets the closed replica's store aside, and moves the store that state sync has built from a snapshot into its
+// place. Call it after [ErrSynced]. If the node crashes between the two renames, it starts with an empty replica, whose
+// state sync finds the new store complete.
 func (s *StateSync) Swap() error {
 	if err := s.SetAside(s.Dir); err != nil {
 		return err
@@ -57,12 +58,12 @@ func (s *StateSync) Swap() error {
 	if err := renameDir(s.path(dirImporting), s.Dir); err != nil {
 		return err
 	}
-	return s.Abandon()
+	return s.Abandon() // removes the rest of the work directory
 }
 
-// finishSwap removes the leftovers of a [StateSync.Swap] or [StateSync.Abandon] that a crash interrupted. It runs when
-// the follower starts, because they may be large, and the next seal may be far off. It does nothing if s is nil, or if
-// there is a state sync to resume.
+// finishSwap removes the files that remain if a crash interrupted the end of a snapshot import: [StateSync.Swap] or
+// [StateSync.Abandon]. It runs when the follower starts, because they may be large, and the regular cleanup waits for
+// the next checkpoint. It does nothing if s is nil, or if there is an import to resume.
 func (s *StateSync) finishSwap() error {
 	if s == nil || s.hasDir(dirImporting) || s.hasDir(dirParts) {
 		return nil
@@ -70,7 +71,8 @@ func (s *StateSync) finishSwap() error {
 	return s.Abandon()
 }
 
-// Abandon removes what an unfinished state sync has fetched. It does nothing if s is nil.
+// Abandon removes the work directory, with all that an unfinished snapshot import has fetched. It does nothing if s is
+// nil.
 func (s *StateSync) Abandon() error {
 	if s == nil || s.isWorkDirRemoved {
 		return nil
@@ -93,7 +95,8 @@ func (s *StateSync) removeDir(subdir string) error {
 		return nil
 	}
 
-	// Rename the store first, so that a crash cannot leave half of it under a name that a later attempt would resume.
+	// Move the store to dirReplaced, which serves as a trash directory, so that a crash cannot leave half of it under a
+	// name that a later attempt would resume.
 	if subdir != dirReplaced {
 		if err := s.removeDir(dirReplaced); err != nil {
 			return err
@@ -120,8 +123,9 @@ func renameDir(from, to string) error {
 	return durable.SyncDirs(filepath.Dir(to), filepath.Dir(from))
 }
 
-// checkReplacement checks whether the imported store may replace a replica that has size entries: it must extend
-// bounds, and be longer. It returns [ErrSynced] if so, and never nil.
+// checkReplacement checks whether the store that was built from a snapshot may replace a replica that has size entries:
+// it must be longer, and extend the cosigned and certified prefixes in bounds. It returns [ErrSynced] if so, and never
+// nil.
 func (s *StateSync) checkReplacement(size int64, bounds syncBounds) error {
 	st, err := s.OpenStore(s.path(dirImporting))
 	if err != nil {

@@ -13,14 +13,15 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// newLightClient returns the light client that verifies snapshots. It advances the client to the latest federation
-// document that this node knows, which a replica may have reached before the node itself. With an earlier document, the
-// client would accept retired keys.
+// newLightClient returns the light client that verifies the certificates of snapshots, with the regions' keys from a
+// federation document. It advances the client to the latest document in any of this node's ledgers, which may be ahead
+// of the node's own. With an earlier document, the client would accept retired keys.
 func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, error) {
 	cfg := &a.follower.cfg
 	client := certificate.NewClient(a.Machine().Own)
 
-	// An adoption that the client rejects proves nothing, so the client stays at the last valid document.
+	// ErrAdoption means that a later document in the replica lacks valid signatures. That proves nothing, so the client
+	// stays at the last valid one.
 	err := fsm.WithView(cfg.Replica, followDocumentsWith(client))
 	if err != nil && !errors.Is(err, certificate.ErrAdoption) {
 		return nil, err
@@ -31,8 +32,9 @@ func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, 
 	return client, cfg.prepareLightClient(ctx, client)
 }
 
-// prepareLightClient advances client through the federation documents in this region's ledger and in all mirrors, and
-// lets it fetch vouchers for this mirror.
+// prepareLightClient readies client to verify a snapshot for this mirror. It advances the client to the latest
+// federation document, and so to the latest keys, in this region's ledger and in the mirrors of all others. It also
+// lets the client ask other regions to vouch for a snapshot from before a key change.
 func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Client) error {
 	cfg := &m.parent.cfg
 	if err := fsm.WithView(cfg.Own, followDocumentsWith(client)); err != nil {
@@ -47,10 +49,13 @@ func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Cli
 	return m.allowVouchers(ctx, client)
 }
 
-// allowVouchers lets client accept a certificate from before the last key change if enough regions vouch for its state;
-// see [certificate.Client.ForVote].
+// allowVouchers lets client accept a certificate from before the last key change, if enough regions send vouchers:
+// signed statements that its state is correct. See [certificate.Client.ForVote].
 func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
 	cfg := &m.parent.cfg
+
+	// Find the version of the federation document under which this region last voted for (cosigned) the mirrored
+	// ledger. A federation's second region needs fewer vouchers before its first vote.
 	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
 		return own.Attestation().Lock(m.region)
 	})
@@ -69,8 +74,8 @@ func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) 
 	return nil
 }
 
-// reverifyCertificate verifies the certificate of a finished import again, under the latest keys. An import can take
-// days and survives restarts, so the node may have learned since its start that the keys were retired.
+// reverifyCertificate verifies the certificate of a snapshot again after its import, under the latest keys. An import
+// can take days and survives restarts, so the node may have learned since its start that the keys were retired.
 func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 	// Catch up first, because a voter that was offline trusts keys that its region may have retired long ago.
 	if await := a.follower.cfg.awaitOwnRegion; await != nil {
@@ -90,6 +95,7 @@ func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 	}
 
 	err = fsm.WithView(imported, func(v *fsm.View) error {
+		// The imported ledger may itself contain later federation documents, with new keys.
 		_, note, err := v.LatestCertificate()
 		if err := errors.Join(err, client.FollowLedger(v.Documents())); err != nil {
 			return err
@@ -103,8 +109,9 @@ func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 	return errors.Join(err, imported.Close())
 }
 
-// isInVoucherGrace reports whether a snapshot was rejected for a retired certificate, and the first such rejection was
-// less than [voucherGrace] ago. The first one starts that timer.
+// isInVoucherGrace reports whether a snapshot was rejected because retired keys signed it, and the first such rejection
+// was less than [voucherGrace] ago. The first one starts that timer. It is too early for an alarm then, because right
+// after a key change, other regions may not be ready to vouch for the snapshot's state.
 func (f *Follower) isInVoucherGrace(rejection error) bool {
 	if !errors.Is(rejection, certificate.ErrRetired) {
 		return false
@@ -116,11 +123,12 @@ func (f *Follower) isInVoucherGrace(rejection error) bool {
 	return time.Since(f.retiredRejectedAt) < voucherGrace
 }
 
-// snapshotClaim returns the claim that is recorded for a peer whose snapshot the light client rejects.
+// snapshotClaim returns the marker that is recorded for a peer whose snapshot has an untrusted certificate, so that
+// such peers can be counted.
 func snapshotClaim() *claim { return newClaim(RefusedSnapshot, nil) }
 
-// blameSnapshots reports another region to OnRefused if most of its voters offer only snapshots that the light client
-// rejects. If it returns an error, Run must end with it.
+// blameSnapshots reports the followed region to OnRefused if most of its voters offer only snapshots whose certificates
+// this node does not trust. If it returns an error, Run must end with it.
 func (f *Follower) blameSnapshots() error {
 	peers := f.peers()
 	refused := &Refusal{
@@ -134,7 +142,8 @@ func (f *Follower) blameSnapshots() error {
 		return nil
 	}
 
-	// Missing vouchers prove nothing against the region, so do not report them as a forged snapshot.
+	// After a key change, a snapshot needs other regions to vouch for its state. If too few have, that proves nothing
+	// against this one, so do not report a forged snapshot.
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](f.snapshotTrustErr); ok {
 		refused.Code = RefusedUnproven
 		refused.Unverified = unvouched.State

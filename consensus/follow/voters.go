@@ -24,7 +24,8 @@ const (
 	voterProbeMax = 2 * time.Minute
 )
 
-// isTrustedVoter reports whether p is a voter of this node's own region. A mirror trusts no peer.
+// isTrustedVoter reports whether p is a voter of this node's own region. A follower of another region's ledger trusts
+// no peer.
 func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
 }

@@ -21,7 +21,8 @@ type watchdog struct {
 	expired  bool
 }
 
-// startWatchdog returns a watchdog without a deadline. The caller must stop it.
+// startWatchdog returns a watchdog, which resets stream if a frame misses its deadline. It has no deadline until it is
+// armed. The caller must stop it.
 func startWatchdog(stream Stream) *watchdog {
 	w := &watchdog{stream: stream}
 	w.task.Start(watchdogIdle, w.checkDeadline)
@@ -39,8 +40,8 @@ func (w *watchdog) arm(limit time.Duration) {
 	w.task.RunWithin(limit)
 }
 
-// postpone extends the deadline by earned, but to no later than limit from now. So a peer cannot save up time with a
-// fast start and then stall.
+// postpone extends the deadline by earned, the time that the peer has gained by sending bytes, but to no later than
+// limit from now. So a peer cannot save up time with a fast start and then stall.
 func (w *watchdog) postpone(earned, limit time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

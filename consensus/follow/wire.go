@@ -84,6 +84,7 @@ func (r *requestBody) check() error {
 		return fmt.Errorf("%w: invalid digest length %d", ErrMalformed, len(r.DocumentDigest))
 	}
 
+	// A seal (an unsigned checkpoint) is sent right after its last entry, so none can precede the first entry.
 	if r.SealsFrom < r.From {
 		return fmt.Errorf("%w: checkpoints of at least %d entries requested with entries from %d onward",
 			ErrMalformed, r.SealsFrom, r.From)
@@ -184,7 +185,8 @@ func newWireSeal(s *entry.Seal) *wireSeal {
 	}
 }
 
-// toSeal converts w to a seal. w must have passed check, because a short hash would panic.
+// toSeal converts w from its wire form to a seal (an unsigned checkpoint). w must have passed check, because a short
+// hash would panic.
 func (w *wireSeal) toSeal() *entry.Seal {
 	return &entry.Seal{
 		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
@@ -192,7 +194,8 @@ func (w *wireSeal) toSeal() *entry.Seal {
 	}
 }
 
-// check returns [ErrMalformed] if a number is out of range, or if a hash or the origin line has an invalid length.
+// check returns [ErrMalformed] if a number is out of range, or if a hash or the origin line, which names the ledger,
+// has an invalid length.
 func (w *wireSeal) check() error {
 	switch {
 	case !inRange(w.Number, 0, merkle.SizeMax-1),
@@ -214,6 +217,7 @@ func inRange(n, low, high int64) bool { return low <= n && n <= high }
 
 // check returns [ErrMalformed] if the frame is invalid in itself. Whether it is in order is checked by the follower.
 func (f *frame) check() error {
+	// A server that has pruned the requested entries may still have their hashes, so that refusal can have a root.
 	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
 	case !inRange(f.Size, 0, merkle.SizeMax),
@@ -277,6 +281,8 @@ func (f *frame) fieldsMatchKind() bool {
 		sealOK = f.Seal != nil
 	case frameRefusal:
 		refusalOK = f.Code != ""
+
+		// A server that has pruned says in First where its entries begin.
 		entriesOK = len(f.Entries) == 0 && (f.First == 0 || f.Code == refusedPruned)
 	case frameBatch:
 		entriesOK = f.First == 0
