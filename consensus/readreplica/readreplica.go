@@ -63,14 +63,16 @@ type Replica struct {
 	regionLostEntries atomic.Bool                   // see [Replica.HasLostEntries]
 }
 
-// Open opens the state. Pass the same context to [Replica.Run].
+// Open opens the read replica's state machine with its ledger, or creates an empty one. Pass the same context to
+// [Replica.Run].
 func (r *Replica) Open(ctx context.Context, cfg Config) error {
 	r.cfg = cfg
 	return r.openState(ctx, nil, false)
 }
 
-// openState opens the state, creates its follower, and makes both current. The follower avoids suspects. isLastCopy
-// protects the ledger from being discarded, because it may have entries that the region has lost.
+// openState opens the state machine, creates the follower that streams the region's entries into it, and makes both
+// current. The follower avoids suspects, the peers that may have forged an earlier ledger. isLastCopy protects the
+// ledger from being discarded, because it may have entries that the region has lost.
 func (r *Replica) openState(ctx context.Context, suspects []peer.ID, isLastCopy bool) error {
 	state, err := r.cfg.Open()
 	if err != nil {
@@ -123,8 +125,9 @@ func (r *Replica) HasLostEntries() bool {
 	return r.regionLostEntries.Load() && !s.CaughtUp
 }
 
-// Age returns [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, read
-// replicas that start together could follow each other in a cycle that contains no voter.
+// Age returns how stale the replica may be ([follow.FollowerStatus.Age]), or the largest duration while no state is
+// open. Followers leave a stale peer. With a lower age, read replicas that start together could follow each other in a
+// cycle that contains no voter.
 func (r *Replica) Age() time.Duration {
 	if s, open := r.Status(); open {
 		return s.Age
@@ -132,14 +135,15 @@ func (r *Replica) Age() time.Duration {
 	return math.MaxInt64
 }
 
-// Expect tells the follower that the region has at least size entries.
+// Expect tells the follower that the region has at least size entries, so that it leaves a peer that withholds them.
 func (r *Replica) Expect(size int64) {
 	if current := r.current.Load(); current != nil {
 		current.follower.Expect(size)
 	}
 }
 
-// RecordCertificate compares a verified certificate with the ledger, and records it if the state has its seal.
+// RecordCertificate compares a verified certificate, a checkpoint signed by a quorum of regions, with the ledger. A
+// mismatch starts a rebuild. It stores the certificate if the state has computed the same checkpoint.
 func (r *Replica) RecordCertificate(cert attest.NewCertificate) error {
 	if current := r.current.Load(); current != nil {
 		return current.recordCertificate(cert)
@@ -148,15 +152,16 @@ func (r *Replica) RecordCertificate(cert attest.NewCertificate) error {
 }
 
 // Rebuild tells the replica that its ledger differs from the region's, which makes Run discard it and resync. It does
-// nothing if the ledger may be the last copy. It does not block.
+// nothing if the ledger may be the last copy of entries that the region has lost. It does not block.
 func (r *Replica) Rebuild(cause error) {
 	if current := r.current.Load(); current != nil && !current.isLastCopy {
 		current.stopFollowing(fmt.Errorf("%w: %w", follow.ErrForked, cause))
 	}
 }
 
-// Run follows the region until ctx ends, and then returns nil. It replaces the state after state sync, and whenever the
-// ledger differs from the region's. Any other failure of the follower ends Run with that error.
+// Run follows the region until ctx ends, and then returns nil. It replaces the state after state sync has built a new
+// one from a snapshot, and whenever the ledger differs from the region's. Any other failure of the follower ends Run
+// with that error.
 func (r *Replica) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		current := r.current.Load()
@@ -179,7 +184,8 @@ func (r *Replica) Run(ctx context.Context) error {
 	return nil
 }
 
-// swapState closes the state, replaces its store with the one that state sync has built, and opens that.
+// swapState closes the state, replaces its store with the one that state sync has built from a snapshot, and opens
+// that.
 func (r *Replica) swapState(ctx context.Context) error {
 	if err := r.Close(); err != nil {
 		return err
@@ -193,8 +199,8 @@ func (r *Replica) swapState(ctx context.Context) error {
 }
 
 // rebuildState closes old, whose ledger differs from the region's because of cause, and opens the next state after a
-// backoff. That starts with an empty ledger, or with the same ledger if it may be the last copy. If ctx ends first,
-// rebuildState opens nothing and returns nil.
+// backoff. That starts with an empty ledger, or with the same ledger if it may be the last copy of entries that the
+// region has lost. If ctx ends first, rebuildState opens nothing and returns nil.
 func (r *Replica) rebuildState(ctx context.Context, old *followedState, cause error) error {
 	// One of these peers may have forged the ledger, so the next follower must avoid them.
 	suspects := old.follower.Suspects()
@@ -222,9 +228,9 @@ func (r *Replica) rebuildState(ctx context.Context, old *followedState, cause er
 	return r.openState(ctx, suspects, isLastCopy)
 }
 
-// discardState closes the state old, and sets it aside if the region still has all its certified entries. Otherwise, or
-// if that cannot be determined, the state stays in place and isLastCopy is true. It blocks until the region responds or
-// ctx ends.
+// discardState closes the state old, and moves it out of the way for a rebuild if the region still has all its
+// certified entries. Otherwise, or if that cannot be determined, the state stays in place and isLastCopy is true. It
+// blocks until the region responds or ctx ends.
 func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastCopy bool, err error) {
 	var local readindex.Prefix
 	err = fsm.WithView(old, func(v *fsm.View) error {
@@ -238,6 +244,7 @@ func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastC
 		return false, err
 	}
 
+	// Tell the ledger's readers that it has no entries or checkpoints any more.
 	r.cfg.Follow.OnAdvance(0, true)
 
 	// Compare the certified prefix with the region's, and retry until the region responds. Without certified entries,

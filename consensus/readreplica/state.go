@@ -20,7 +20,7 @@ import (
 type followedState struct {
 	State
 	latestCertificate func() attest.NewCertificate // see Config.LatestCertificate
-	followCtx         context.Context              // usually with [follow.ErrForked]; does not block
+	followCtx         context.Context              // of the follower; stopFollowing cancels it
 	follower          *follow.Follower
 	stopFollowing     func(error) // ends following with an error, usually [follow.ErrForked]; does not block
 	isLastCopy        bool        // the region has lost certified entries of this ledger, so it must not be discarded
@@ -46,8 +46,9 @@ func (s *followedState) OfferDocument(canonical []byte) error {
 	return s.State.OfferDocument(canonical)
 }
 
-// ApplySeal implements [follow.Replica]. After the seal, it records the latest certificate, which may have arrived
-// before its seal.
+// ApplySeal implements [follow.Replica]. A seal is an unsigned checkpoint, and a certificate has a quorum's signatures
+// for one. Gossip may deliver the certificate first, when it cannot be stored yet, so ApplySeal records the latest one
+// after each seal.
 func (s *followedState) ApplySeal(seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,7 +70,8 @@ func (s *followedState) ApplyParsed(parsed []*entry.Entry, entries [][]byte) err
 	return err
 }
 
-// recordCertificate compares a verified certificate with the ledger, and records it if the state has its seal.
+// recordCertificate compares a verified certificate, a checkpoint signed by a quorum of regions, with the ledger. It
+// stores the certificate if the state has computed the same checkpoint.
 func (s *followedState) recordCertificate(cert attest.NewCertificate) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +86,8 @@ func (s *followedState) close() error {
 	return s.Close()
 }
 
-// recordCertificateLocked implements recordCertificate. The caller must hold mu.
+// recordCertificateLocked compares a verified certificate with the ledger, and stores it if the state has computed the
+// same checkpoint. The caller must hold mu.
 func (s *followedState) recordCertificateLocked(cert attest.NewCertificate) error {
 	// Size 0 means that there is no certificate yet. Gossip can also deliver one after the state was closed, for
 	// example while this node becomes a voter.
@@ -100,8 +103,8 @@ func (s *followedState) recordCertificateLocked(cert attest.NewCertificate) erro
 // compareCertificateLocked compares the root in a verified certificate with the ledger's root at that size. If they
 // differ, it stops the follower with [follow.ErrForked] and returns nil. The caller must hold mu.
 func (s *followedState) compareCertificateLocked(cert attest.NewCertificate) error {
-	// Skip a certificate that was compared already, or that the ledger has not reached. The last copy is known to
-	// differ from the region, and must be kept anyway.
+	// Skip a certificate that was compared already, or that the ledger has not reached. A ledger that is the last copy
+	// of entries that the region has lost is known to differ, and must be kept anyway.
 	if cert.Size <= s.comparedSize || cert.Size > s.Size() || s.closed || s.isLastCopy {
 		return nil
 	}
