@@ -15,8 +15,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// fetchEntries fetches, verifies and replays the entries up to the certificate that a server offers, and then records
-// that certificate. It returns nil early when the server's turn is over.
+// fetchEntries fetches, verifies and replays the entries up to the certificate (a checkpoint signed by a quorum of
+// regions) that a server offers, and then records that certificate. It returns nil early after turnDuration, so that a
+// slow server cannot hold up the others.
 func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	target := &from.servedCheckpoint
 	for began := time.Now(); f.machine.Size() < target.Size; {
@@ -41,7 +42,7 @@ func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	return f.recordCertificate(target, from.offer.Served)
 }
 
-// fetchBatch requests one batch from a server, and returns it unverified.
+// fetchBatch requests one batch of ledger entries or leaf hashes from a server, and returns it unverified.
 func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.BatchRequest) (*fsm.Batch, error) {
 	res, err := f.call(ctx, from, request{Batch: &want})
 	if err != nil {
@@ -54,8 +55,8 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.B
 		bytes += len(data)
 	}
 
-	// Only the last batch of hashes or of entries may be less than full. Otherwise, a server could keep the recovery
-	// busy endlessly with tiny batches.
+	// Hashes are sent up to want.First, and entries from there to want.Size. Only the last batch of each may be less
+	// than full. Otherwise, a server could keep the recovery busy endlessly with tiny batches.
 	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 	isLastOfItsKind := end == want.Size || (end == want.First && len(batch.Hashes) > 0)
 	if bytes+merkle.EntryBytesMax < partBytes && !isLastOfItsKind {
@@ -116,8 +117,8 @@ func headAfterAppending(tree tlog.HashReader, size int64, entries [][]byte) (che
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// replayEntries applies entries that verifyBatch has accepted. It fetches each federation document that they name from
-// the same server.
+// replayEntries applies entries that verifyBatch has accepted. An entry contains only the digest of a federation
+// document that it needs, so each such document is fetched from the same server.
 func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries [][]byte) error {
 	parsed := make([]*entry.Entry, len(entries))
 	applied := 0
@@ -152,7 +153,7 @@ func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries
 }
 
 // offerDocument fetches the federation document with this digest from a server, verifies the digest, and passes the
-// document to the machine.
+// document to the state machine, which needs it to replay the next entry.
 func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest [32]byte) error {
 	res, err := f.call(ctx, from, request{Document: &digest})
 	if err != nil {
@@ -164,9 +165,9 @@ func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest 
 	return f.machine.OfferDocument(res.Data)
 }
 
-// recordCertificate stores note, the verified certificate for point, in a ledger that has its entries. If the ledger
-// ends exactly there and has no seal for it yet, it first applies that seal, which compares the replayed state with the
-// certified one.
+// recordCertificate stores note, the verified certificate for the checkpoint point, in a ledger that has its entries. A
+// certificate attaches to a seal, the ledger's own record of a checkpoint. If the ledger ends exactly at point and has
+// no seal there yet, it first applies one, which compares the replayed state with the certified one.
 func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
 	if err != nil {

@@ -109,9 +109,9 @@ type localError struct{ error }
 
 func (e localError) Unwrap() error { return e.error }
 
-// Fetch extends a ledger with the attested entries that other regions have, and records their certificate. Regions that
-// fail or are Byzantine show only in the result. An error means that the context has ended, or that the machine cannot
-// replay certified entries.
+// Fetch recovers a region's ledger from the copies that other regions keep. It appends the attested entries, those that
+// a quorum of regions has certified, and records their certificate. Regions that fail or are Byzantine show only in the
+// result. An error means that the context has ended, or that the machine cannot replay certified entries.
 func Fetch(ctx context.Context, cfg Config) (Result, error) {
 	f := &fetcher{cfg: cfg, machine: cfg.Machine, lightClient: certificate.NewClient(cfg.Trusted)}
 	for _, region := range slices.Sorted(maps.Keys(cfg.Peers)) {
@@ -141,15 +141,16 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 	}
 }
 
-// isFinal reports whether another round is pointless, after the time waited since the fetch began. That is so after a
-// fork. It is also so if no attested entries are missing, and every region has either responded or been retried for
-// unknownRegionWait.
+// isFinal reports whether another round is pointless, after the time waited since the fetch began. That is so if the
+// ledger contradicts a certificate (a fork). It is also so if no attested (certified) entries are missing, and every
+// region has either responded or been retried for unknownRegionWait.
 func (r *Result) isFinal(waited time.Duration) bool {
 	if r.Forked {
 		return true
 	}
 
-	// Anybody can keep a voter busy, so a busy region must not shorten the wait as a silent one does.
+	// Anybody can keep a voter too busy to respond. Giving up on it, as on an unreachable one, would let an attacker
+	// hide a longer certificate.
 	isBusy := func(region Region) bool { return region.State == Busy }
 	if r.Attested > r.Entries || slices.ContainsFunc(r.Regions, isBusy) {
 		return false
@@ -157,11 +158,12 @@ func (r *Result) isFinal(waited time.Duration) bool {
 	return waited >= unknownRegionWait || !slices.ContainsFunc(r.Regions, Region.IsUnknown)
 }
 
-// IsUnknown reports whether the region may have a longer certificate than it has shown.
+// IsUnknown reports whether the region may have a certificate for more entries than it has shown.
 func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Busy || r.State == Failed }
 
-// runRound queries all servers, and gives each useful one a turn to send entries. If none sends any, it tries a
-// snapshot. It reports whether the ledger has grown. mayRetry is true until [Config.Wait] has passed.
+// runRound asks all servers what they have of the ledger that is being recovered, and gives each useful one a turn to
+// send entries. If none sends any, it tries a snapshot. It reports whether the ledger has grown. mayRetry is true until
+// [Config.Wait] has passed, so that further rounds may follow.
 func (f *fetcher) runRound(ctx context.Context, mayRetry bool) (advanced bool, err error) {
 	if err := f.surveyServers(ctx, mayRetry); err != nil {
 		return false, err
@@ -171,7 +173,7 @@ func (f *fetcher) runRound(ctx context.Context, mayRetry bool) (advanced bool, e
 		return false, nil
 	}
 
-	// Try the longest certificate first.
+	// Try the server with the most certified entries first.
 	slices.SortStableFunc(f.servers, func(a, b *remoteServer) int {
 		return cmp.Compare(b.servedCheckpoint.Size, a.servedCheckpoint.Size)
 	})
@@ -189,7 +191,7 @@ func (f *fetcher) runRound(ctx context.Context, mayRetry bool) (advanced bool, e
 	}
 
 	// A snapshot leaves a gap in the ledger, and a server cannot prove that it has pruned. So while another server has
-	// the entries and may still get an approval, wait for that.
+	// the entries, and its operators may still approve this recovery, wait for that.
 	offersEntries := func(s *remoteServer) bool { return f.hasNextEntry(s) && s.offer.Approval == approvalNone }
 	if mayRetry && slices.ContainsFunc(f.servers, offersEntries) {
 		return false, nil
@@ -225,7 +227,8 @@ func (f *fetcher) hasNextEntry(s *remoteServer) bool {
 	return f.hasLongerCertificate(s) && s.offer.First <= f.machine.Size()
 }
 
-// canRead reports whether s serves a longer certificate, has approved this recovery, and is not in backoff.
+// canRead reports whether entries can be fetched from s: it has certified entries beyond the local ledger, its region's
+// operators have approved this recovery, and it is not in backoff.
 func (f *fetcher) canRead(s *remoteServer) bool {
 	return f.hasLongerCertificate(s) && s.offer.Approval == approvalActive && !s.isBackingOff()
 }
@@ -245,7 +248,7 @@ func recordTransferResult(s *remoteServer, err error) error {
 }
 
 // currentResult returns the result so far, with the ledger's size and one [Region] for each other region in the latest
-// verified document.
+// verified federation document. It omits the origin, the region that is being recovered.
 func (f *fetcher) currentResult() Result {
 	result := f.result
 	result.Entries = f.machine.Size()
@@ -258,7 +261,8 @@ func (f *fetcher) currentResult() Result {
 	return result
 }
 
-// regionResult combines the states of a region's servers. The most helpful state and the longest certificate count.
+// regionResult summarizes how much a region can help the recovery. It takes the most helpful state among the region's
+// servers, and the size of the longest certificate that any of them has shown.
 func (f *fetcher) regionResult(name string) Region {
 	region := Region{Name: name, State: Silent}
 	for _, s := range f.servers {
@@ -275,7 +279,9 @@ func (f *fetcher) regionResult(name string) Region {
 	return region
 }
 
-// stateOf classifies a server by its latest offer and transfer. For [Silent] and [Failed], problem gives the cause.
+// stateOf classifies how much a server can help the recovery, by its latest offer (what it claims to have) and
+// transfer. An approval is its operators' permission to read the ledger. For [Silent] and [Failed], problem gives the
+// cause.
 func (f *fetcher) stateOf(s *remoteServer) (_ State, problem string) {
 	switch {
 	case errors.Is(s.unreachableErr, p2p.ErrBusy):
@@ -290,6 +296,7 @@ func (f *fetcher) stateOf(s *remoteServer) (_ State, problem string) {
 		return NothingNew, ""
 	case s.offer.Approval == approvalEnded:
 		return ApprovalEnded, ""
+	// Without Replace, the caller cannot import a snapshot.
 	case !f.hasNextEntry(s) && f.cfg.Replace == nil:
 		return Failed, "peer has pruned the next entry, and a voter cannot continue from a snapshot: recover from a " +
 			"backup instead"

@@ -51,7 +51,8 @@ type Server struct {
 	Wall             func() time.Time
 }
 
-// serverLimits returns the size, concurrency and rate limits of a [Server].
+// serverLimits returns the size, concurrency and rate limits of a [Server]. Unauthorized callers are those whose
+// recovery this region's operators have not approved.
 func serverLimits() p2p.Limits {
 	return p2p.Limits{
 		RequestBytesMax:       requestBytesMax,
@@ -65,13 +66,13 @@ func serverLimits() p2p.Limits {
 	}
 }
 
-// Serve responds to recoveries until the server is closed.
+// Serve responds to regions that are recovering their ledger from this node's copy, until the server is closed.
 func (s *Server) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolRecover, serverLimits(), s.handleRequest)
 }
 
-// IsApproved implements [p2p.AccessConfig.Recovery]. It reports whether the peer currently has a grant of the role
-// [grant.Recovery], for any origin.
+// IsApproved implements [p2p.AccessConfig.Recovery]. It reports whether this region's operators currently permit the
+// peer to recover any region's ledger from this node, with a grant of the role [grant.Recovery].
 func (s *Server) IsApproved(id peer.ID) bool {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
@@ -82,8 +83,8 @@ func (s *Server) IsApproved(id peer.ID) bool {
 	return held != nil && held.RoleAt(s.Wall().UnixMilli()) == grant.Recovery
 }
 
-// grantOf returns the grant of key in this region's state. It returns nil if there is none, or if the state cannot be
-// read.
+// grantOf returns the grant of key, the record of the role that this region's operators have given it. It returns nil
+// if there is none, or if the state cannot be read.
 func (s *Server) grantOf(key federation.Key) (held *grant.Grant) {
 	err := s.Read(s.Region, func(own *fsm.View) (err error) {
 		held, err = own.Registry().GrantByKey(key)
@@ -95,9 +96,10 @@ func (s *Server) grantOf(key federation.Key) (held *grant.Grant) {
 	return held
 }
 
-// approvalOf returns whether this region's operators have approved that key reads the mirror of origin. It reads the
-// state for each request, so a revocation also ends a transfer that is under way.
+// approvalOf returns whether this region's operators have approved that key reads this node's copy of the ledger of the
+// region origin. It reads the state for each request, so a revocation also ends a transfer that is under way.
 func (s *Server) approvalOf(key federation.Key, origin string) approval {
+	// An approval is a grant of the role Recovery whose owner is that region. A key can get only one grant.
 	held := s.grantOf(key)
 	switch {
 	case held == nil:
@@ -109,8 +111,10 @@ func (s *Server) approvalOf(key federation.Key, origin string) approval {
 	}
 }
 
-// handleRequest authenticates a request and responds to it. A valid credential is enough for an offer, an adoption or a
-// voucher. Everything else also needs an approval by this region's operators.
+// handleRequest responds to a region that is recovering its ledger, the origin. The credential, signed by an operator
+// of the origin, is enough to learn what this node has (an offer), how a version of the federation document was
+// adopted, and whether this region vouches for a checkpoint's state. Reading the ledger also needs an approval by this
+// region's operators.
 func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) (*response, error) {
 	key, err := s.authenticate(from, &req.Credential)
 	if err != nil {
@@ -142,23 +146,24 @@ func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) 
 }
 
 // authenticate returns the node key of the peer from, and an error unless an operator or the recovery key of the
-// credential's origin has signed for that key.
+// credential's origin, the region that is being recovered, has signed for that key.
 func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.Key, error) {
 	key, err := p2p.NodeKey(from)
 	if err != nil {
 		return key, err
 	}
 
-	// For this region's name, Read would return its own ledger, and not a mirror.
+	// This server offers only its copies of other regions' ledgers. For this region's name, s.Read would return its
+	// own.
 	if credential.Origin == s.Region {
 		return key, fmt.Errorf("this node belongs to region %s itself", s.Region)
 	}
 	return key, credential.verify(s.Document(), key)
 }
 
-// buildOffer describes this node's mirror of origin to the recovery that has this key and whose ledger ends at head. If
-// the mirror can extend that ledger and the operators have not decided yet, it asks them for an approval with
-// OnApprovalNeeded.
+// buildOffer describes this node's mirror, its copy of the ledger of the region origin, to a peer that is recovering
+// that ledger. The peer has this key, and its ledger ends at head. If the mirror can extend that ledger and this
+// region's operators have not decided yet, it asks them for an approval with OnApprovalNeeded.
 func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.TreeHead) offer {
 	latestSize, latest := s.Certificate(origin)
 	offered := offer{
@@ -184,6 +189,7 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 		offered.Latest = latest
 	}
 
+	// The offer has the mirror's root at head.Size only if it has a proof.
 	isForked := len(offered.Proof) > 0 && offered.Root != head.Root
 	if served.Size > head.Size && !isForked && offered.Approval == approvalNone {
 		s.OnApprovalNeeded(origin, key)
@@ -191,8 +197,9 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 	return offered
 }
 
-// latestServableCertificate returns the latest certificate whose entries mirror has, and its tree head. That is either
-// the mirror's own latest one, or known, which the node has received by other means.
+// latestServableCertificate returns the latest certificate whose entries mirror (this node's copy of another region's
+// ledger) has, and its tree head. That is either the mirror's own latest one, or known, which the node has received by
+// other means.
 func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
 	seal, note, err := mirror.LatestCertificate()
 	if err != nil {
@@ -202,8 +209,8 @@ func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, hea
 		head = checkpoint.HeadOf(seal.Checkpoint())
 	}
 
-	// A mirror records a certificate only with the next frame from its origin, so the last one before a disaster is
-	// often only in known.
+	// A mirror records a certificate only when the next frame arrives from the mirrored region. If that region has
+	// failed, its last certificate is often only in known.
 	point, parseErr := checkpoint.ParseUnverified(known)
 	isLater := parseErr == nil && point.Size > head.Size
 	if isLater && mirror.Contains(checkpoint.HeadOf(point)) == nil {
@@ -212,9 +219,10 @@ func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, hea
 	return note, head, nil
 }
 
-// addLedgerDetails adds the mirror's first entry to an offer. If the caller's ledger of size entries is shorter than
-// the certified size, it also adds the mirror's root at that size with a consistency proof, and the latest snapshot if
-// the caller's next entry is pruned.
+// addLedgerDetails adds the index of the first unpruned entry of mirror, this node's copy of the ledger of origin, to
+// the offer for a peer that recovers that ledger. If the peer's ledger of size entries is shorter than the certified
+// size, it also adds the mirror's root at that size with a consistency proof, and the latest snapshot if the peer's
+// next entry is pruned.
 func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
 	log := mirror.Ledger().Local()
 	if offered.First, err = log.First(); err != nil || size <= 0 || size >= certified {
@@ -236,26 +244,27 @@ func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin strin
 		offered.Proof, err = log.ConsistencyProof(size, certified)
 	}
 
-	// The caller's ledger can be older than all hashes. It then needs the snapshot anyway.
+	// The peer's ledger can be older than all hashes. It then needs the snapshot anyway.
 	if errors.Is(err, merkle.ErrPruned) {
 		return nil
 	}
 	return err
 }
 
-// findAdoption returns the canonical form of the adoption that activated a version of the federation document.
+// findAdoption returns the canonical form of an adoption: a version of the federation document with the signatures that
+// activated it. origin is the region that is being recovered.
 func (s *Server) findAdoption(origin string, version int64) (data []byte, err error) {
 	find := func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
 			if a.Version == version {
 				data = a.AppendCanonical(nil)
 			}
-			return a.Version > version
+			return a.Version > version // continue with earlier versions
 		})
 	}
 
 	// The origin's ledger has the versions from before this region joined, and this region's ledger has those from
-	// after the disaster.
+	// after the origin failed.
 	for _, region := range []string{origin, s.Region} {
 		if err = s.Read(region, find); data != nil {
 			return data, nil
@@ -264,7 +273,8 @@ func (s *Server) findAdoption(origin string, version int64) (data []byte, err er
 	return nil, errors.Join(fsm.ErrNotFound, err)
 }
 
-// vouchFor returns this region's voucher for the checkpoint in req.
+// vouchFor returns this region's voucher, its signed statement that the checkpoint in req has the correct state. origin
+// is the region that the caller is recovering.
 func (s *Server) vouchFor(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
@@ -278,8 +288,9 @@ func (s *Server) vouchFor(ctx context.Context, origin string, req *voucherReques
 	return s.Vouch(ctx, req.Version, point)
 }
 
-// readMirror fills res for the requests that need an approval: a part of a snapshot, a federation document, or a batch
-// of entries.
+// readMirror fills res from this node's copy of the ledger of the region origin, with a part of a snapshot, a
+// federation document, or a batch of entries. The caller must have checked that this region's operators have approved
+// the peer.
 func (s *Server) readMirror(origin string, req *request, res *response) (err error) {
 	switch {
 	case req.Snapshot != nil:

@@ -30,8 +30,9 @@ const (
 
 var errSnapshotTimeout = errors.New("timed out waiting for the peer's snapshot")
 
-// importSnapshot tries the approving servers that have pruned the next entry, and replaces the machine with the first
-// valid snapshot. It reports whether it has done so. If a snapshot contradicts the ledger, it records a fork instead.
+// importSnapshot tries the servers that permit this recovery but have pruned the ledger's next entry, and replaces the
+// state machine with the first valid snapshot. It reports whether it has done so. If a snapshot contradicts the ledger,
+// it records a fork instead. mayRetry is false in the last round.
 func (f *fetcher) importSnapshot(ctx context.Context, mayRetry bool) (advanced bool, err error) {
 	if f.cfg.Replace == nil {
 		return false, nil
@@ -40,6 +41,8 @@ func (f *fetcher) importSnapshot(ctx context.Context, mayRetry bool) (advanced b
 	for from := range usefulServers(f.servers, mayRetry, func(s *remoteServer) bool {
 		return f.canRead(s) && !f.hasNextEntry(s)
 	}) {
+		// A snapshot can be verified only at its end, so a Byzantine server could send endlessly. Double the limit
+		// after each timeout, so that an honest snapshot of any size arrives eventually.
 		limit := snapshotTimeoutMin << from.snapshotTimeouts
 		if !mayRetry {
 			limit = max(limit, snapshotTimeoutFinal)
@@ -97,6 +100,7 @@ func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline t
 		return localError{err}
 	}
 
+	// The gap is the range of entries that neither ledger has. After several imports, it starts where the first did.
 	f.machine = imported
 	f.result.GapTo = first
 	if f.result.GapFrom == 0 {
@@ -110,8 +114,8 @@ func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline t
 func (f *fetcher) importIntoStore(
 	ctx context.Context, st store.Store, from *remoteServer, file io.Reader, head checkpoint.TreeHead,
 ) (first int64, err error) {
-	// Verify the certificate first. The import alone would accept vouchers for a checkpoint that never had a
-	// certificate.
+	// Verify the certificate first. The import alone would also accept a checkpoint that no quorum ever signed, if
+	// other regions vouch that its state is correct.
 	var header bytes.Buffer
 	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
 	if err == nil {
@@ -127,8 +131,8 @@ func (f *fetcher) importIntoStore(
 		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
 
-	// A server may prune only up to the certified horizon. If that is not beyond the ledger, the snapshot does not
-	// justify the gap.
+	// A server may prune only up to the certified horizon, want.First: the oldest entry that the state can still read.
+	// If that is not beyond the ledger, the server should still have the missing entries.
 	want, _ := importer.Next()
 	if want.First <= head.Size || want.Size > from.servedCheckpoint.Size {
 		return 0, fmt.Errorf("peer offered a snapshot of entries %d to %d, "+
@@ -144,8 +148,9 @@ func (f *fetcher) importIntoStore(
 	return want.First, f.checkImported(st, cfg, head)
 }
 
-// importBatches fetches all hashes and entries that an import needs, from the readable servers in rotation. It starts
-// with first, which sent the snapshot, and drops each server that fails. size is that of the current ledger.
+// importBatches fetches all hashes and entries that a snapshot import needs, from the servers that permit this
+// recovery, in rotation. It starts with first, which sent the snapshot, and drops each server that fails. size is that
+// of the current ledger.
 func (f *fetcher) importBatches(ctx context.Context, importer *fsm.Import, first *remoteServer, size int64) error {
 	others := slices.DeleteFunc(slices.Clone(f.servers), func(s *remoteServer) bool {
 		return s == first || !f.canRead(s)
@@ -168,8 +173,8 @@ func (f *fetcher) importBatches(ctx context.Context, importer *fsm.Import, first
 	}
 }
 
-// importBatchesFrom passes batches from one server to the importer until the server's turn is over. done is true if the
-// import needs no more. size is that of the current ledger.
+// importBatchesFrom passes the hashes and entries that belong to a snapshot from one server to the importer, for at
+// most turnDuration. done is true if the import needs no more. size is that of the current ledger.
 func (f *fetcher) importBatchesFrom(
 	ctx context.Context, importer *fsm.Import, from *remoteServer, size int64,
 ) (done bool, err error) {
@@ -179,7 +184,8 @@ func (f *fetcher) importBatchesFrom(
 			return true, nil
 		}
 
-		// Start the hashes at the current ledger's last entry, so that the two ledgers can be compared.
+		// Edge marks the first batch. Start its hashes at the current ledger's last entry, so that the two ledgers can
+		// be compared.
 		if want.Edge {
 			want.From = min(want.From, size-1)
 		}
@@ -196,8 +202,8 @@ func (f *fetcher) importBatchesFrom(
 	return false, nil
 }
 
-// checkImported returns [fsm.ErrOtherRoot] if the imported ledger in st contradicts the current one, which ends at
-// head.
+// checkImported returns [fsm.ErrOtherRoot] if the ledger in st, which was imported from a snapshot, contradicts the
+// current one, which ends at head.
 func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.TreeHead) error {
 	imported, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -210,7 +216,8 @@ func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.
 			return err
 		}
 
-		// The hashes at head are pruned, so compare what is left, and flag the result as unproven.
+		// The hashes at head are pruned. Compare the few entries that are never pruned, and flag the result as
+		// unproven.
 		err = fsm.WithView(f.machine, func(currentView *fsm.View) error {
 			return compareKeptEntries(currentView, importedView, head.Size)
 		})
@@ -220,11 +227,11 @@ func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.
 	return errors.Join(err, imported.Close())
 }
 
-// compareKeptEntries compares the current ledger with the entries before size that the imported state keeps
-// permanently, such as memories. It returns [fsm.ErrOtherRoot] if one differs.
+// compareKeptEntries compares the current ledger with the entries before size that a state imported from a snapshot
+// never prunes, such as agents' stored notes (memories). It returns [fsm.ErrOtherRoot] if one differs.
 //
-// That is all that can be compared once the hashes are pruned. The certified state takes nothing from the current
-// ledger but the attachments of these entries, because a node serves no attachment without its entry.
+// That is all that can be compared once the hashes are pruned. It is enough, because the recovery takes nothing else
+// from the current ledger: only the attachments (off-ledger texts) of these entries can still be served.
 func compareKeptEntries(current, imported *fsm.View, size int64) error {
 	return imported.PermanentEntriesBetween(0, size, func(kept *entry.Entry) error {
 		want, err := imported.EntryBytes(kept.Index)

@@ -53,15 +53,15 @@ type remoteServer struct {
 	snapshotTimeouts int // how many downloads of its snapshot have timed out
 }
 
-// mayBelongTo reports whether s counts toward the result of region. A server that the operator has named has a region
-// only once it has responded. Until then, it counts for the regions that list it, or for all regions if it is busy and
-// none lists it.
+// mayBelongTo reports whether s counts toward the result of region. A server that the operator has named has "" in
+// listedBy, and has a region only once it has responded. Until then, it counts for the regions that list it, or for all
+// regions if it is busy and none lists it, so that the recovery keeps waiting for it.
 func (s *remoteServer) mayBelongTo(region string) bool {
 	if s.region != "" {
 		return s.region == region
 	}
 
-	isUnlisted := len(s.listedBy) == 1
+	isUnlisted := len(s.listedBy) == 1 // only the operator has named it
 	return slices.Contains(s.listedBy, region) || (isUnlisted && errors.Is(s.unreachableErr, p2p.ErrBusy))
 }
 
@@ -74,8 +74,9 @@ func (s *remoteServer) recordFailure(err error) {
 	s.backoffUntil = time.Now().Add(periodic.Backoff(backoffMin, backoffMax, s.failures))
 }
 
-// addServer records that region lists the node id, and adds the node if it is new and the region is within its limit.
-// It reports whether region is the first to list the node.
+// addServer records that region lists the node id as its voter. It adds the node to the servers to query if it is new,
+// the region is within its limit, and that is not the origin, the region that is being recovered. It reports whether
+// region is the first to list the node.
 //
 // A region can list any node, so listing one does not take it from another region. The node's own response decides; see
 // [fetcher.requestOffer].
@@ -105,7 +106,7 @@ func (f *fetcher) addServer(id peer.ID, region string) (isFirst bool) {
 	}
 }
 
-// addListedServers adds the voters in the latest verified document.
+// addListedServers adds the voters in the latest verified federation document to the servers to query.
 func (f *fetcher) addListedServers() {
 	recordAddresses := p2p.AddressRecorder(f.cfg.Host)
 	doc := f.lightClient.Latest()
@@ -118,9 +119,9 @@ func (f *fetcher) addListedServers() {
 	}
 }
 
-// addHintedServers adds the voters that a server names in its offer. Each server's hints are used only once, and only
-// for nodes that its region was the first to list. Otherwise, it could bury the address of another region's voter under
-// false ones.
+// addHintedServers adds the voters that a server names in its response (hints) to the servers to query. Each server's
+// hints are used only once, and only for nodes that its region was the first to list. Otherwise, it could bury the
+// address of another region's voter under false ones.
 func (f *fetcher) addHintedServers(from *remoteServer) {
 	if from.hintsUsed || len(from.offer.Voters) == 0 {
 		return
@@ -156,8 +157,9 @@ func (f *fetcher) ledgerHead() (checkpoint.TreeHead, error) {
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// surveyServers requests an offer from each server, including those that it discovers on the way. It then verifies
-// their certificates under the latest federation document that any of them can prove.
+// surveyServers requests an offer, a description of what it has of the ledger that is being recovered, from each
+// server, including those that it discovers on the way. It then verifies their certificates under the latest federation
+// document that any of them can prove. mayRetry is false in the last round.
 func (f *fetcher) surveyServers(ctx context.Context, mayRetry bool) error {
 	head, err := f.ledgerHead()
 	if err != nil {
@@ -180,7 +182,8 @@ func (f *fetcher) surveyServers(ctx context.Context, mayRetry bool) error {
 		f.addListedServers()
 	}
 
-	// Verify the certificates only after all documents. Otherwise, a server could pass off retired keys as active ones.
+	// Verify the certificates only after all documents, because those list the keys. Otherwise, a server could pass off
+	// retired keys as active ones. Other regions' confirmations of a state (vouchers) are cached for one round only.
 	f.voucherCache = map[voucherKey][]certificate.Voucher{}
 	for _, s := range f.servers {
 		if err := f.verifyOffer(ctx, s, head); err != nil {
@@ -207,8 +210,8 @@ func queryEach(ctx context.Context, servers []*remoteServer, query func(context.
 	_ = group.Wait() // no call fails
 }
 
-// requestOffer requests an offer for a ledger that ends at head, and stores it in s, or else the error. It changes
-// nothing but s, so it may run concurrently for different servers.
+// requestOffer asks s what it has beyond a ledger that ends at head, and stores that offer in s, or else the error. It
+// changes nothing but s, so it may run concurrently for different servers.
 func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkpoint.TreeHead) {
 	s.offer = offer{}
 	s.unreachableErr = nil
@@ -224,8 +227,9 @@ func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkp
 		return
 	}
 
-	// Accept only a region that lists this server, unless the operator has named the server. Otherwise, a Byzantine
-	// server could respond for an unreachable region, and make it look as if it had nothing more.
+	// Accept only a region that lists this server as its voter, unless the operator ("") has named the server.
+	// Otherwise, a Byzantine server could respond for an unreachable region, and make it look as if it had nothing
+	// more.
 	if !slices.Contains(s.listedBy, res.Offer.Region) && !slices.Contains(s.listedBy, "") {
 		s.unreachableErr = fmt.Errorf("%v claims to belong to region %.63q", s.id, res.Offer.Region)
 		return
@@ -241,8 +245,8 @@ func (f *fetcher) hasLaterDocument(s *remoteServer) bool {
 	return s.offer.Version > f.lightClient.Latest().Version && !s.isBackingOff()
 }
 
-// followDocuments advances the light client through the later federation documents that s claims to have. If s cannot
-// prove them, it starts that server's backoff.
+// followDocuments advances the light client through the later federation documents, which list the regions' keys, that
+// s claims to have. If s cannot prove that they were adopted, it starts that server's backoff.
 func (f *fetcher) followDocuments(ctx context.Context, s *remoteServer) {
 	keysSince := f.lightClient.Latest().KeysSince()
 	if err := f.lightClient.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
@@ -250,8 +254,8 @@ func (f *fetcher) followDocuments(ctx context.Context, s *remoteServer) {
 			"peer did not prove that its federation document descends from the trusted document: %w", err))
 	}
 
-	// After a key change, forget the earlier conclusions, because whoever has the retired keys could have forged the
-	// certificates so far.
+	// KeysSince is the version of the last key change. After a new one, forget the conclusions from earlier
+	// certificates, because whoever has the retired keys could have forged them.
 	if f.lightClient.Latest().KeysSince() != keysSince {
 		f.result.Attested = 0
 		f.result.Forked = false
@@ -264,7 +268,8 @@ type adoptionSource struct {
 	server  *remoteServer
 }
 
-// AdoptionText returns the server's unverified adoption of a version of the federation document.
+// AdoptionText returns the server's unverified adoption: a version of the federation document, with the signatures that
+// activated it.
 func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
 	res, err := a.fetcher.call(ctx, a.server, request{Adoption: version})
 	if err != nil {
@@ -273,9 +278,9 @@ func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte
 	return res.Data, nil
 }
 
-// verifyOffer verifies the certificates in a server's offer, and compares them with the ledger, which ends at head. It
-// updates the server's record and the fetcher's result. It returns only local errors: an invalid certificate is stored
-// in from.offerErr.
+// verifyOffer verifies the two certificates that a server may offer: the latest whose entries it can serve, and a later
+// one that it only knows of. It compares them with the ledger, which ends at head. It updates the server's record and
+// the fetcher's result. It returns only local errors: an invalid certificate is stored in from.offerErr.
 func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head checkpoint.TreeHead) error {
 	from.servedCheckpoint = checkpoint.Checkpoint{}
 	from.attestedSize = 0
@@ -335,8 +340,9 @@ func (f *fetcher) compareCertificate(point *checkpoint.Checkpoint, note []byte) 
 func (f *fetcher) verifyCertificate(ctx context.Context, note []byte) (checkpoint.Checkpoint, error) {
 	verified, err := f.lightClient.Verify(note)
 
-	// The federation may have changed keys while the origin was down. Its last certificate then needs vouchers. They
-	// show only that the origin sealed the checkpoint, so the old signatures must be valid too.
+	// The federation may have changed keys while that region was down. Its last certificate then needs vouchers, other
+	// regions' statements under the new keys that its state is correct. They do not show that a quorum ever signed it,
+	// so the old signatures must be valid too.
 	if errors.Is(err, certificate.ErrRetired) && f.isValidUnderKnownDocument(note) {
 		verified, err = f.clientWithVouchers(ctx).Verify(note)
 	}
@@ -351,8 +357,8 @@ func (f *fetcher) verifyCertificate(ctx context.Context, note []byte) (checkpoin
 	return point, nil
 }
 
-// isValidUnderKnownDocument reports whether a certificate is valid under any of the light client's documents, including
-// those with retired keys, or under the ledger's active document.
+// isValidUnderKnownDocument reports whether a certificate is valid under the keys in any federation document that the
+// light client knows, including those with retired keys, or under the ledger's active document.
 func (f *fetcher) isValidUnderKnownDocument(note []byte) bool {
 	documents := []*federation.Document{f.machine.ActiveDocument()}
 	for _, doc := range f.lightClient.Documents() {
@@ -372,26 +378,29 @@ type voucherKey struct {
 }
 
 // clientWithVouchers returns a copy of the light client that also accepts a certificate under retired keys, if enough
-// other regions vouch for its state.
+// other regions send vouchers: signed statements that its state is correct.
 func (f *fetcher) clientWithVouchers(ctx context.Context) *certificate.Client {
-	origin := f.cfg.Credential.Origin
+	origin := f.cfg.Credential.Origin // the region that is being recovered
 	fetchVouchers := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		for _, voucher := range f.vouchersFor(ctx, voucherKey{version, *point}) {
-			// Ignore the origin's own voucher, which would count as f+1. The origin has lost its disks, and maybe its
-			// keys with them.
+			// The client trusts a voucher of its own region as much as those of f+1 others. But this region has lost
+			// its disks, and others may have its keys, so ignore that one. take returns true once it has enough.
 			if voucher.Region != origin && take(voucher) {
 				return
 			}
 		}
 	}
 
+	// ForVote enables vouchers, although a recovery casts no vote. Claiming a vote under the latest version rules out
+	// the lower threshold for a region that has just joined.
 	client := f.lightClient.Clone()
 	client.ForVote(origin, client.Latest().Version, fetchVouchers)
 	return client
 }
 
-// vouchersFor requests a voucher from each reachable server, and returns them unverified, with a zero value for each
-// failure. It caches the result for the round, because most servers offer the same certificate.
+// vouchersFor requests a voucher, a region's signed statement that a checkpoint has the correct state, from each
+// reachable server, and returns them unverified, with a zero value for each failure. It caches the result for the
+// round, because most servers offer the same certificate.
 func (f *fetcher) vouchersFor(ctx context.Context, key voucherKey) []certificate.Voucher {
 	if vouchers, isCached := f.voucherCache[key]; isCached {
 		return vouchers

@@ -38,7 +38,8 @@ type Credential struct {
 	Signature [ed25519.SignatureSize]byte
 }
 
-// Sign returns the credential for a peer's key. operator is an operator key or the recovery key of the origin.
+// Sign returns the credential with which the peer that has peerKey asks other regions for their copies of the ledger of
+// the region origin. operator is an operator key or the recovery key of that region.
 func Sign(doc *federation.Document, origin string, peerKey federation.Key, operator pci.Signer) (Credential, error) {
 	signature, err := operator.Sign(credentialMessage(doc, origin, peerKey))
 	if err != nil {
@@ -47,14 +48,14 @@ func Sign(doc *federation.Document, origin string, peerKey federation.Key, opera
 	return Credential{Origin: origin, Operator: operator.Public(), Signature: signature}, nil
 }
 
-// credentialMessage returns the bytes that an operator signs for a [Credential]. They name no version of the document,
-// because the recovering region may not know the active one.
+// credentialMessage returns the bytes that an operator signs for a [Credential]. They name no version of the federation
+// document, because the recovering region may not know the active one.
 func credentialMessage(doc *federation.Document, origin string, peerKey federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-mirror-request/v1\n%s\n%v\n", checkpoint.Origin(doc.Name, origin), peerKey)
 }
 
-// verify returns an error unless the credential is signed for peerKey, by an operator or the recovery key of its origin
-// in the active document doc.
+// verify returns an error unless the credential is signed for peerKey, by an operator or the recovery key of its
+// origin, the region that is being recovered. doc is the active federation document, which lists those keys.
 func (c *Credential) verify(doc *federation.Document, peerKey federation.Key) error {
 	origin, isListed := doc.Region(c.Origin)
 	if !isListed {
