@@ -82,8 +82,9 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	return p2p.Serve(s.Host, access, p2p.ProtocolMirror, limits, handle)
 }
 
-// handleRequest returns a voucher if req has a checkpoint, and otherwise a consistency proof between its two tree heads
-// from this node's copy of the origin's ledger.
+// handleRequest responds to another voter. If req has a checkpoint, it returns a voucher: this region's signed
+// statement that the checkpoint has the correct state. Otherwise, it returns a consistency proof between two tree
+// heads, from this node's copy of the ledger of the region req.Origin.
 func (s *Service) handleRequest(ctx context.Context, req *request) (*response, error) {
 	if len(req.Checkpoint) > 0 {
 		return s.signVoucher(ctx, req)
@@ -97,8 +98,9 @@ func (s *Service) handleRequest(ctx context.Context, req *request) (*response, e
 	return res, err
 }
 
-// Proof queries all other voters for a consistency proof between two tree heads of origin, and returns the first valid
-// one. found is false if none arrives within the timeout.
+// Proof queries all other voters of the federation for a consistency proof between two tree heads of the ledger of the
+// region origin, and returns the first valid one. found is false if none arrives within the timeout. It is for a node
+// whose own copy of that ledger cannot supply the proof.
 func (s *Service) Proof(
 	ctx context.Context, origin string, a, b checkpoint.TreeHead,
 ) (proof tlog.TreeProof, found bool) {

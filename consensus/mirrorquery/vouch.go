@@ -11,8 +11,9 @@ import (
 
 var errUnknownState = errors.New("this node cannot confirm that the checkpoint has the correct state")
 
-// Vouchers implements [certificate.FetchVouchers]. It passes this voter's own voucher for point to take, if it has one,
-// and then those of all other voters until take has enough. take must verify them.
+// Vouchers implements [certificate.FetchVouchers]. A voucher is a region's signed statement that the checkpoint point
+// has the correct state, under a version of the federation document. Vouchers passes this voter's own to take, if it
+// has one, and then those of all other voters until take has enough. take must verify them.
 func (s *Service) Vouchers(
 	ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) (enough bool),
 ) {
@@ -33,8 +34,8 @@ func (s *Service) Vouchers(
 	s.queryAllVoters(ctx, req, takeResponse)
 }
 
-// Vouch returns this region's own voucher for point under a version of the federation document, without querying other
-// voters.
+// Vouch returns this region's voucher, its signed statement that the checkpoint point has the correct state, under a
+// version of the federation document. It queries no other voter.
 func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
 	own, err := s.signVoucher(ctx, &request{Checkpoint: point.Body(), Version: version})
 	if err != nil {
@@ -43,9 +44,10 @@ func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Ch
 	return certificate.Voucher{Region: s.Region, Basis: own.Basis, Signature: own.Signature}, nil
 }
 
-// signVoucher signs a voucher for the checkpoint in req with the region's cosign key. It fails unless this region has
-// verified that checkpoint's state under the keys of the requested document version, or under the keys directly before
-// them.
+// signVoucher signs a voucher, this region's statement that the checkpoint in req has the correct state. Other regions
+// need vouchers to trust a snapshot after the federation's keys have changed. It fails unless this region has verified
+// that state under the keys in the requested version of the federation document, or under the keys directly before
+// them. The voucher's basis says which.
 func (s *Service) signVoucher(ctx context.Context, req *request) (*response, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
@@ -61,7 +63,7 @@ func (s *Service) signVoucher(ctx context.Context, req *request) (*response, err
 	var message []byte
 	err = s.Read(s.Region, func(own *fsm.View) error {
 		// Use the requested version, not the active one. The requesting region may be behind, and can learn of later
-		// documents only through its mirrors.
+		// documents only from the ledgers that it is trying to verify.
 		doc, err := own.Documents().ByVersion(req.Version)
 		if err != nil {
 			return err
@@ -83,8 +85,9 @@ func (s *Service) signVoucher(ctx context.Context, req *request) (*response, err
 	return &response{Signature: signature[:], Basis: basis}, err
 }
 
-// voucherBasis says under which keys a state was verified: the active ones, which were introduced in the document
-// version keysSince, or the ones directly before them. verifiedVersion is the version under which it was verified. For
+// voucherBasis labels a voucher, this region's signed statement that a checkpoint has the correct state, with the
+// federation's keys under which it verified that state. That happened under verifiedVersion of the federation document,
+// and the active keys date from version keysSince. The result is the active keys, or those directly before them. For
 // any earlier keys, it returns errUnknownState.
 func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.Basis, error) {
 	if verifiedVersion >= keysSince {
@@ -96,17 +99,18 @@ func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.
 		return "", err
 	}
 
-	// Each key change can deceive f more regions, so vouchers under older keys could add up to any threshold; see
-	// "Imported states" in docs/design/safety.md.
+	// Retired keys may leak, and deceive the up to f honest regions that learn of a change late (f is the number of
+	// tolerated faults). The verifier allows for one such change. Over several, different regions could be deceived
+	// each time, enough for any threshold; see "Imported states" in docs/design/safety.md.
 	if verifiedVersion < previous.KeysSince() {
 		return "", errUnknownState
 	}
 	return certificate.PreviousKeys, nil
 }
 
-// verifiedVersion returns the latest version of the federation document under which this region has verified the state
-// of point, or 0 if it has not. It consults the region's own state, its mirror of the origin, and, right after a
-// readmission, the mirrors that were set aside.
+// verifiedVersion returns the latest version of the federation document under whose keys this region has verified the
+// state of the checkpoint point, or 0 if it has not. It consults the region's own state, and then its mirror: its copy
+// of the ledger that point belongs to.
 func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpoint) (version int64, err error) {
 	var readmitted bool
 	err = s.Read(s.Region, func(own *fsm.View) (err error) {
@@ -120,7 +124,8 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 		return version, err
 	}
 
-	// A mirror that cannot be read adds nothing, so its errors are ignored.
+	// A mirror counts if it has computed the same checkpoint (a seal). One that cannot be read adds nothing, so its
+	// errors are ignored.
 	fromMirror := func(mirror *fsm.View) error {
 		verifications, err := mirror.Verifications()
 		if err == nil && hasSeal(mirror, point) {
@@ -130,16 +135,18 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 	}
 	_ = s.Read(point.Region(), fromMirror)
 
-	// A readmission sets aside the origin's mirrors in all regions at once, so only those can vouch for its state.
+	// When a recovered region rejoins with new keys (a readmission), all others set their mirrors of it aside at once.
+	// Only those old mirrors then know its state.
 	if version == 0 && readmitted {
 		_ = s.ReadAside(ctx, point.Region(), fromMirror)
 	}
 	return version, nil
 }
 
-// verifiedVersionInOwnState is the part of [Service.verifiedVersion] that reads own, this region's state. The region's
-// own seals, and states that its operators have confirmed, count under any version. A vote counts under the version of
-// its checkpoint.
+// verifiedVersionInOwnState returns the version of the federation document under whose keys this region has verified
+// the state of the checkpoint point, according to own, the region's state, or 0. Its own checkpoints (seals), and
+// states that its operators have confirmed by hand, depend on no keys and count under any version. A checkpoint that it
+// has voted for (cosigned) counts under the version that it names.
 func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
 	origin := point.Region()
 	if origin == s.Region && hasSeal(own, point) {
@@ -156,6 +163,7 @@ func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Che
 		return fsm.AnyVersion, nil
 	}
 
+	// The lock on a region has the latest checkpoints of that region that this one has voted for.
 	lock, err := own.Attestation().Lock(origin)
 	if err != nil {
 		return 0, err
@@ -170,8 +178,9 @@ func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Che
 	return 0, nil
 }
 
-// isJustReadmitted reports whether the named region continues its ledger in a new generation for which this region has
-// not voted yet. Only then may a peer's query make this node open stores that were set aside.
+// isJustReadmitted reports whether the named region has rejoined the federation after a recovery, with new keys and a
+// prefix of its old ledger (Keeps), and this region has cosigned none of its checkpoints since. Only then may a peer's
+// query make this node open the old copies of that ledger that it has set aside.
 func isJustReadmitted(own *fsm.View, name string) (bool, error) {
 	doc, err1 := own.Document()
 	lock, err2 := own.Attestation().Lock(name)
@@ -183,8 +192,10 @@ func isJustReadmitted(own *fsm.View, name string) (bool, error) {
 	return isListed && origin.Keeps.Entries > 0 && len(lock.Votes) == 0, nil
 }
 
-// hasSeal reports whether the ledger in v has a seal that equals point. A read error counts as false.
+// hasSeal reports whether the ledger in v has a seal, a checkpoint that this node has computed itself, that equals
+// point. A read error counts as false.
 func hasSeal(v *fsm.View, point *checkpoint.Checkpoint) bool {
+	// Find the first seal of at least that size. If there is none, number is the count of seals.
 	number, err := v.SealCovering(point.Size)
 	if err != nil || number == v.Seals() {
 		return false
