@@ -67,7 +67,8 @@ type witness struct {
 	signatureLine []byte // under mu: the signature line
 }
 
-// NewClient returns a client for the certificates in state. It sends nothing before [Client.Run].
+// NewClient returns a client that asks external witnesses to cosign the region's certified checkpoints, which it reads
+// from state. It sends nothing before [Client.Run].
 func NewClient(configs []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, error) {
 	if len(configs) > Max {
 		return nil, fmt.Errorf("too many witnesses: %d (limit %d)", len(configs), Max)
@@ -116,7 +117,8 @@ func (c *Client) Lines(body []byte) (lines [][]byte) {
 	return lines
 }
 
-// Run sends new certificates to the witnesses, each from its own goroutine, until ctx ends.
+// Run polls for new certificates, and asks the external witnesses to cosign them, each from its own goroutine, until
+// ctx ends.
 func (c *Client) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, w := range c.witnesses {
@@ -165,6 +167,8 @@ func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
 	for range 2 {
 		// The view is closed before the request, because a witness may respond slowly.
 		req, err := fsm.Query(c.state, func(v *fsm.View) (*request, error) { return c.nextRequest(v, w) })
+
+		// The node has no open ledger right now.
 		if errors.Is(err, fsm.ErrNoState) {
 			return nil
 		}
@@ -180,9 +184,9 @@ func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
 	return nil
 }
 
-// nextRequest builds the request for the latest certificate in view, with a consistency proof from the witness's known
-// size. It returns nil if there is nothing to send. It resets that size for a new generation, or if the proof's hashes
-// are pruned.
+// nextRequest builds the request for the latest certificate in view, with a consistency proof from the size that the
+// witness last cosigned. It returns nil if there is nothing to send. It resets that size if the ledger has a new name,
+// or if the proof's hashes are pruned.
 func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err error) {
 	seal, cert, err := view.LatestCertificate()
 	if err != nil || seal == nil {
@@ -195,7 +199,10 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	}
 
 	req = &request{doc: doc, cert: cert, checkpoint: seal.Checkpoint()}
-	if to.logOrigin != req.checkpoint.Origin { // to a witness, each generation is a different log
+
+	// The origin line names the ledger, and changes with each recovery of the region. To a witness, that is a different
+	// log.
+	if to.logOrigin != req.checkpoint.Origin {
 		to.logOrigin = req.checkpoint.Origin
 		to.knownSize = 0
 	}
@@ -225,9 +232,10 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	return req, err
 }
 
-// keepOriginSignature sets req.note to the certificate with only the signature of region's log key. A witness does not
-// need the other regions' cosignatures, and rejects long requests.
+// keepOriginSignature sets req.note to the certificate with only the signature of region, whose ledger it certifies. A
+// witness does not need the other regions' cosignatures, and rejects long requests.
 func (req *request) keepOriginSignature(region *federation.Region) error {
+	// The log key is the one with which the region signed checkpoints under that version of the federation document.
 	verifier, err := checkpoint.Verifier(req.checkpoint.Origin, region.LogKeyAt(req.checkpoint.Document))
 	if err != nil {
 		return err
