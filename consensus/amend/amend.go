@@ -46,7 +46,8 @@ type Federation struct {
 	TimedOut bool
 }
 
-// AdoptStep returns the step that adopts the next document, or nil if this node knows of no decision.
+// AdoptStep returns the step with which this region adopts the next federation document, or nil if this node knows of
+// no decision. A decision is a quorum of signed commits in one round, which another region may have adopted already.
 func (f *Federation) AdoptStep() *entry.DocumentStep {
 	if d := f.Decided; d != nil {
 		return f.newStep(entry.StepAdopt, d.Round, d.Digest, d.Endorsements)
@@ -59,13 +60,14 @@ func (f *Federation) AdoptStep() *entry.DocumentStep {
 	return nil
 }
 
-// VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the
-// region's signature; see [Federation.Sign].
+// VoteStep returns the region's next step in the regions' vote on the next federation document, or nil if it must wait.
+// As in Tendermint, a region prepares a document in a round, and commits to it once a quorum has prepared it. A step
+// that signs still needs the region's signature; see [Federation.Sign].
 //
 // Each vote takes two steps: the first records it, and the second adds the signature. So the region signs only what its
 // Raft cluster has committed.
 func (f *Federation) VoteStep() *entry.DocumentStep {
-	own := f.Choices[f.Region]
+	own := f.Choices[f.Region] // this region's votes so far
 
 	// Sign a vote that is recorded but not signed yet.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
@@ -92,15 +94,17 @@ func (f *Federation) VoteStep() *entry.DocumentStep {
 		return nil
 	}
 
-	// Attach the quorum that prepared this document earlier, if any. It releases the region from its lock on another
-	// document, and replaces the region's own check of a readmission.
+	// Attach the quorum that prepared this document earlier, if any, and its round. A region that has committed to
+	// another document may switch only with such a quorum. It also spares the region the checks for a document that
+	// readmits a recovered region.
 	s := f.newStep(entry.StepPrepare, round, digest, prepared.signatures)
 	s.Seen = prepared.round
 	return s
 }
 
-// StepPayload returns the document and the readmission proof that [fsm.EncodeDocumentStep] needs for a step of
-// [Federation.VoteStep]. Only a prepare that cites no earlier quorum needs them.
+// StepPayload returns what [fsm.EncodeDocumentStep] needs besides a step of [Federation.VoteStep]: the proposed
+// federation document and, if that readmits a recovered region, the consistency proof for the entries that it keeps.
+// Only a prepare vote needs them, and not if it cites the round of an earlier quorum for that document (s.Seen).
 func (f *Federation) StepPayload(s *entry.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
 	if s.Step != entry.StepPrepare || s.Seen > 0 {
 		return nil, nil, nil
@@ -116,7 +120,8 @@ func (f *Federation) StepPayload(s *entry.DocumentStep) (document []byte, proof 
 	return document, proof, err
 }
 
-// newStep returns a step in the vote on the next version of the document.
+// newStep returns a step in the vote on the next version of the federation document. endorsements are the regions'
+// signatures that justify it.
 func (f *Federation) newStep(
 	name string, round int64, digest [32]byte, endorsements []federation.Endorsement,
 ) *entry.DocumentStep {
@@ -129,8 +134,9 @@ func (f *Federation) newStep(
 	}
 }
 
-// Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region
-// without its keys can still adopt the document that gives it new ones.
+// Sign adds the region's signature to s, if that is a step that signs a prepare or commit vote on the next federation
+// document. It calls cosignKey only for such a step, because a region that has lost its keys can still adopt the
+// document that gives it new ones.
 func (f *Federation) Sign(s *entry.DocumentStep, cosignKey func() (pci.Signer, error)) error {
 	if s.Step != entry.StepSignPrepare && s.Step != entry.StepSignCommit {
 		return nil
@@ -162,8 +168,8 @@ type quorum struct {
 	signatures []federation.Endorsement
 }
 
-// latestQuorum returns the quorum with the highest round among the known signed votes, or the zero value if there is
-// none. votes selects either a region's prepares or its commit.
+// latestQuorum returns the quorum with the highest round among the regions' known signed votes on the next federation
+// document, or the zero value if there is none. votes selects either a region's prepares or its commit.
 func (f *Federation) latestQuorum(votes func(*documents.Choice) []documents.Ballot) (latest quorum) {
 	type ballot struct {
 		round  int64
@@ -195,7 +201,8 @@ func (f *Federation) latestQuorum(votes func(*documents.Choice) []documents.Ball
 	return latest
 }
 
-// latestPrepareQuorum returns the quorum of prepares with the highest round, or the zero value if there is none.
+// latestPrepareQuorum returns the quorum of prepare votes on the next federation document with the highest round, or
+// the zero value if there is none.
 func (f *Federation) latestPrepareQuorum() quorum {
 	latest := f.latestQuorum(func(c *documents.Choice) []documents.Ballot { return c.Prepared })
 
@@ -209,8 +216,8 @@ func (f *Federation) latestPrepareQuorum() quorum {
 	return latest
 }
 
-// currentRound returns the round in which the region should vote: its own latest round and at least 1, or a later one
-// if enough regions are ahead or its round has timed out.
+// currentRound returns the round in which the region should vote on the next federation document: its own latest round
+// and at least 1, or a later one if enough regions are ahead or its round has timed out.
 func (f *Federation) currentRound() int64 {
 	var rounds []int64 // of all regions, highest first
 	for _, c := range f.Choices {
@@ -237,8 +244,10 @@ func (f *Federation) currentRound() int64 {
 	return round
 }
 
-// documentToPrepare returns the document that a quorum prepared last, because regions may be locked on it. If there is
-// none, it returns the approved document with the smallest digest, so that all regions pick the same one.
+// documentToPrepare returns the digest of the federation document that this region should vote for in a new round. That
+// is the one that a quorum prepared last, because regions may have committed to it, and then prepare no other. If there
+// is none, it is the document with the smallest digest that has all operator approvals, so that all regions pick the
+// same one.
 func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bool) {
 	if prepared.round > 0 {
 		return prepared.digest, true
@@ -267,7 +276,8 @@ type Proposal struct {
 	Refused string
 }
 
-// Proposals returns the documents that operators have approved, sorted by digest.
+// Proposals returns the candidates for the next federation document that the operators of any region have approved,
+// sorted by digest.
 func (f *Federation) Proposals() []Proposal {
 	var list []Proposal
 	for i := range f.Document.Regions {
@@ -294,8 +304,9 @@ func (f *Federation) Proposals() []Proposal {
 	return list
 }
 
-// evaluateProposal completes a proposal whose approvals are collected. It sets Document if the proposal is a valid next
-// version, Refused if this region cannot vote for it, and MissingApprovals.
+// evaluateProposal completes a proposal for the next federation document, after the regions that approve it are
+// collected. It sets Document if the proposal is a valid next version, Refused if this region cannot vote for it, and
+// MissingApprovals.
 func (f *Federation) evaluateProposal(proposal *Proposal) {
 	var canonical []byte
 
@@ -311,6 +322,8 @@ func (f *Federation) evaluateProposal(proposal *Proposal) {
 		if err == nil && f.Document.CheckSuccessor(next) == nil {
 			proposal.Document = next
 			changed = f.Document.ChangedRegions(next)
+
+			// A document that readmits a recovered region must agree with what this region has cosigned for it.
 			if _, err := f.proveReadmission(next); err != nil {
 				proposal.Refused = err.Error()
 			}
@@ -328,8 +341,10 @@ func (f *Federation) evaluateProposal(proposal *Proposal) {
 	}
 }
 
-// proveReadmission checks whether this region may vote for a document that readmits a region. It returns the
-// consistency proof from [Federation.ProveKept], or nil if next readmits none.
+// proveReadmission checks whether this region may vote for next, if that federation document readmits a region after a
+// recovery. The origin, as that region is called, keeps a prefix of its old ledger. proveReadmission returns the
+// consistency proof between that prefix and this region's lock, a tree head that covers all it has cosigned of that
+// ledger. It returns nil if next readmits none.
 func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
 	origin := next.Readmitted()
 	if origin == nil {
@@ -342,8 +357,8 @@ func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof
 		return nil, err
 	}
 
-	// If the readmitted region drops entries that this region has voted for, this region's operators must have accepted
-	// that loss; see invariant 5 of docs/design/safety.md.
+	// If the origin drops entries that this region has cosigned, this region's operators must have accepted that loss;
+	// see invariant 5 of docs/design/safety.md.
 	own, _ := f.Document.Region(f.Region)
 	if !f.Choices[f.Region].AcceptsLoss(own, next, lock.Size) {
 		return nil, fmt.Errorf("it may drop the entries %d to %d of region %s, which this region has voted for, and "+

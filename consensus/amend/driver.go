@@ -52,19 +52,21 @@ type Driver struct {
 	pendingOrigins    atomic.Int64
 }
 
-// EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
+// EndedBy returns the version of the federation document that removed or replaced this region, or 0. Any goroutine may
+// call it.
 func (d *Driver) EndedBy() int64 { return d.endedByVersion.Load() }
 
-// ReplacedBy returns the same as [Driver.EndedBy] if that document begins a new generation of this region and its
-// decision is verified, and otherwise 0. Any goroutine may call it.
+// ReplacedBy returns the version of the federation document that replaces this region with a successor that has new
+// keys, if the signatures of that decision are verified. Otherwise, it returns 0. Any goroutine may call it.
 func (d *Driver) ReplacedBy() int64 { return d.replacedByVersion.Load() }
 
-// Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
-// 0 unless this node was the leader at the last poll. Any goroutine may call it.
+// Pending returns the number of regions whose checkpoints this region does not cosign, because it has not learned yet
+// what the others cosigned for them before the last change of the federation document. It is 0 unless this node was the
+// leader at the last poll. Any goroutine may call it.
 func (d *Driver) Pending() int64 { return d.pendingOrigins.Load() }
 
-// Poll takes the region's next step, if there is one and this node is the leader. It returns the delay until the next
-// call. Calls must not overlap.
+// Poll takes the region's next step in changing the federation document, which lists the regions and their keys, if
+// there is one and this node is the leader. It returns the delay until the next call. Calls must not overlap.
 func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
 		d.pendingOrigins.Store(0)
@@ -76,12 +78,15 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
 		return IdleInterval
 	}
+
+	// If a document readmits a recovered region, also ask other voters for the consistency proof of its ledger.
 	votes.ProveKept = func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 		return d.proveKept(ctx, origin, keeps)
 	}
 	votes.TimedOut = d.hasRoundTimedOut(votes.Choices[votes.Region].Round())
 
-	// 1. Finish the last change: hand over the locks.
+	// 1. Finish the last change with the handover, which is like a view change: the regions report their locks, the
+	// tree heads that cover all they have cosigned, and take over the largest.
 	mayVote, err := d.advanceHandover(ctx, raft, votes.Document)
 	if err != nil {
 		d.Log.Debug("cannot import the other regions' locks yet", "error", err)
@@ -104,15 +109,17 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		}
 	}
 
+	// Poll more often during a handover or a vote, unless this region was removed.
 	if changing := !mayVote || d.round > 0; changing && d.EndedBy() == 0 {
 		return busyInterval
 	}
 	return IdleInterval
 }
 
-// proveKept is like [Ledgers.ProveKept], but if this node's mirror cannot supply the proof, it fetches it from other
-// voters. Waiting for the mirror would not help, because an origin that has lost its disks cannot send the missing
-// entries.
+// proveKept returns the consistency proof between keeps, the entries that the recovered region origin keeps, and this
+// region's lock, a tree head that covers all it has cosigned of that ledger. Unlike [Ledgers.ProveKept], it asks other
+// voters if this node's mirror of the ledger cannot supply the proof. Waiting for the mirror would not help, because
+// the missing entries may have been lost with the origin's disks.
 func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	proof, err := d.Ledgers.ProveKept(origin, keeps)
 	unproven, ok := errors.AsType[*unprovenError](err)
@@ -128,8 +135,9 @@ func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.
 	return nil, err
 }
 
-// hasRoundTimedOut reports whether round, the region's latest, has taken too long. The first call with a new round
-// starts the timer. Round 0 never times out.
+// hasRoundTimedOut reports whether round, the region's latest in the vote on the next federation document, has taken
+// too long. Later rounds get more time. The first call with a new round starts the timer. Round 0, before any vote,
+// never times out.
 func (d *Driver) hasRoundTimedOut(round int64) bool {
 	if round != d.round {
 		d.round = round
@@ -138,8 +146,9 @@ func (d *Driver) hasRoundTimedOut(round int64) bool {
 	return round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(round, roundTimeoutFactorMax))
 }
 
-// adoptDocument proposes s, the step that adopts a decided document, and returns the delay until the next poll. If the
-// document removes or replaces this region, it proposes nothing, records that for [Driver.EndedBy], and sets removed.
+// adoptDocument proposes the step that adopts the federation document that the regions have decided on, and returns the
+// delay until the next poll. If the document removes or replaces this region, it proposes nothing, records that for
+// [Driver.EndedBy], and sets removed.
 func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
 	canonical := f.Text(s.Digest)
 	if canonical == nil {
@@ -162,7 +171,8 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 		return d.proposeStep(raft, f, s, canonical), false
 	}
 
-	// Being replaced stops this region, so verify the decision instead of trusting a mirror.
+	// If the document still lists this region, it replaces it with a successor that has new keys. That stops this
+	// region, so verify the quorum's signatures instead of trusting another region's ledger.
 	_, listed := next.Region(f.Region)
 	if listed && next.Digest() == s.Digest && f.Document.CheckDecision(s.Decision()) == nil {
 		d.replacedByVersion.Store(next.Version)
@@ -176,8 +186,8 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 	return 0, true
 }
 
-// proposeVote proposes a step of [Federation.VoteStep] with the document and proof that it needs, and returns the delay
-// until the next poll.
+// proposeVote proposes s, this region's next step in the vote on a federation document, together with the document and
+// the proof that it may need. It returns the delay until the next poll.
 func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
 	document, proof, err := f.StepPayload(s)
 	if err != nil {
@@ -187,13 +197,13 @@ func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) ti
 	return d.proposeStep(raft, f, s, document, proof...)
 }
 
-// proposeStep signs a step if it needs a signature, and commits it to the region's log; see [fsm.EncodeDocumentStep].
-// It returns the delay until the next poll.
+// proposeStep signs a step in the vote on the next federation document if it needs a signature, and commits it to the
+// region's Raft log; see [fsm.EncodeDocumentStep]. It returns the delay until the next poll.
 func (d *Driver) proposeStep(
 	raft Raft, f *Federation, s *entry.DocumentStep, document []byte, proof ...merkle.Hash,
 ) time.Duration {
-	// The state machine has refused this step. Do not propose it again at once, because it may carry a document of a
-	// megabyte.
+	// If the same step is due again, the state machine has refused it. Do not propose it again at once, because it may
+	// carry a document of a megabyte.
 	if d.isRepeatOfLastStep(s) {
 		d.Log.Warn("this region cannot proceed with the federation document change; "+
 			"check that all regions are running the same release", "step", stepName(s))

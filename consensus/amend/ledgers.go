@@ -36,9 +36,9 @@ var (
 	errOtherChain = errors.New("the mirror has a different chain of federation documents")
 )
 
-// checkVerified returns an error unless the reports and approvals in a mirror can be trusted under doc: its state must
-// be verified under the keys of doc, and its ledger must contain doc itself. Retired keys can forge both an imported
-// state and a chain of documents.
+// checkVerified returns an error unless the state of mirror, this node's copy of another region's ledger, can be
+// trusted under the federation document doc. If the mirror started from a snapshot, that must be verified under the
+// keys in doc, and its ledger must contain doc itself. Retired keys can forge both a snapshot and a chain of documents.
 func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	_, verified, err1 := mirror.VerifiedFrom(doc)
 	mirrored, err2 := mirror.Documents().ByVersion(doc.Version)
@@ -56,8 +56,9 @@ func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	}
 }
 
-// queryVerified is like [query], for a value that is not self-verifying. It fails for a mirror that does not pass
-// [checkVerified] under doc, the active document.
+// queryVerified calls read with the state of region, and returns its result. It is for a value that is not
+// self-verifying. So it fails if this node's copy of another region's state is not verified under the keys in doc, the
+// active federation document; see [checkVerified].
 func queryVerified[T any](
 	l Ledgers, doc *federation.Document, region string, read func(*fsm.View) (T, error),
 ) (T, error) {
@@ -71,7 +72,8 @@ func queryVerified[T any](
 	})
 }
 
-// Federation reads the votes on the next document from the ledgers of all regions.
+// Federation reads the votes on the next federation document from this region's ledger, and from this node's mirrors of
+// the other regions' ledgers.
 func (l Ledgers) Federation() (*Federation, error) {
 	votes := &Federation{
 		Region:    l.Region,
@@ -106,8 +108,9 @@ func (l Ledgers) Federation() (*Federation, error) {
 	return votes, nil
 }
 
-// addVotes adds what v, the state of region, says about the next document. If that region has the same active document,
-// these are its votes. If it has adopted the next one already, it is the decision, once its signatures are verified.
+// addVotes adds what v, the state of region, says about the next federation document. If that region has the same
+// active document, these are its votes. If it has adopted the next one already, it is the decision, the quorum of
+// signed commits, once those are verified.
 func (f *Federation) addVotes(region string, v *fsm.View) error {
 	d, err := v.Document()
 	if err != nil {
@@ -117,6 +120,7 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	f.Versions[region] = d.Version
 	switch {
 	case d.Version == f.Document.Version && d.Digest() == f.Document.Digest():
+		// This node's copy of another region's state may come from a snapshot that retired keys have forged.
 		if region != f.Region {
 			if err := checkVerified(v, f.Document); err != nil {
 				return err
@@ -135,8 +139,8 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 }
 
 // DocumentText returns the canonical form of the federation document with this digest, from this region's state or else
-// from a mirror. If it finds none, the error is [fsm.ErrNotFound], or the error of reading this region's state if that
-// failed.
+// from this node's copy of another region's. If it finds none, the error is [fsm.ErrNotFound], or the error of reading
+// this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.Documents().Text(digest) }
 	canonical, err := query(l, l.Region, read)
@@ -156,7 +160,8 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	return nil, err
 }
 
-// lockOn returns this region's lock on an origin.
+// lockOn returns this region's lock on the region origin: the tree head of that ledger which all its future
+// cosignatures must extend.
 func (l Ledgers) lockOn(origin string) (checkpoint.TreeHead, error) {
 	lock, err := query(l, l.Region, func(v *fsm.View) (*attestation.Lock, error) {
 		return v.Attestation().Lock(origin)
@@ -184,15 +189,18 @@ func (e *unprovenError) Error() string {
 
 func (e *unprovenError) Unwrap() error { return e.cause }
 
-// ProveKept returns the consistency proof between this region's lock on an origin and the entries that the origin keeps
-// in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
-// there is no proof.
+// ProveKept checks a federation document that readmits the region origin after a recovery, with the prefix keeps of its
+// old ledger. It returns the consistency proof between that prefix and this region's lock, a tree head that covers all
+// it has cosigned of that ledger. Without the proof, the region cannot vote for the document. The error tells operators
+// why there is none.
 func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.Attestation().LocksTakenOn(origin) })
 	lock, err2 := l.lockOn(origin)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
+
+	// The lock may be too short until it covers what the other regions cosigned before the last change of the document.
 	if !taken {
 		return nil, fmt.Errorf("this region has not imported the locks on region %s: "+
 			"see the runbook \"A region is pending\"", origin)
@@ -205,7 +213,8 @@ func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.T
 
 	proof, err := query(l, origin, func(v *fsm.View) (tlog.TreeProof, error) { return v.ProveConsistent(kept, lock) })
 
-	// An empty lock needs no proof, so only a mirror that contradicts the kept entries is an error.
+	// An empty lock needs no proof. It is then an error only if this node's copy of the ledger contradicts the kept
+	// entries.
 	if err == nil || (lock.Size == 0 && !errors.Is(err, fsm.ErrOtherRoot)) {
 		return proof, nil
 	}

@@ -32,7 +32,9 @@ type handoverProgress struct {
 	pending       []string // origins whose locks it has not taken over; all other regions until taken is true
 }
 
-// readProgress reads from this region's state how far it has got with the handover to doc.
+// readProgress reads from this region's state how far it has got with the handover to the federation document doc. In a
+// handover, it takes over the other regions' locks: the tree heads that cover all they have cosigned. Until it has done
+// so for a region, that one is pending, and gets no cosignatures.
 func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
@@ -47,8 +49,9 @@ func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err
 	return p, err
 }
 
-// advanceHandover takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote
-// on a further document, and is valid even with an error.
+// advanceHandover takes the next step of the handover to the federation document doc, if one is left. In a handover,
+// this region takes over the other regions' locks: the tree heads that cover all they have cosigned. mayVote says
+// whether the region may vote on a further document, and is valid even with an error.
 func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
 	progress, err := d.Ledgers.readProgress(doc)
 	if err != nil {
@@ -56,6 +59,8 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 	}
 
 	d.pendingOrigins.Store(int64(len(progress.pending)))
+
+	// A recovered region takes no part until a document gives it new keys.
 	if progress.needsKeys {
 		return false, nil
 	}
@@ -63,12 +68,15 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 		err = d.takeLocks(ctx, raft, doc, progress)
 	}
 
-	// Pending origins do not prevent voting. Otherwise, an origin that forked could block its own removal.
+	// Ledgers whose locks are still pending do not prevent voting. Otherwise, a region that forked its ledger could
+	// block its own removal.
 	return progress.hasTakenLocks, err
 }
 
-// takeLocks takes one step of the handover to doc. It proposes the region's report if that is missing. Otherwise, it
-// proposes to extend the locks on as many pending origins as the other regions' reports allow.
+// takeLocks takes one step of the handover, which follows the adoption of the federation document doc like a view
+// change in PBFT. Each region reports its locks: for each other region (origin), a tree head that covers all it has
+// cosigned of that ledger. takeLocks proposes this region's report if that is missing. Otherwise, it proposes to extend
+// the region's locks to the reported ones, for as many of the pending origins as it can prove.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, progress handoverProgress) error {
 	ledgers := d.Ledgers
 	ownReport, err := query(ledgers, ledgers.Region, readLockReport)
@@ -76,8 +84,8 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return err
 	}
 
-	// A federation that was bootstrapped with doc has no locks to take over. Genesis entries are unsigned, so each
-	// region first confirms its own with a signed, empty report.
+	// A federation that was bootstrapped with doc has no locks to take over. A ledger's first entry says so, but is
+	// unsigned, so each region first confirms its own with a signed, empty report.
 	if ledgers.wasBootstrappedWith(doc, claimsBootstrap) && ownReport.Version < doc.Version {
 		return d.proposeReport(raft, doc)
 	}
@@ -122,8 +130,9 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	return err
 }
 
-// proposeReport signs and proposes the region's report of its locks for doc. If a lock moves meanwhile, the step has no
-// effect, and the next poll repeats it.
+// proposeReport signs and proposes the region's report for the new federation document doc. The report lists its locks,
+// the tree heads that cover all it has cosigned, for the other regions to take over. If a lock moves meanwhile, the
+// signed digest no longer matches, the step has no effect, and the next poll repeats it.
 func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
 		return v.NextLockReportDigest(doc.Version)
@@ -148,7 +157,7 @@ func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	}, nil)
 }
 
-// previousDocument returns the version of the document before doc.
+// previousDocument returns the version of the federation document before doc.
 func (l Ledgers) previousDocument(doc *federation.Document) (*federation.Document, error) {
 	canonical, err := l.DocumentText(doc.Previous)
 	if err != nil {
@@ -157,8 +166,8 @@ func (l Ledgers) previousDocument(doc *federation.Document) (*federation.Documen
 	return federation.Parse(canonical)
 }
 
-// documentsBefore returns the versions before doc that reports can refer to, latest first. It stops at the first one
-// that cannot be read.
+// documentsBefore returns the versions of the federation document before doc, latest first. It goes back only as far as
+// a region's report lists its past handovers, and stops at the first version that cannot be read.
 func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federation.Document) {
 	for range attestation.PastHandoversMax {
 		var err error
@@ -170,22 +179,24 @@ func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federatio
 	return earlier
 }
 
-// isRestart reports whether this region adopted doc by a restart, which removes regions without a quorum; see
-// "Restarts" in docs/design/safety.md.
+// isRestart reports whether this region adopted the federation document doc by a restart, in which operators remove
+// lost regions without a quorum; see "Restarts" in docs/design/safety.md.
 func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
 			if a.Version == doc.Version {
+				// An operator's proof activated the document instead of the regions' vote, and it removes regions.
 				restarted = a.Proof != nil && doc.LastRemoval == doc.Version
 			}
-			return a.Version > doc.Version
+			return a.Version > doc.Version // continue with earlier versions
 		})
 	})
 	return restarted, err
 }
 
-// wasBootstrappedWith reports whether the federation was bootstrapped with doc, which may have a version above 1. If
-// so, there are no locks to take over. beginsWith decides whether one ledger began with that version.
+// wasBootstrappedWith reports whether the federation was bootstrapped with the federation document doc, which may have
+// a version above 1. If so, nothing was cosigned before it, and there is nothing to hand over. beginsWith decides
+// whether one ledger began with that version.
 //
 // It is enough that the ledgers of a quorum began with it, including this region's. Had the regions chosen it by a
 // vote, any quorum would include an honest region that committed to it.
@@ -195,7 +206,8 @@ func (l Ledgers) wasBootstrappedWith(doc *federation.Document, beginsWith func(v
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
 
-		// A region that joins or is replaced also begins with the document, so a quorum proves nothing then.
+		// Generation is the version in which a region joined or was replaced. Its ledger begins with that document even
+		// without a bootstrap, so a quorum proves nothing then.
 		if r.Generation == doc.Version {
 			needed = len(doc.Regions)
 		}
@@ -213,15 +225,16 @@ func (l Ledgers) wasBootstrappedWith(doc *federation.Document, beginsWith func(v
 	return began >= needed
 }
 
-// claimsBootstrap reports whether the genesis entry of the ledger in v names this version of the document. That entry
-// is unsigned, so it may be forged.
+// claimsBootstrap reports whether the first entry of the ledger in v names this version of the federation document.
+// That entry is unsigned, so it may be forged.
 func claimsBootstrap(v *fsm.View, version int64) bool {
 	first, err := v.Entry(0)
 	return err == nil && first.Outcome.Document == version
 }
 
-// provesBootstrap is like [claimsBootstrap], but also requires the region's signed report without any lock. A region
-// that adopted the document later would report at least its own last seal.
+// provesBootstrap reports whether the ledger in v began with this version of the federation document, and its region
+// has confirmed that with a signed report that lists no lock (no tree head that it has committed to). A region that
+// adopted the document later would report at least its own last checkpoint.
 func provesBootstrap(v *fsm.View, version int64) bool {
 	report, err := v.Documents().LockReport()
 	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
@@ -237,20 +250,23 @@ type handover struct {
 	isRestart      bool                   // doc was adopted by a restart, so the guarantee begins anew
 }
 
-// newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
-// same ledger. A region that leaves is not among them, because nobody follows its ledger any more.
+// newHandover returns the handover for the change from the federation document before to doc, still without the reports
+// in which regions say what they have cosigned. The reporters are the regions that are in both documents with the same
+// ledger. A region that leaves is not among them, because nobody follows its ledger any more.
 func newHandover(before, doc *federation.Document) *handover {
 	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
 	if len(stay) == 1 {
-		// Unless this is a restart, the previous document had at most two regions, so it tolerated no Byzantine region.
-		// The one ledger that continues has not forked.
+		// No reports are needed. Unless operators have removed lost regions without a quorum (a restart), the previous
+		// document had at most two regions, so it tolerated no Byzantine one. The one ledger that continues has not
+		// forked.
 		stay = nil
 	}
 	return &handover{before: before, doc: doc, reporters: stay}
 }
 
-// readReports reads the reporters' lock reports from this node's ledgers, and adds them to h. It fails if there are too
-// few.
+// readReports adds to h the reports in which the regions list their locks, the tree heads that cover all they have
+// cosigned. It reads them from this node's copies of their ledgers. It fails if there are too few, or if too few are
+// complete: from a region that had also finished the previous handover.
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
@@ -273,16 +289,17 @@ func (l Ledgers) readReports(h *handover) error {
 	return nil
 }
 
-// addReport adds r if it is a report for this handover, and otherwise ignores it.
+// addReport adds r, a region's report of its locks (the tree heads that cover all it has cosigned), if it was made for
+// this handover's version of the federation document. Otherwise, it ignores r.
 func (h *handover) addReport(r attestation.LockReport) {
-	// An earlier report lacks the latest votes. A later one may lack the locks on an origin that has left since.
+	// An earlier report lacks the latest cosignatures. A later one may lack the locks on a region that has left since.
 	// Skipping that does no harm, because this region adopts the later document next.
 	if r.Version != h.doc.Version {
 		return
 	}
 
-	// The lost regions may have left the previous handover unfinished. Nothing is guaranteed for certificates from
-	// before a restart, so the remaining regions only pass on the locks that they have.
+	// In a restart, operators have removed lost regions without a quorum, so the previous handover may never have
+	// finished. Nothing is guaranteed for certificates from before a restart, so treat the report as if it had.
 	if h.isRestart {
 		r.Complete = true
 		r.Pending = nil
@@ -290,12 +307,13 @@ func (h *handover) addReport(r attestation.LockReport) {
 	h.reports = append(h.reports, r)
 }
 
-// hasEnoughReports reports whether the number of reports is a quorum, and at least f+1 of them are complete. The quorum
-// includes an honest signer of every certificate under the previous version, and the complete reports cover older
-// certificates. See "Handing over locks" in docs/reference/protocol.md.
+// hasEnoughReports reports whether enough regions have reported what they cosigned before the federation document
+// changed. That takes a quorum, which includes an honest signer of every certificate under the previous version. To
+// cover older certificates, f+1 of the reports must be complete: from regions that had finished the previous handover
+// too. See "Handing over locks" in docs/reference/protocol.md.
 func (h *handover) hasEnoughReports(reports, complete int) bool {
 	if len(h.reporters) == 0 {
-		return true
+		return true // no reports are needed if only one region stays
 	}
 
 	// Use the document with fewer regions, so that the honest regions that stay can always reach both thresholds.
@@ -303,27 +321,30 @@ func (h *handover) hasEnoughReports(reports, complete int) bool {
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// hasSoundReport reports whether this many complete reports must include one that is honest and based on genuine
-// reports. They have to outnumber the regions that may be Byzantine, plus those that retired keys may have deceived. If
-// they don't, only the origin stays pending, so the region can still vote on documents.
+// hasSoundReport reports whether this many complete reports must include one that is honest and not deceived. A
+// region's report says what it has cosigned, and is complete if the region has also taken over the reports from the
+// previous change of the federation document. Retired keys can forge those earlier reports. So the complete ones must
+// outnumber the regions that may be Byzantine, plus those that may have been deceived.
 //
-// A handover that ends after those of a quorum can still be deceived. That quorum then rejects the fork; see the lemma
-// in docs/design/safety.md.
+// A region that finishes its handover after a quorum has can still be deceived. That quorum then rejects the fork; see
+// the lemma in docs/design/safety.md.
 func (h *handover) hasSoundReport(complete int) bool {
 	if len(h.reporters) == 0 {
-		return true
+		return true // no reports are needed if only one region stays
 	}
 
 	// In a late handover, as many regions may be Byzantine as the new document tolerates.
 	faults := federation.FaultsTolerated(len(h.doc.Regions))
 
+	// KeysSince is the version that last changed the regions or their keys. Adding a region retires no key.
 	joins := len(h.doc.Regions) > len(h.before.Regions)
 	retiresKeys := h.doc.KeysSince() == h.doc.Version && !joins
 	if !retiresKeys {
 		return complete > faults
 	}
 
-	// A region that is replaced or readmitted counts as one of the faults, and does not report.
+	// A region that this version replaces or readmits, which starts its next generation, counts as one of the faults,
+	// and does not report.
 	byzantine := faults
 	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
 	if slices.ContainsFunc(h.doc.Regions, isNew) {
@@ -337,8 +358,9 @@ func (h *handover) hasSoundReport(complete int) bool {
 	return complete > byzantine+deceived
 }
 
-// selectLocks decides for each of origins how this region's lock must move to extend the reported ones. It returns the
-// moves, and the origins that stay pending because too few reports can be proven.
+// selectLocks decides for each region in origins how this region's lock on it must move. A lock is the tree head of
+// that ledger which all future cosignatures must extend, and it must cover the locks that the other regions have
+// reported. selectLocks returns the moves, and the origins that stay pending because too few reports can be proven.
 func (l Ledgers) selectLocks(
 	h *handover, origins []string,
 ) (moves []attestation.LockMove, pending []string, err error) {
@@ -348,8 +370,9 @@ func (l Ledgers) selectLocks(
 			return nil, nil, err
 		}
 
-		// A generation that begins with this document has no earlier certificates. Adopting the document locks its
-		// kept entries, but a region whose ledger begins with the document has never adopted it.
+		// An origin that joins or is readmitted with this document has no earlier certificates to protect. Its lock is
+		// the prefix of its old ledger that it keeps. Adopting the document sets that lock, but this region has never
+		// adopted it if its own ledger begins with the document.
 		if !h.before.SameLedger(h.doc, origin) {
 			if region, _ := h.doc.Region(origin); lock.Size == 0 && region.Keeps.Entries > 0 {
 				moves = append(moves, attestation.LockMove{Origin: origin, To: checkpoint.KeptHead(region.Keeps)})
@@ -368,8 +391,10 @@ func (l Ledgers) selectLocks(
 	return moves, pending, nil
 }
 
-// selectLock returns the move, with its consistency proof, after which this region's lock on origin extends the locks
-// in enough reports. ok is false if this node cannot prove that for any move, which leaves the origin pending.
+// selectLock decides how to move lock, the tree head that covers all this region has cosigned for the region origin, so
+// that it extends the locks in enough of the other regions' reports. It returns the move with a consistency proof from
+// the mirror, this node's copy of the origin's ledger. ok is false if it cannot prove any such move, and the origin
+// then gets no cosignatures for now.
 func (l Ledgers) selectLock(
 	change *handover, origin string, lock checkpoint.TreeHead,
 ) (move attestation.LockMove, ok bool) {
@@ -386,8 +411,9 @@ func (l Ledgers) selectLock(
 		}
 
 		move.To, ok = change.largestLock(origin, lock, func(reported checkpoint.TreeHead) bool {
-			// An origin stops sealing while its seals wait for certificates. So a false report of later entries
-			// would move the lock beyond all checkpoints that this region could ever vote for.
+			// Ignore a lock beyond the origin's latest checkpoint (sealed). An origin creates no more checkpoints while
+			// its earlier ones wait for certificates, so a false report could move the lock beyond all that this region
+			// could ever cosign.
 			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
 		})
 		if !ok {
@@ -403,9 +429,11 @@ func (l Ledgers) selectLock(
 	return move, ok
 }
 
-// lockByCertificate is the fallback for a region that lacks complete reports. It returns the larger of lock and the
-// mirror's latest certificate, which are both in the mirror. ok is false unless that certificate was issued under doc.
-// Its signers are then a quorum that has finished the handover, so it extends every earlier certificate.
+// lockByCertificate advances lock, the tree head that covers all this region has cosigned of another region's ledger,
+// if too few regions have reported theirs after a change of the federation document. It returns the larger of lock and
+// the latest certificate in mirror, the local copy of that ledger, which contains both. ok is false unless that
+// certificate was issued under doc. Its signers are then a quorum that has taken over the reported locks, so it extends
+// every earlier certificate.
 func lockByCertificate(
 	mirror *fsm.View, doc *federation.Document, lock checkpoint.TreeHead,
 ) (_ checkpoint.TreeHead, ok bool) {
@@ -418,7 +446,8 @@ func lockByCertificate(
 		return lock, false
 	}
 
-	// The light client also accepts earlier versions with the same keys, whose signers may have handed over less.
+	// The light client also accepts earlier versions with the same keys, whose signers need not have taken over the
+	// locks under doc.
 	point := verified.Checkpoint()
 	certified := checkpoint.HeadOf(&point)
 	if point.Document != doc.Version || mirror.Contains(certified) != nil {
@@ -431,7 +460,9 @@ func lockByCertificate(
 	return lock, true
 }
 
-// sealedSize returns the size of a mirror's latest seal, or 0 if it has none with this origin line.
+// sealedSize returns the size of the latest seal (unsigned checkpoint) in mirror, a copy of another region's ledger. It
+// returns 0 if there is none, or if it is from before a recovery of that region, which changes the ledger's name,
+// originLine.
 func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 	seal, err := mirror.LastSeal()
 	if err != nil || seal == nil || seal.Origin != originLine {
@@ -440,13 +471,13 @@ func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 	return seal.Size, nil
 }
 
-// largestLock returns the largest among lock, which is this region's lock on origin, and the reported locks that count.
-// A report counts if it has no lock on origin, the same lock, or one that onLedger accepts. ok is false if too few
-// reports count; see [handover.hasEnoughReports]. onLedger must report whether a tree head is provably on one ledger
-// with lock and with all other heads that it accepts.
+// largestLock returns the largest among lock, the tree head that covers all this region has cosigned for the region
+// origin, and the locks that the regions have reported for it. A report counts only if it has no lock on origin, the
+// same lock, or one that onLedger accepts. ok is false if too few reports count. onLedger must report whether a tree
+// head is provably on one ledger with lock and with all other heads that it accepts.
 //
-// An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
-// contain.
+// An honest origin has only one ledger. So once this node's copy has caught up, all honest reports count, whatever the
+// others contain.
 func (h *handover) largestLock(
 	origin string, lock checkpoint.TreeHead, onLedger func(checkpoint.TreeHead) bool,
 ) (largest checkpoint.TreeHead, ok bool) {
@@ -461,6 +492,8 @@ func (h *handover) largestLock(
 		}
 
 		counted = append(counted, &h.reports[i])
+
+		// A complete report also covers the locks from before the previous change of the federation document.
 		if h.reports[i].CompleteFor(origin) {
 			complete++
 		}
@@ -474,8 +507,10 @@ func (h *handover) largestLock(
 }
 
 // canRelyOnEarlierHandover reports whether 2f+1 of the reports are from regions that finished the same earlier handover
-// for origin, and have stayed since. f is the largest among the versions since then. Without this rule, an origin that
-// is pending in too many reports would stay pending under all later versions.
+// for origin, and have stayed since. f is the largest number of tolerated faults among the versions since then. In a
+// handover, which follows each change of the federation document, the regions take over each other's locks: the tree
+// heads that cover all they have cosigned for the region origin. Without this rule, an origin for which too many
+// regions missed the previous handover would never get cosignatures again.
 //
 // At most f of these regions are Byzantine, and at most f were given forged reports in that handover. So one of them
 // has the locks from before it. They also include an honest member of every later quorum. All must have finished the

@@ -67,7 +67,8 @@ type storedRequest struct {
 	receivedAt time.Time
 }
 
-// Serve receives requests until the server is closed.
+// Serve receives readmission requests, with which recovered regions ask to rejoin the federation with new keys, until
+// the server is closed.
 func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:       federation.ReadmissionBytesMax + 16, // with its CBOR header
@@ -88,16 +89,17 @@ func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolReadmission, limits, handle)
 }
 
-// receiveRequest parses and verifies a readmission request from a peer, and stores it unless the same signers have made
-// a later one. The error is sent to the peer.
+// receiveRequest parses and verifies a readmission request, with which a recovered region asks to rejoin the federation
+// with new keys. It stores the request for this region's operators to approve, unless the same signers have made a
+// later one. The error is sent to the peer.
 func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	request, err := federation.ParseReadmission(canonical)
 	if err != nil {
 		return err
 	}
 
-	// Accept a request only from its own voter. Every region gets a copy, and could otherwise replay it to keep it
-	// alive after its region has abandoned it.
+	// Accept a request only from the voter that it names. Every region gets a copy, and could otherwise replay it to
+	// keep it alive after its region has abandoned it.
 	if p2p.PeerID(request.Voter.NodeKey) != from {
 		return errors.New("the request must be sent by the voter that it specifies")
 	}
@@ -108,7 +110,7 @@ func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	doc := q.Document()
 	region, listed := doc.Region(request.Region)
 	if listed && region.LogKey == request.LogKey {
-		return nil // the region has been readmitted, and will soon learn that
+		return nil // it has its new key already, so it was readmitted, and will soon learn that
 	}
 
 	next, err := doc.Readmit(request, q.Wall().UnixMilli())
@@ -116,12 +118,14 @@ func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 		return err
 	}
 
+	// Requests signed by operators and by the recovery key have separate slots, so that the thief of one key cannot
+	// displace the other's request.
 	slot := requestSlot{request.Region, slices.ContainsFunc(request.Signers(), region.IsRecoveryKey)}
 	return q.storeRequest(slot, &storedRequest{request: request, next: next, receivedAt: time.Now()})
 }
 
-// storeRequest puts a verified request into its slot, unless that holds one with a later signing time. It logs a
-// warning for a new request, but not for a resent one.
+// storeRequest puts a recovered region's verified request to rejoin the federation into its slot, unless that holds one
+// with a later signing time. It logs a warning for a new request, but not for a resent one.
 func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -131,6 +135,8 @@ func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error
 	if existing != nil && existing.request.Signed.AtMillis > received.request.Signed.AtMillis {
 		return errors.New("another voter has sent a more recently signed request")
 	}
+
+	// A request is identified by the new key that it asks for.
 	if existing == nil || existing.request.LogKey != received.request.LogKey {
 		q.Log.Warn("another region is requesting readmission; run `bizra federation show` for next steps",
 			"region", slot.region)
@@ -143,8 +149,9 @@ func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error
 	return nil
 }
 
-// refreshLocked drops the requests that have expired or are no longer valid. If the federation document has changed, it
-// recomputes the document that each request asks for. The caller must hold mu.
+// refreshLocked drops the readmission requests (of recovered regions to rejoin the federation) that have expired or are
+// no longer valid. If the federation document has changed, it recomputes the next version that each request asks for.
+// The caller must hold mu.
 func (q *Requests) refreshLocked() {
 	doc := q.Document()
 	for slot, stored := range q.bySlot {
@@ -158,7 +165,8 @@ func (q *Requests) refreshLocked() {
 	}
 }
 
-// Pending returns the documents that the requests ask for, sorted by region. The caller must not change them.
+// Pending returns the federation documents with which recovered regions have asked to rejoin, sorted by region. The
+// caller must not change them.
 func (q *Requests) Pending() (documents []*federation.Document) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -174,7 +182,8 @@ func (q *Requests) Pending() (documents []*federation.Document) {
 	return documents
 }
 
-// Text returns the canonical form of a pending document, or nil.
+// Text returns the canonical form of the federation document with this digest if a pending readmission request asks for
+// it, and otherwise nil.
 func (q *Requests) Text(digest [32]byte) []byte {
 	for _, next := range q.Pending() {
 		if next.Digest() == digest {
@@ -184,7 +193,8 @@ func (q *Requests) Text(digest [32]byte) []byte {
 	return nil
 }
 
-// SendRequest sends a readmission request to a voter of another region. The host must be that of the request's voter.
+// SendRequest sends a recovered region's request to rejoin the federation to a voter of another region. The host must
+// be that of the voter that the request names, or the receiver rejects it.
 func SendRequest(ctx context.Context, h host.Host, voter peer.ID, request *federation.Readmission) error {
 	// Bypass libp2p's dial backoff, which would not retry a failed address for minutes.
 	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), requestTimeout)
@@ -209,8 +219,8 @@ type Requester struct {
 
 var errNoVoter = errors.New("no known voters in that region")
 
-// Send sends the request to every voter of every other region, because their operators may query any of them. It waits
-// for all responses; see [Requester.Results].
+// Send sends this recovered region's request to rejoin the federation to every voter of every other region, because
+// their operators may query any of them. It waits for all responses; see [Requester.Results].
 func (r *Requester) Send(ctx context.Context) {
 	var mu sync.Mutex
 	results := map[string]error{}
@@ -249,8 +259,8 @@ func preferredResult(earlier, later error) error {
 	return later
 }
 
-// recordResults stores the results of a round for [Requester.Results]. It logs the regions that have the request
-// whenever that set changes.
+// recordResults stores the results of one round of sending the readmission request, for [Requester.Results]. It logs
+// the regions that have the request whenever that set changes.
 func (r *Requester) recordResults(results map[string]error) {
 	reached := slices.DeleteFunc(slices.Sorted(maps.Keys(results)), func(region string) bool {
 		return results[region] != nil
