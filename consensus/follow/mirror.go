@@ -234,13 +234,13 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	cfg := m.followerConfig(replica)
 	cfg.checkpoints = &m.checkpoints
 	cfg.OnRefused = func(r *Refusal) error { return m.handleRefusal(ctx, replica, r) }
-	f, err := New(cfg)
+	follower, err := New(cfg)
 	if err != nil {
 		return false, errors.Join(err, replica.Close())
 	}
 
 	followCtx, stop := context.WithCancelCause(ctx)
-	m.attachReplica(replica, f, stop)
+	m.attachReplica(replica, follower, stop)
 	var pauseWatch periodic.Task
 	pauseWatch.Start(pauseCheckInterval, func() time.Duration { return m.checkPause(stop) })
 	defer pauseWatch.Stop()
@@ -248,7 +248,7 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 
 	// If the mirror started from a snapshot, verify that state in the background after each key change.
 	stopVerifier := m.startVerifier(followCtx, replica)
-	err = f.Run(followCtx)
+	err = follower.Run(followCtx)
 	stopVerifier()
 
 	// If checkPause or ReportReadError has stopped the follower, Run returns only context.Canceled. Use their cause
@@ -259,8 +259,8 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 
 	// Most peers have a different ledger than the mirror.
 	if fork, ok := errors.AsType[*forkError](err); ok {
-		f.demoteForgers()
-		err = m.handleFork(ctx, f, fork)
+		follower.demoteForgers()
+		err = m.handleFork(ctx, follower, fork)
 	}
 
 	// A certified snapshot contradicts the mirror. A certificate represents the whole region, so no majority of peers

@@ -40,7 +40,7 @@ type sender struct {
 // newSender returns a sender that serves req from src on stream. The caller must set its watchdog, which enforces the
 // write timeout, and start its task.
 func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *requestBody) *sender {
-	s := &sender{
+	sending := &sender{
 		srv:         srv,
 		stream:      stream,
 		src:         src,
@@ -56,17 +56,17 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 		},
 	}
 
-	s.sentSize.Store(req.From)
-	if s.singlePass {
-		s.pos.remaining = req.EntriesMax
+	sending.sentSize.Store(req.From)
+	if sending.singlePass {
+		sending.pos.remaining = req.EntriesMax
 	}
 
 	// A sparse stream omits checkpoints that follow each other closely, and sends only a few a second without delay.
 	if req.Sparse {
-		s.pos.sparse.enabled = true
-		s.immediateLimiter = rate.NewLimiter(immediatePerSecond, immediateBurst)
+		sending.pos.sparse.enabled = true
+		sending.immediateLimiter = rate.NewLimiter(immediatePerSecond, immediateBurst)
 	}
-	return s
+	return sending
 }
 
 // A busy region commits many times a second. Without a minimum interval, hundreds of followers would receive as many
