@@ -149,8 +149,10 @@ func (d *Driver) hasRoundTimedOut(round int64) bool {
 // adoptDocument proposes the step that adopts the federation document that the regions have decided on, and returns the
 // delay until the next poll. If the document removes or replaces this region, it proposes nothing, records that for
 // [Driver.EndedBy], and sets removed.
-func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
-	canonical := f.Text(s.Digest)
+func (d *Driver) adoptDocument(
+	raft Raft, votes *Federation, step *entry.DocumentStep,
+) (delay time.Duration, removed bool) {
+	canonical := votes.Text(step.Digest)
 	if canonical == nil {
 		return busyInterval, false // this node will soon get it from a region that has the document
 	}
@@ -158,23 +160,23 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 	next, err := federation.Parse(canonical)
 	if err != nil {
 		d.Log.Warn("this binary cannot parse the federation document that the regions adopted; "+
-			"upgrade to the release they are running", "version", s.Version, "error", err)
+			"upgrade to the release they are running", "version", step.Version, "error", err)
 		return time.Minute, false
 	}
 
-	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.ContinuesLedger(next) })
+	stays, err := query(d.Ledgers, votes.Region, func(v *fsm.View) (bool, error) { return v.ContinuesLedger(next) })
 	if err != nil {
 		d.Log.Debug("failed to check whether the next federation document includes this region", "error", err)
 		return IdleInterval, false
 	}
 	if stays {
-		return d.proposeStep(raft, f, s, canonical), false
+		return d.proposeStep(raft, votes, step, canonical), false
 	}
 
 	// If the document still lists this region, it replaces it with a successor that has new keys. That stops this
 	// region, so verify the quorum's signatures instead of trusting another region's ledger.
-	_, listed := next.Region(f.Region)
-	if listed && next.Digest() == s.Digest && f.Document.CheckDecision(s.Decision()) == nil {
+	_, listed := next.Region(votes.Region)
+	if listed && next.Digest() == step.Digest && votes.Document.CheckDecision(step.Decision()) == nil {
 		d.replacedByVersion.Store(next.Version)
 	}
 
