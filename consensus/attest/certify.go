@@ -218,12 +218,12 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 			m.proposeCertificate(own, stmt.Note)
 			return true, nil
 		}
-		if m.leading || own.size <= m.own.receivedSize {
+		if m.leading || own.size <= m.own.receivedCertificateSize {
 			return false, nil
 		}
 
 		// Report the certificate now, because Raft brings it to a follower only some heartbeats later.
-		m.own.receivedSize = own.size
+		m.own.receivedCertificateSize = own.size
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: stmt.Note})
 		return true, nil
 	}

@@ -37,7 +37,7 @@ func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([
 		return nil, err
 	}
 
-	all = slices.Concat(all, r.votes, r.pendingNotes, extra)
+	all = slices.Concat(all, r.votes, r.pendingCheckpoints, extra)
 
 	// A checkpoint under an earlier document may be signed with a retired key, and so proves nothing.
 	return slices.DeleteFunc(all, func(n signedCheckpoint) bool { return !m.isUnderActiveDocument(&n.Checkpoint) }), nil

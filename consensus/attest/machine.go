@@ -14,7 +14,8 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints that are kept for each region until they get a vote. See [regionState.trimNotes].
+	// NotesMax limits the checkpoints that are kept for each region until they get a vote. See
+	// [regionState.trimPendingCheckpoints].
 	NotesMax = 16
 	// RetryMillis is how long to wait for the result of a Raft proposal before proposing it again.
 	RetryMillis = 5_000
@@ -86,15 +87,15 @@ type Counts struct {
 
 // ownState tracks the certification of this region's own ledger.
 type ownState struct {
-	agreedSeals         int64            // seals below this number may be signed
-	certifiedSeals      int64            // seals below this number are certified, or covered by a certificate
-	certifiedSize       int64            // entries covered by the latest applied certificate
-	certificate         []byte           // the latest applied certificate
-	receivedSize        int64            // entries covered by the latest received, unapplied certificate
-	uncertified         []*ownCheckpoint // oldest first, at most fsm.UncertifiedSealsMax
-	certificateProposal proposal
-	leaderSince         int64 // when this node last became the leader
-	needsKeys           bool  // the region must not vote; see [documents.View.NeedsKeys]
+	agreedSeals             int64            // seals below this number may be signed
+	certifiedSeals          int64            // seals below this number are certified, or covered by a certificate
+	certifiedSize           int64            // entries covered by the latest applied certificate
+	certificate             []byte           // the latest applied certificate
+	receivedCertificateSize int64            // entries covered by the latest received, unapplied certificate
+	uncertified             []*ownCheckpoint // oldest first, at most fsm.UncertifiedSealsMax
+	certificateProposal     proposal
+	leaderSince             int64 // when this node last became the leader
+	needsKeys               bool  // the region must not vote; see [documents.View.NeedsKeys]
 }
 
 // ownCheckpoint is a checkpoint of this region that is signed but not certified yet.
@@ -126,12 +127,12 @@ type regionState struct {
 	isOwn bool // the origin is this voter's region
 
 	// Votes for the origin's checkpoints.
-	lock         checkpoint.TreeHead   // the next vote must extend it
-	frozenUnder  int64                 // see [attestation.Lock]
-	votes        []signedCheckpoint    // applied votes, oldest first
-	pendingNotes []signedCheckpoint    // await a vote, or were refused and may become evidence; sorted by size
-	certificate  []byte                // the origin's latest verified certificate
-	certified    checkpoint.Checkpoint // the checkpoint in that certificate
+	lock               checkpoint.TreeHead   // the next vote must extend it
+	frozenUnderVersion int64                 // see [attestation.Lock]
+	votes              []signedCheckpoint    // applied votes, oldest first
+	pendingCheckpoints []signedCheckpoint    // await a vote, or were refused and may become evidence; sorted by size
+	certificate        []byte                // the origin's latest verified certificate
+	certified          checkpoint.Checkpoint // the checkpoint in that certificate
 
 	// Evidence against the origin.
 	evidence         []byte // encoded, or nil; an origin with evidence gets no votes
@@ -139,11 +140,11 @@ type regionState struct {
 	evidenceProposal proposal
 
 	// Proposals that move the lock.
-	voteProposal      proposal
-	voteProofFrom     checkpoint.TreeHead // the lock at which the consistency proof in voteProposal begins
-	advanceProposal   proposal            // see [Machine.maybeAdvanceLock]
-	votesChargedUntil int64               // state of the rate limit; see [Machine.proposeVote]
-	awaitsHandover    bool                // the last vote was rejected with [attestation.RefusedLocks]
+	voteProposal       proposal
+	voteProofFrom      checkpoint.TreeHead // the lock at which the consistency proof in voteProposal begins
+	advanceProposal    proposal            // see [Machine.maybeAdvanceLock]
+	voteLimitUsedUntil int64               // state of the rate limit; see [Machine.proposeVote]
+	awaitsHandover     bool                // the last vote was rejected with [attestation.RefusedLocks]
 
 	// This region's responses to the origin's checkpoints.
 	divergence       *Diverged // why the mirror is stuck, or nil
@@ -270,7 +271,7 @@ func (r *regionState) loadLock(v *fsm.View) error {
 	}
 
 	r.lock = lock.Head
-	r.frozenUnder = lock.FrozenUnder
+	r.frozenUnderVersion = lock.FrozenUnder
 	r.votes, err = parseNotes(lock.Votes)
 	return err
 }
@@ -320,7 +321,7 @@ func (m *Machine) shiftTimersBack(millis int64) {
 		r := m.regions[name]
 		r.voteProposal.atMillis -= millis
 		r.advanceProposal.atMillis -= millis
-		r.votesChargedUntil -= millis
+		r.voteLimitUsedUntil -= millis
 		r.evidenceProposal.atMillis -= millis
 		r.refusalSentAt -= millis
 		for i := range r.awaited {
@@ -408,7 +409,7 @@ func (m *Machine) handleTick() error {
 	for _, name := range m.regionNames {
 		r := m.regions[name]
 		unrecordedEvidence := r.evidence != nil && !r.evidenceRecorded
-		if len(r.pendingNotes) > 0 || unrecordedEvidence {
+		if len(r.pendingCheckpoints) > 0 || unrecordedEvidence {
 			// Reload the lock, because operators can replace it (region.confirm) without an [Applied] event.
 			if err := m.readOwnState(r.loadLock); err != nil {
 				return err
@@ -550,7 +551,7 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 		return nil // a newer document has removed the region or given it new keys
 	}
 
-	accused.pendingNotes = nil
+	accused.pendingCheckpoints = nil
 	accused.awaitsCheckpoint = false
 	accused.cosignatures = map[checkpoint.Checkpoint][]byte{}
 	m.emit(Alarm{

@@ -48,7 +48,7 @@ func (m *Machine) Status() MachineStatus {
 			Evidence:  other.evidence != nil,
 			Voted:     other.lastVotedSize(),
 			Certified: other.certified.Size,
-			Waiting:   len(other.pendingNotes),
+			Waiting:   len(other.pendingCheckpoints),
 		}
 
 		for i, s := range m.own.uncertified {

@@ -44,7 +44,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 		return m.findEvidence(origin, n)
 	}
 
-	origin.addNote(n)
+	origin.addPendingCheckpoint(n)
 	if m.cfg.OnCheckpoint != nil {
 		m.cfg.OnCheckpoint(origin.name, n.Checkpoint)
 	}
@@ -62,34 +62,36 @@ func (r *regionState) lastVotedSize() int64 {
 // hasCheckpoint reports whether n is among the latest votes for r, or among its pending notes.
 func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
 	same := func(o signedCheckpoint) bool { return o.Checkpoint == n.Checkpoint }
-	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingNotes, same)
+	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingCheckpoints, same)
 }
 
-// addNote inserts a checkpoint into pendingNotes, which is sorted by size.
-func (r *regionState) addNote(n signedCheckpoint) {
-	at, _ := slices.BinarySearchFunc(r.pendingNotes, n.Size, func(o signedCheckpoint, size int64) int {
+// addPendingCheckpoint inserts a checkpoint into pendingCheckpoints, which is sorted by size.
+func (r *regionState) addPendingCheckpoint(n signedCheckpoint) {
+	at, _ := slices.BinarySearchFunc(r.pendingCheckpoints, n.Size, func(o signedCheckpoint, size int64) int {
 		return cmp.Compare(o.Size, size)
 	})
-	r.pendingNotes = slices.Insert(r.pendingNotes, at, n)
-	r.trimNotes(NotesMax + 1) // one extra, until the new note has been checked for evidence
+	r.pendingCheckpoints = slices.Insert(r.pendingCheckpoints, at, n)
+	r.trimPendingCheckpoints(NotesMax + 1) // one extra, until the new note has been checked for evidence
 }
 
-// trimNotes drops pending notes from the middle until at most limit remain; the origin resends any that it still needs.
-// The smallest stay, because votes are cast in order. So do the largest, because an honest origin has certificates for
-// all others.
-func (r *regionState) trimNotes(limit int) {
-	if surplus := len(r.pendingNotes) - limit; surplus > 0 {
-		largest := len(r.pendingNotes) - fsm.UncertifiedSealsMax
-		r.pendingNotes = slices.Delete(r.pendingNotes, largest-surplus, largest)
+// trimPendingCheckpoints drops pending notes from the middle until at most limit remain; the origin resends any that it
+// still needs. The smallest stay, because votes are cast in order. So do the largest, because an honest origin has
+// certificates for all others.
+func (r *regionState) trimPendingCheckpoints(limit int) {
+	if surplus := len(r.pendingCheckpoints) - limit; surplus > 0 {
+		largest := len(r.pendingCheckpoints) - fsm.UncertifiedSealsMax
+		r.pendingCheckpoints = slices.Delete(r.pendingCheckpoints, largest-surplus, largest)
 	}
 }
 
 // dropSettled drops the pending notes that a vote or a certificate already covers. It also drops the cached
 // cosignatures of checkpoints that are certified, or no longer among the latest votes.
 func (r *regionState) dropSettled() {
-	floor := max(r.lastVotedSize(), r.certified.Size)
-	r.pendingNotes = slices.DeleteFunc(r.pendingNotes, func(n signedCheckpoint) bool { return n.Size <= floor })
-	r.trimNotes(NotesMax)
+	coveredSize := max(r.lastVotedSize(), r.certified.Size)
+	r.pendingCheckpoints = slices.DeleteFunc(r.pendingCheckpoints, func(n signedCheckpoint) bool {
+		return n.Size <= coveredSize
+	})
+	r.trimPendingCheckpoints(NotesMax)
 	maps.DeleteFunc(r.cosignatures, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
 		isVote := func(vote signedCheckpoint) bool { return vote.Checkpoint == cosigned }
 		return cosigned.Size <= r.certified.Size || !slices.ContainsFunc(r.votes, isVote)
@@ -122,7 +124,7 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	// A region that has prepared to readmit the origin must not vote for it under this document (docs/design/safety.md,
 	// invariant 5). Nor may a region that needs new keys: it has equivocated, or may have lost its earlier votes in a
 	// recovery.
-	frozen := origin.frozenUnder == m.cfg.Document.Version
+	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
 	if origin.isOwn || m.own.needsKeys || frozen {
 		return nil
 	}
@@ -197,7 +199,7 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	// The applied state shows a vote before its [Applied] event arrives and drops its note. The search for a seal
 	// begins after that vote, so the note would be refused as unsealed if it stayed.
 	votableFrom := max(certified+1, origin.lastVotedSize()+1, verifiedFrom)
-	origin.pendingNotes = slices.DeleteFunc(origin.pendingNotes, func(n signedCheckpoint) bool {
+	origin.pendingCheckpoints = slices.DeleteFunc(origin.pendingCheckpoints, func(n signedCheckpoint) bool {
 		return n.Size < votableFrom
 	})
 
@@ -216,19 +218,19 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	}
 
 	origin.awaitsCheckpoint = seal != nil
-	if len(origin.pendingNotes) == 0 {
+	if len(origin.pendingCheckpoints) == 0 {
 		return m.maybeAdvanceLock(origin, mirror)
 	}
-	return m.voteOnNotes(origin, mirror, seal, mirrorSize)
+	return m.voteOnCheckpoints(origin, mirror, seal, mirrorSize)
 }
 
 // refuseIfDiverged refuses the origin's smallest pending checkpoint if the mirror has reported a divergence. It is used
 // while the mirror is unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
 func (m *Machine) refuseIfDiverged(origin *regionState) error {
-	if origin.divergence == nil || len(origin.pendingNotes) == 0 {
+	if origin.divergence == nil || len(origin.pendingCheckpoints) == 0 {
 		return nil
 	}
-	return m.publishRefusal(origin, &origin.pendingNotes[0].Checkpoint,
+	return m.publishRefusal(origin, &origin.pendingCheckpoints[0].Checkpoint,
 		origin.divergence.Code, origin.divergence.Detail)
 }
 
@@ -266,12 +268,12 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	return nil
 }
 
-// voteOnNotes goes through the origin's pending checkpoints, smallest first. It refuses or skips those that cannot get
-// a vote, and proposes a vote for the one that equals seal. seal is the mirror's next seal to vote for, or nil if it
-// has none.
-func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
-	for len(origin.pendingNotes) > 0 {
-		note := origin.pendingNotes[0]
+// voteOnCheckpoints goes through the origin's pending checkpoints, smallest first. It refuses or skips those that
+// cannot get a vote, and proposes a vote for the one that equals seal. seal is the mirror's next seal to vote for, or
+// nil if it has none.
+func (m *Machine) voteOnCheckpoints(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
+	for len(origin.pendingCheckpoints) > 0 {
+		note := origin.pendingCheckpoints[0]
 		switch {
 		case note.Size < origin.lock.Size:
 			// A handover can move the lock past a checkpoint of an honest origin: a Byzantine region only has to report
@@ -284,7 +286,7 @@ func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry
 			if err != nil {
 				return err
 			}
-			origin.pendingNotes = origin.pendingNotes[1:]
+			origin.pendingCheckpoints = origin.pendingCheckpoints[1:]
 		case seal != nil && note.Size == seal.Size:
 			origin.awaitsCheckpoint = false
 
@@ -301,7 +303,7 @@ func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry
 			if err := m.publishRefusal(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
 				return err
 			}
-			origin.pendingNotes = origin.pendingNotes[1:]
+			origin.pendingCheckpoints = origin.pendingCheckpoints[1:]
 		case seal == nil && origin.divergence != nil && note.Size > mirrorSize:
 			// The mirror is stuck before this checkpoint.
 			return m.publishRefusal(origin, &note.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
@@ -330,10 +332,10 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 		return m.publishRefusal(origin, &next.Checkpoint, code, detail)
 	}
 
-	// Each vote moves votesChargedUntil one gap into the future, and at most VoteBatchMax gaps may be outstanding.
+	// Each vote moves voteLimitUsedUntil one gap into the future, and at most VoteBatchMax gaps may be outstanding.
 	// Without this limit, an origin that seals after every entry would make this region commit a vote for each seal.
 	gap := m.cfg.Document.CheckpointGap().Milliseconds()
-	rateLimited := origin.votesChargedUntil > m.now+(VoteBatchMax-1)*gap
+	rateLimited := origin.voteLimitUsedUntil > m.now+(VoteBatchMax-1)*gap
 	if origin.voteProposal.isPending(next.Size, m.now) || rateLimited {
 		return nil
 	}
@@ -343,7 +345,7 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 		return err
 	}
 
-	origin.votesChargedUntil = max(origin.votesChargedUntil, m.now) + gap
+	origin.voteLimitUsedUntil = max(origin.voteLimitUsedUntil, m.now) + gap
 	origin.voteProposal = proposal{next.Size, m.now}
 	origin.voteProofFrom = origin.lock
 	m.emit(Propose{
