@@ -21,9 +21,9 @@ const (
 	// DirectBytesMax limits a [DirectMessage]. Gossip has the same limit for checkpoints and votes.
 	DirectBytesMax = 4 << 10
 
-	directQueueMax   = 16              // messages that wait for one peer
-	directPerPeerMax = 2               // streams; one may replace a broken one
-	directIdle       = 2 * time.Second // the sender then closes an unused stream, such as one to a follower
+	directQueueMax    = 16              // messages that wait for one peer
+	directPerPeerMax  = 2               // streams; one may replace a broken one
+	directIdleTimeout = 2 * time.Second // the sender then closes an unused stream, such as one to a follower
 	// leaderTTL is how long a peer counts as its region's leader after its last message. An election takes longer.
 	leaderTTL = time.Second
 )
@@ -63,7 +63,7 @@ func newDirectPath(cfg DispatcherConfig) *directPath {
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 
 	limits := p2p.Limits{
-		ConcurrentMax:    servedMax,
+		ConcurrentMax:    servedStreamsMax,
 		PerPeerMax:       directPerPeerMax,
 		PerRegionMax:     perRegionMax,
 		PerPeerPerSecond: perPeerPerSecond,
@@ -112,7 +112,7 @@ func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.D
 	isLeaderKnown := now.Sub(link.lastReceivedAt) <= leaderTTL
 
 	// A region responds to a single message only by gossip, so silence counts only during a continuous series.
-	if isLeaderKnown || now.Sub(link.lastSentAt) > directIdle {
+	if isLeaderKnown || now.Sub(link.lastSentAt) > directIdleTimeout {
 		link.silentSince = now
 	}
 	link.lastSentAt = now
@@ -165,8 +165,8 @@ func (p *directPath) runWriter(to peer.ID, queue <-chan []byte) {
 	delete(p.queues, to)
 }
 
-// writeQueue opens a stream to a peer and writes the queued messages to it. It returns nil after [directIdle] without a
-// message, or when the path is closed.
+// writeQueue opens a stream to a peer and writes the queued messages to it. It returns nil after [directIdleTimeout]
+// without a message, or when the path is closed.
 func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 	openCtx, cancel := context.WithTimeout(p.ctx, exchangeTimeout)
 	defer cancel()
@@ -190,7 +190,7 @@ func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 			if err := p2p.WriteMessage(stream, DirectBytesMax, frame); err != nil {
 				return err
 			}
-		case <-time.After(directIdle):
+		case <-time.After(directIdleTimeout):
 			return nil
 		case <-p.ctx.Done():
 			return nil
@@ -203,7 +203,7 @@ func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream network.Stream) error {
 	for {
 		var frame DirectMessage
-		_ = stream.SetReadDeadline(time.Now().Add(directIdle + exchangeTimeout))
+		_ = stream.SetReadDeadline(time.Now().Add(directIdleTimeout + exchangeTimeout))
 		err := p2p.ReadMessage(stream, DirectBytesMax, &frame)
 		if errors.Is(err, io.EOF) {
 			return nil

@@ -58,7 +58,7 @@ type topicBudget struct {
 // NewDispatcher starts a dispatcher. It serves [p2p.ProtocolDirect] until Close.
 func NewDispatcher(cfg DispatcherConfig) *Dispatcher {
 	d := &Dispatcher{cfg: cfg, direct: newDirectPath(cfg), topics: map[attest.Topic]*topicBudget{}}
-	d.flushTask.Start(flushIdle, d.flushPending)
+	d.flushTask.Start(flushIdleInterval, d.flushPending)
 	return d
 }
 
@@ -76,7 +76,7 @@ func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
 		return d.cfg.Gossip(topic, data)
 	}
 
-	granted, busy := d.takeBudget(topic, data)
+	granted, busy := d.takeToken(topic, data)
 	if busy {
 		d.sendDirectly(topic, data)
 	}
@@ -99,10 +99,10 @@ func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
 	}
 }
 
-// takeBudget takes a token for a message and reports whether one was available. If not, it stores the message until the
+// takeToken takes a token for a message and reports whether one was available. If not, it stores the message until the
 // next token. In both cases, the message supersedes any pending one. busy reports whether the topic has more messages
 // than periodic checkpoints explain.
-func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy bool) {
+func (d *Dispatcher) takeToken(topic attest.Topic, data []byte) (granted, busy bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -130,7 +130,7 @@ func (b *topicBudget) timeUntilToken() time.Duration {
 	return time.Duration(missing*float64(gossipInterval)) + time.Millisecond // rounds up
 }
 
-const flushIdle = time.Hour // or until a message is pending
+const flushIdleInterval = time.Hour // or until a message is pending
 
 // flushPending gossips the pending messages whose topics have a token again, or drops them if the node is muted. It
 // returns the time until the next call.
@@ -154,7 +154,7 @@ func (d *Dispatcher) takeDueMessages() (due []attest.Publish, next time.Duration
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	next = flushIdle
+	next = flushIdleInterval
 	for topic, budget := range d.topics {
 		switch {
 		case budget.pending == nil:

@@ -101,7 +101,7 @@ func New(cfg Config) (*Driver, error) {
 		inbox: &inbox{
 			wake:          make(chan struct{}, 1),
 			incoming:      make(chan *incomingExchange),
-			pendingEvents: pendingEvents{agreed: -1},
+			pendingEvents: pendingEvents{agreedSeal: -1},
 		},
 		machineLock:     make(chan struct{}, 1),
 		publishQueue:    make(chan attest.Publish, publishMax),
@@ -220,16 +220,16 @@ func (d *Driver) syncLeadership() error {
 func (d *Driver) processInbox() error {
 	pending := d.inbox.drain()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(pending.dropped))
-	if pending.missedResults {
+	if pending.missedRaftResults {
 		if err := d.restartMachine(); err != nil {
 			return err
 		}
 	}
 
-	events := pending.applied
-	if pending.agreed > d.agreedSeal {
-		d.recordAgreement(pending.agreed)
-		events = append(events, attest.Agreed{Number: pending.agreed})
+	events := pending.raftResults
+	if pending.agreedSeal > d.agreedSeal {
+		d.recordAgreement(pending.agreedSeal)
+		events = append(events, attest.Agreed{Number: pending.agreedSeal})
 	}
 
 	events = slices.Concat(events, pending.mirrorEvents, pending.responses, pending.received)

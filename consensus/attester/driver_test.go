@@ -151,9 +151,9 @@ func TestDriver_BoundsInboxAndRecoversWhenBlocked(t *testing.T) {
 		d.inbox.mu.Lock()
 		w := d.inbox.pendingEvents
 		d.inbox.mu.Unlock()
-		if len(w.applied) > appliedMax || !w.missedResults || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrorEvents) != 2 {
+		if len(w.raftResults) > appliedMax || !w.missedRaftResults || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrorEvents) != 2 {
 			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of mirrors",
-				len(w.applied), w.missedResults, len(w.received), w.dropped, len(w.mirrorEvents))
+				len(w.raftResults), w.missedRaftResults, len(w.received), w.dropped, len(w.mirrorEvents))
 		}
 
 		close(hold)

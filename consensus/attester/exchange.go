@@ -20,8 +20,8 @@ const (
 	perPeerPerSecond = 4 // exchanges per peer
 	perPeerBurst     = 16
 	perRegionMax     = 4 // concurrent exchanges with all voters of a region
-	// servedMax leaves room for every region's maximum, so that hostile regions can't keep others out.
-	servedMax = perRegionMax * federation.RegionsMax
+	// servedStreamsMax leaves room for every region's maximum, so that hostile regions can't keep others out.
+	servedStreamsMax = perRegionMax * federation.RegionsMax
 )
 
 // serveExchanges serves [p2p.ProtocolAttest] for the voters of other regions.
@@ -29,7 +29,7 @@ func (d *Driver) serveExchanges() *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  frameBytesMax,
 		ResponseBytesMax: frameBytesMax,
-		ConcurrentMax:    servedMax,
+		ConcurrentMax:    servedStreamsMax,
 		PerPeerMax:       perRegionMax,
 		PerRegionMax:     perRegionMax,
 		PerPeerPerSecond: perPeerPerSecond,

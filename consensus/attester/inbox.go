@@ -24,14 +24,14 @@ type inbox struct {
 
 // pendingEvents is the part of the inbox that [Driver.run] drains at once.
 type pendingEvents struct {
-	applied        []attest.Event // Raft results
-	agreed         int64          // latest seal of this region that a majority agrees on, or -1
-	mirrorEvents   []attest.Event // at most one Executed and one Diverged per region
-	responses      []attest.Event // responses to this node's exchanges
-	endedExchanges []string       // regions with which an exchange has ended
-	received       []attest.Event // gossip messages
-	missedResults  bool           // Raft results were dropped or skipped, so the machine must restart
-	dropped        int            // number of dropped gossip messages
+	raftResults       []attest.Event // Raft results
+	agreedSeal        int64          // latest seal of this region that a majority agrees on, or -1
+	mirrorEvents      []attest.Event // at most one Executed and one Diverged per region
+	responses         []attest.Event // responses to this node's exchanges
+	endedExchanges    []string       // regions with which an exchange has ended
+	received          []attest.Event // gossip messages
+	missedRaftResults bool           // Raft results were dropped or skipped, so the machine must restart
+	dropped           int            // number of dropped gossip messages
 }
 
 // incomingExchange is another region's exchange request, on its way to [Driver.run].
@@ -46,7 +46,7 @@ func (in *inbox) drain() pendingEvents {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	pending := in.pendingEvents
-	in.pendingEvents = pendingEvents{agreed: -1}
+	in.pendingEvents = pendingEvents{agreedSeal: -1}
 	return pending
 }
 
@@ -85,11 +85,11 @@ func (d *Driver) Applied(res *fsm.Result) {
 	d.inbox.update(func(w *pendingEvents) {
 		// Raft must not wait for the machine. Drop the results instead; a restarted machine reads their effects from
 		// the state.
-		if len(w.applied) >= appliedMax {
-			w.applied = nil
-			w.missedResults = true
+		if len(w.raftResults) >= appliedMax {
+			w.raftResults = nil
+			w.missedRaftResults = true
 		}
-		w.applied = append(w.applied, ev)
+		w.raftResults = append(w.raftResults, ev)
 	})
 }
 
@@ -99,15 +99,15 @@ func (d *Driver) LeaderChanged() { d.inbox.update(func(*pendingEvents) {}) }
 // Restored must be called when a Raft snapshot has replaced this region's state. It restarts the machine.
 func (d *Driver) Restored() {
 	d.inbox.update(func(w *pendingEvents) {
-		w.applied = nil
-		w.missedResults = true
+		w.raftResults = nil
+		w.missedRaftResults = true
 	})
 }
 
 // Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see
 // voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
-	d.inbox.update(func(w *pendingEvents) { w.agreed = max(w.agreed, number) })
+	d.inbox.update(func(w *pendingEvents) { w.agreedSeal = max(w.agreedSeal, number) })
 }
 
 // Executed must be called when the mirror of a region's ledger has a new seal. It supersedes a pending

@@ -36,9 +36,9 @@ var (
 )
 
 const (
-	confirmDelay = 100 * time.Millisecond // a follower usually applies a new certificate's entries in this time
-	confirmRetry = time.Second
-	confirmIdle  = time.Hour // or until the next certificate that the ledger lacks
+	confirmDelay        = 100 * time.Millisecond // a follower usually applies a new certificate's entries in this time
+	confirmRetry        = time.Second
+	confirmIdleInterval = time.Hour // or until the next certificate that the ledger lacks
 )
 
 // LossConfig configures a [LossDetector]. All fields are required.
@@ -80,7 +80,7 @@ type LossDetector struct {
 	missing     atomic.Pointer[missingCertificate] // nil if there is none
 	missingMu   sync.Mutex                         // held while a certificate is stored in missing
 	confirmTask periodic.Task                      // runs confirmLoss
-	saved       *missingCertificate                // the one in the file, or nil; owned by confirmLoss
+	savedLoss   *missingCertificate                // the one in the file, or nil; owned by confirmLoss
 
 	notify      *network.NotifyBundle
 	queryTask   periodic.Task             // runs queryPeers
@@ -110,11 +110,11 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 		return nil, fmt.Errorf("check whether the region has lost entries: %w", err)
 	}
 	if err == nil {
-		d.saved = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
+		d.savedLoss = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
 		// The certificate no longer verifies if the region has been recovered. confirmLoss then removes the file.
-		if cp, err := certificate.VerifyKeys(note, d.saved.verifiedBy, cfg.Region); err == nil {
-			d.saved.head = checkpoint.HeadOf(cp)
-			d.missing.Store(d.saved)
+		if cp, err := certificate.VerifyKeys(note, d.savedLoss.verifiedBy, cfg.Region); err == nil {
+			d.savedLoss.head = checkpoint.HeadOf(cp)
+			d.missing.Store(d.savedLoss)
 		}
 	}
 
@@ -137,7 +137,7 @@ func (d *LossDetector) Close() error {
 // Check returns an error if the voter must not accept proofs or sign now. All errors except [ErrEntriesLost] are
 // temporary.
 func (d *LossDetector) Check() error {
-	if missing := d.currentMissing(); missing != nil {
+	if missing := d.currentMissingCertificate(); missing != nil {
 		return missing.err()
 	}
 
@@ -172,7 +172,7 @@ func (d *LossDetector) Await(ctx context.Context) error {
 
 // Lost returns an error that matches [ErrEntriesLost] if the region has lost entries, and otherwise nil.
 func (d *LossDetector) Lost() error {
-	if missing := d.currentMissing(); missing != nil && missing.lost {
+	if missing := d.currentMissingCertificate(); missing != nil && missing.lost {
 		return missing.err()
 	}
 	return nil
@@ -215,7 +215,7 @@ func (d *LossDetector) Observe(note []byte) {
 
 	// Keep only the largest certificate: they extend each other, so a ledger that contains it contains all. A confirmed
 	// loss is never replaced.
-	if known := d.currentMissing(); known == nil || (!known.lost && known.head.Size < head.Size) {
+	if known := d.currentMissingCertificate(); known == nil || (!known.lost && known.head.Size < head.Size) {
 		d.missing.Store(&missingCertificate{note: note, head: head, verifiedBy: doc})
 		d.confirmTask.RunWithin(confirmDelay)
 	}
@@ -223,15 +223,15 @@ func (d *LossDetector) Observe(note []byte) {
 
 // Missing returns the verified certificate that this voter's ledger does not contain, or nil.
 func (d *LossDetector) Missing() []byte {
-	if missing := d.currentMissing(); missing != nil {
+	if missing := d.currentMissingCertificate(); missing != nil {
 		return missing.note
 	}
 	return nil
 }
 
-// currentMissing returns the certificate that blocks this voter, or nil. It checks the stored one again, and clears it
-// if it is no longer missing.
-func (d *LossDetector) currentMissing() *missingCertificate {
+// currentMissingCertificate returns the certificate that blocks this voter, or nil. It checks the stored one again, and
+// clears it if it is no longer missing.
+func (d *LossDetector) currentMissingCertificate() *missingCertificate {
 	for {
 		missing := d.missing.Load()
 		if missing == nil || d.cfg.Disabled() {
@@ -296,7 +296,7 @@ func (d *LossDetector) awaitsReadmission(v *fsm.View) (bool, error) {
 // confirmLoss distinguishes a lagging voter from lost entries: it catches up with the region, and declares a loss if
 // the certificate is still missing. It then updates the file, and returns the delay until the next call.
 func (d *LossDetector) confirmLoss() time.Duration {
-	if missing := d.currentMissing(); missing != nil && !missing.lost {
+	if missing := d.currentMissingCertificate(); missing != nil && !missing.lost {
 		// A checkpoint is committed before it is signed. So after catching up, the ledger of a region that has lost
 		// nothing contains every certificate.
 		if err := d.cfg.CatchUp(d.ctx); err != nil {
@@ -316,10 +316,10 @@ func (d *LossDetector) confirmLoss() time.Duration {
 		d.cfg.Logger.Error("cannot record whether the region has lost entries; retrying", "error", err)
 		return confirmRetry
 	}
-	if d.saved != nil {
+	if d.savedLoss != nil {
 		return confirmRetry // poll, to remove the file once its certificate is no longer missing
 	}
-	return confirmIdle
+	return confirmIdleInterval
 }
 
 // declareLost marks a missing certificate as a confirmed loss, logs it, and has it sent to the other voters.
@@ -336,13 +336,13 @@ func (d *LossDetector) declareLost(m missingCertificate) {
 // persistLoss writes the certificate of a confirmed loss to the file, or removes the file if there is none. It does
 // nothing if the file is up to date.
 func (d *LossDetector) persistLoss() (err error) {
-	lost := d.currentMissing()
+	lost := d.currentMissingCertificate()
 	if lost != nil && !lost.lost {
 		lost = nil
 	}
 
 	switch lost {
-	case d.saved:
+	case d.savedLoss:
 	case nil:
 		err = durable.RemoveIfExists(d.cfg.Path)
 	default:
@@ -350,7 +350,7 @@ func (d *LossDetector) persistLoss() (err error) {
 	}
 
 	if err == nil {
-		d.saved = lost
+		d.savedLoss = lost
 	}
 	return err
 }

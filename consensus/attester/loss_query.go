@@ -25,7 +25,7 @@ const (
 	queryDelay          = 100 * time.Millisecond // after a new connection, and after the first failure
 	startupPollInterval = 20 * time.Millisecond  // while the voter waits for its peers
 	queryRetryMax       = 30 * time.Second
-	queryIdle           = 10 * time.Second // a peer may get its role after it has connected
+	queryIdleInterval   = 10 * time.Second // a peer may get its role after it has connected
 
 	queriedReadReplicasMax = 2 // in a federation of one region, only they may remember a certificate
 )
@@ -126,7 +126,7 @@ func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.D
 	// Forget the peers that have disconnected or whose query has changed. The latter are queried again.
 	maps.DeleteFunc(d.peers, func(id peer.ID, p *peerQueryState) bool { return !p.inFlight && p.query != queries[id] })
 
-	next = queryIdle
+	next = queryIdleInterval
 	for id, query := range queries {
 		p := d.peers[id]
 		if p == nil {
