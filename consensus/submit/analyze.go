@@ -126,7 +126,7 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 
 	q.wg.Go(func() {
 		// A forwarded submission must not hold up the other clients in its request; see parts.go.
-		slowTimer := time.AfterFunc(partWaitMax, sub.part.markSlow)
+		slowTimer := time.AfterFunc(partWaitMax, sub.forwardedPart.markSlow)
 
 		// Run analyze on a goroutine of its own, because it may call runtime.Goexit.
 		var finished bool

@@ -13,11 +13,11 @@ const backlogMax = inFlightProofsMax / sourceShare * 3 / 4
 // backlog tracks the submissions that wait for analysis: how much capacity each payer uses, and which submissions must
 // stay in order. Queue.mu guards it.
 type backlog struct {
-	total     int // load of all payers
-	byAccount map[string]int
-	byPayer   map[payer]int
-	proofs    map[[32]byte]waitingProof // by digest, which the next step of a session names as its tip
-	recent    recentProofs
+	total          int // load of all payers
+	byAccount      map[string]int
+	byPayer        map[payer]int
+	proofs         map[[32]byte]waitingProof // by digest, which the next step of a session names as its tip
+	recentlyQueued recentProofs
 }
 
 // backlogItem is a submission in the backlog.
@@ -72,7 +72,7 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 
 		// Anybody can replay a proof. A replay must neither use its signer's CPU share, nor delay the signer's next
 		// step.
-		if b.recent.add(env.Digest()) {
+		if b.recentlyQueued.add(env.Digest()) {
 			item.proofs[env.Digest()] = waitingProof{item: item, signer: env.Sender.PublicKey, payer: task.payer}
 		} else {
 			task.payer = payer{replaysAccount, task.payer.account}
@@ -82,7 +82,7 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 
 	// All proofs of the submission use capacity while it waits, even those that need no analysis.
 	if item != nil {
-		item.load = (len(sub.raw) + sub.bytes/costBytes) / len(item.payers)
+		item.load = (len(sub.raw) + sub.bytes/bytesPerCostUnit) / len(item.payers)
 	}
 	return item
 }

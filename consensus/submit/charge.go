@@ -17,14 +17,14 @@ import (
 // Debt for a proof that makes no new ledger entry, in units of one bad signature.
 const (
 	rejectedCost        = 1
-	repeatedCost        = 1.0 / 32 // low, so that a client can resubmit everything after a failure
+	resubmittedCost     = 1.0 / 32 // low, so that a client can resubmit everything after a failure
 	invalidAdoptionCost = 64       // each replica checks a signature, and may parse two documents
 )
 
 // minCharge returns the debt for a resubmitted proof of this size, which is the lowest nonzero charge. It grows with
 // the size, because the bytes are decoded and replicated again.
 func minCharge(bytes int) float64 {
-	return repeatedCost * max(1, float64(bytes)/costBytes)
+	return resubmittedCost * max(1, float64(bytes)/bytesPerCostUnit)
 }
 
 // receiptCost returns the debt for a proof of this size that got receipt r. A new ledger entry costs nothing, because

@@ -72,7 +72,7 @@ func TestCharge_AppliesOnEveryRouteDespiteDisconnect(t *testing.T) {
 }
 
 func TestCharge_GrowsWithProofSize(t *testing.T) {
-	const bytes = 8 * costBytes
+	const bytes = 8 * bytesPerCostUnit
 	padded := append(newProofsOfAgent("agent", 1)[0], strings.Repeat(" ", bytes)...)[:bytes]
 
 	for name, c := range map[string]struct {
@@ -97,7 +97,7 @@ func TestCharge_GrowsWithProofSize(t *testing.T) {
 			_, _ = q.Submit(ctx, slices.Repeat([][]byte{c.raw}, 16))
 			q.wg.Wait()
 
-			const want = 16 * 8 * repeatedCost
+			const want = 16 * 8 * resubmittedCost
 			if debt := q.getOrCreateSource(sourceNameFrom(ctx), time.Now()).debt; debt != want {
 				t.Errorf("%s: 16 of them cost %v, want %v", name, debt, want)
 			}

@@ -129,7 +129,7 @@ func (fq *forwardQueue) takeBatch() (batch []*submission) {
 			continue
 		}
 
-		s.sent = true
+		s.mayBeCommitted = true
 		batch = append(batch, s)
 		proofs += len(s.raw)
 		size += totalBytes(s.raw)

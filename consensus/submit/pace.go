@@ -41,8 +41,8 @@ func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	}
 
 	capacity := pace * pacedQueueTime.Seconds()
-	queued := float64(q.admittedProofs + q.admittedBytes/costBytes)
-	queuedBySource := float64(s.proofs + s.bytes/costBytes)
+	queued := float64(q.admittedProofs + q.admittedBytes/bytesPerCostUnit)
+	queuedBySource := float64(s.proofs + s.bytes/bytesPerCostUnit)
 	if queued < capacity && queuedBySource < capacity/sourceShare {
 		return nil
 	}

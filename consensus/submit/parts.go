@@ -220,17 +220,17 @@ func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult)
 // result after a growing delay. Once the ticket must have expired, it finishes the submission with an unknown outcome
 // instead. The caller must hold mu.
 func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
-	if sub.ticketWait > handleTimeout {
+	if sub.totalPollDelay > handleTimeout {
 		sub.err = region.UnknownOutcome(errResponseTimeout)
 		close(sub.done)
 		return
 	}
 
-	pause := min(max(sub.ticketWait/4, partWaitMax), ticketPollIntervalMax)
-	sub.ticketWait += pause
+	pause := min(max(sub.totalPollDelay/4, partWaitMax), ticketPollIntervalMax)
+	sub.totalPollDelay += pause
 	sub.ticket = id
 	sub.waitQueue = nil
-	sub.part.markSlow() // if this node is relaying, its own response gets a ticket too
+	sub.forwardedPart.markSlow() // if this node is relaying, its own response gets a ticket too
 
 	q.wg.Go(func() {
 		if q.sleep(q.ctx, pause) {

@@ -27,14 +27,14 @@ func (q *Queue) queueForEntry(s *submission) {
 		s.traces.verifyEnd = time.Now()
 	}
 
-	s.remaining = 0
+	s.remainingProofs = 0
 	for _, e := range s.envelopes {
 		if e != nil {
-			s.remaining++
+			s.remainingProofs++
 		}
 	}
 
-	if s.remaining == 0 {
+	if s.remainingProofs == 0 {
 		close(s.done)
 		return
 	}
@@ -67,7 +67,7 @@ func (q *Queue) shouldPropose() bool {
 func (q *Queue) isEntryDue(unverified int) bool {
 	missing := min(q.admittedProofs/2, entryProofsThreshold) - unverified
 	for i := 0; i < len(q.readyToPropose) && missing > 0; i++ {
-		missing -= q.readyToPropose[i].remaining
+		missing -= q.readyToPropose[i].remainingProofs
 	}
 	return q.inFlightEntries == 0 || missing <= 0
 }
@@ -199,7 +199,7 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 				return batch
 			}
 			batch = append(batch, proofRef{s, s.nextToPropose})
-			s.sent = true
+			s.mayBeCommitted = true
 		}
 
 		q.readyToPropose[0] = nil

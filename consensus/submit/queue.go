@@ -127,14 +127,14 @@ type Queue struct {
 	admittedProofs int
 	admittedBytes  int
 	sources        map[sourceName]*source
-	sweptAt        time.Time
+	sourcesSweptAt time.Time
 
 	// Proofs to be verified.
 	activeSources    []*source // sources with unverified proofs
 	unverifiedProofs int       // waiting for a worker
 	busyWorkers      int       // workers, and callers that verify their own proofs
-	// servedCostFloor is source.servedCost of the source that was served last. A source that was idle starts there.
-	servedCostFloor float64
+	// lastServedCost is source.servedCost of the source that was served last. A source that was idle starts there.
+	lastServedCost float64
 
 	backlog backlog
 
@@ -218,7 +218,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	}
 	defer q.release(s)
 
-	s.decoded = DecodedFrom(ctx)
+	s.decodeCache = DecodedFrom(ctx)
 	s.traces = q.tracesFromContext(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
 	s.awaitsCertificate = ctx.Value(waitingClientKey{}) != nil
@@ -245,21 +245,21 @@ type submission struct {
 	bytes             int               // admitted bytes, until release
 	token             string            // the sender's token, or ""
 	awaitsCertificate bool              // see [WithWaitingClient]
-	decoded           DecodedProofs     // proofs that the role check has already decoded
-	part              *part             // nil unless another node has forwarded it
+	decodeCache       DecodedProofs     // proofs that the role check has already decoded
+	forwardedPart     *part             // nil unless another node has forwarded it
 	traces            *submissionTraces // nil unless it is traced
 
 	envelopes         []*pci.Envelope           // only on the leader; nil for a proof that must not be proposed
 	attachments       [][]attachment.Attachment // only on the leader
 	tasks             []analysisTask            // only on the leader
 	ticket            string                    // set while the result must be polled from another node
-	ticketWait        time.Duration             // total delay between those polls
+	totalPollDelay    time.Duration             // total delay between those polls
 	outcomes          []Result
 	verified          bool           // all proofs are verified
-	remaining         int            // proofs to be verified, then proofs without a result
+	remainingProofs   int            // proofs to be verified, then proofs without a result
 	nextToPropose     int            // index of the first proof that is not in a Raft entry yet
 	waitQueue         *[]*submission // the queue from which to remove it if it is abandoned
-	sent              bool           // some proof was proposed or forwarded, so it may be committed
+	mayBeCommitted    bool           // some proof was proposed or forwarded, so it may be committed
 	abandoned         bool           // the caller no longer waits
 	committed         int            // number of committed proofs
 	notCommittedErr   error          // error of proofs that are certainly not in the log
@@ -284,8 +284,8 @@ func (s *submission) cloneForRetry() *submission {
 		bytes:             s.bytes,
 		token:             s.token,
 		awaitsCertificate: s.awaitsCertificate,
-		decoded:           s.decoded,
-		part:              s.part,
+		decodeCache:       s.decodeCache,
+		forwardedPart:     s.forwardedPart,
 		traces:            s.traces.cloneForRetry(),
 		done:              make(chan struct{}),
 	}
@@ -303,7 +303,7 @@ func (s *submission) cloneForRetry() *submission {
 // submission's result and closes done: all proofs were committed, none was, or the outcome is unknown. The caller must
 // hold Queue.mu.
 func (s *submission) finishProofs(proofs int, err error) {
-	s.remaining -= proofs
+	s.remainingProofs -= proofs
 	switch {
 	case err == nil:
 		s.committed += proofs
@@ -313,7 +313,7 @@ func (s *submission) finishProofs(proofs int, err error) {
 		s.unknownOutcomeErr = err
 	}
 
-	if s.remaining > 0 {
+	if s.remainingProofs > 0 {
 		return
 	}
 
@@ -334,7 +334,7 @@ func (s *submission) finishProofs(proofs int, err error) {
 // first, it abandons the submission. The error is then [region.ErrUnknownOutcome] if a proof was already proposed or
 // forwarded, and otherwise [region.ErrNotCommitted].
 func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.Duration) error {
-	sub.part.markQueued()
+	sub.forwardedPart.markQueued()
 
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -369,7 +369,7 @@ func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.D
 	if sub.waitQueue != nil {
 		*sub.waitQueue = slices.DeleteFunc(*sub.waitQueue, func(o *submission) bool { return o == sub })
 	}
-	if sub.sent {
+	if sub.mayBeCommitted {
 		return region.UnknownOutcome(cause)
 	}
 	return region.NotCommitted(cause)

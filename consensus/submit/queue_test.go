@@ -212,7 +212,7 @@ func TestFinishProofs_CombinesOutcomes(t *testing.T) {
 		"first yes, then unknown":    {[]error{nil, lost}, false, true},
 		"overloaded is not in there": {[]error{&region.OverloadedError{}}, true, false},
 	} {
-		s := &submission{raw: make([][]byte, len(c.outcomes)), remaining: len(c.outcomes), done: make(chan struct{})}
+		s := &submission{raw: make([][]byte, len(c.outcomes)), remainingProofs: len(c.outcomes), done: make(chan struct{})}
 		for _, o := range c.outcomes {
 			s.finishProofs(1, o)
 		}

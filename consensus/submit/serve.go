@@ -78,8 +78,8 @@ func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *s
 	}
 	defer q.release(s)
 
-	s.decoded = DecodedFrom(ctx)
-	s.part, _ = ctx.Value(partKey{}).(*part)
+	s.decodeCache = DecodedFrom(ctx)
+	s.forwardedPart, _ = ctx.Value(partKey{}).(*part)
 	s.traces = q.tracesFromRequest(request)
 	switch {
 	case leading:

@@ -92,10 +92,10 @@ func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 // mu.
 func (q *Queue) sweepSources(now time.Time) bool {
 	// The table may stay full, so do not scan it for every new name.
-	if now.Sub(q.sweptAt) < time.Second {
+	if now.Sub(q.sourcesSweptAt) < time.Second {
 		return false
 	}
-	q.sweptAt = now
+	q.sourcesSweptAt = now
 	before := len(q.sources)
 	for _, s := range q.sources {
 		q.removeSourceIfIdle(s, now)

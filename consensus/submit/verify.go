@@ -18,11 +18,11 @@ const (
 	batchProofsMin   = 8  // splitting a smaller batch among cores costs more than it gains
 	suspectProofsMax = 16 // largest batch of a source that recently sent bad proofs; see source.debt
 	badSignatureCost = 3  // added to the proofCost of a bad signature
-	costBytes        = 4 << 10
+	bytesPerCostUnit = 4 << 10
 )
 
-// proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each [costBytes].
-func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
+// proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each [bytesPerCostUnit].
+func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/bytesPerCostUnit }
 
 // startVerification queues the proofs of a submission for decoding and signature verification, after which the
 // submission goes on to analysis. On an idle node, the caller verifies a few proofs itself. Otherwise, workers verify
@@ -31,7 +31,7 @@ func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 func (q *Queue) startVerification(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Result, len(s.raw))
-	s.remaining = len(s.raw)
+	s.remainingProofs = len(s.raw)
 	s.attachments = make([][]attachment.Attachment, len(s.raw))
 	s.tasks = make([]analysisTask, len(s.raw))
 
@@ -40,7 +40,7 @@ func (q *Queue) startVerification(s *submission) {
 	src := s.source
 	if len(src.unverified) == 0 {
 		// A source must not accumulate credit while it is idle, or it could then starve the busy ones.
-		src.servedCost = max(src.servedCost, q.servedCostFloor)
+		src.servedCost = max(src.servedCost, q.lastServedCost)
 		q.activeSources = append(q.activeSources, src)
 	}
 
@@ -127,7 +127,7 @@ func (q *Queue) takeVerifyBatch(size int) []proofRef {
 			return batch
 		}
 
-		q.servedCostFloor = max(q.servedCostFloor, s.servedCost)
+		q.lastServedCost = max(q.lastServedCost, s.servedCost)
 		if s.currentDebt(now) == 0 {
 			batch = q.takeProof(s, batch)
 			continue
@@ -186,7 +186,7 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proofRef, 0, len(batch))
 	for _, p := range batch {
-		e, attachments, err := p.sub.decoded.Open(p.sub.raw[p.index])
+		e, attachments, err := p.sub.decodeCache.Open(p.sub.raw[p.index])
 		if err == nil && e.Payload.Action == action.MemoryStore {
 			err = memory.CheckAttachments(attachments)
 		}
@@ -254,8 +254,8 @@ func (q *Queue) finishVerifying(batch []proofRef) {
 			s.source.servedCost += badSignatureCost
 		}
 
-		s.remaining--
-		if s.remaining == 0 && !s.abandoned {
+		s.remainingProofs--
+		if s.remainingProofs == 0 && !s.abandoned {
 			s.verified = true
 			q.queueForAnalysis(s)
 		}
