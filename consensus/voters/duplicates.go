@@ -85,7 +85,7 @@ type DuplicateDetector struct {
 
 	task         periodic.Task
 	notify       *network.NotifyBundle
-	clearedConns map[string]bool // IDs of connections that need no more queries; owned by task
+	checkedConns map[string]bool // IDs of connections that need no more queries; owned by task
 
 	mu    sync.Mutex // guards found
 	found map[peer.ID]Duplicate
@@ -160,7 +160,7 @@ func (d *DuplicateDetector) ownProcessInfo() *processInfo {
 // generation. So most nodes send no queries.
 func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 	next := duplicateCheckIdle
-	cleared := map[string]bool{}
+	checked := map[string]bool{}
 	queried := 0
 	isRecoveredVoter := false
 	if d.Recoveries() > 0 {
@@ -178,7 +178,7 @@ func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.IsRemoved(p)) {
 			continue
 		}
-		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !d.clearedConns[c.ID()] }) {
+		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !d.checkedConns[c.ID()] }) {
 			queried++
 			isSingleProcess := false
 			if queried <= duplicateCheckPeersMax {
@@ -191,11 +191,11 @@ func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 		}
 
 		for _, c := range conns {
-			cleared[c.ID()] = true
+			checked[c.ID()] = true
 		}
 	}
 
-	d.clearedConns = cleared
+	d.checkedConns = checked
 	return next
 }
 

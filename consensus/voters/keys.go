@@ -325,7 +325,7 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 	if err := kr.checkKeys(keys, request); err != nil {
 		return nil, err
 	}
-	if err := kr.checkEntry(ctx, request.Entry); err != nil {
+	if err := kr.checkVoterEntry(ctx, request.Entry); err != nil {
 		return nil, err
 	}
 
@@ -432,9 +432,9 @@ func (kr *keyReceiver) checkKeys(keys RegionKeys, request *keysRequest) error {
 	return keys.checkAgainst(doc, kr.cfg.Region)
 }
 
-// checkEntry verifies the ledger entry that makes this node a voter. It accepts an index that this node's ledger has
-// not reached yet.
-func (kr *keyReceiver) checkEntry(ctx context.Context, index int64) error {
+// checkVoterEntry verifies the ledger entry that makes this node a voter. It accepts an index that this node's ledger
+// has not reached yet.
+func (kr *keyReceiver) checkVoterEntry(ctx context.Context, index int64) error {
 	if index < 0 {
 		return fmt.Errorf("invalid entry index %d", index)
 	}

@@ -73,16 +73,16 @@ type SealsConfig struct {
 // Seals compares the seals of this replica with those of the other voters, to detect a state machine that has diverged.
 // The goroutine of run owns all fields except agreed.
 type Seals struct {
-	cfg       SealsConfig
-	wake      chan struct{}
-	responses chan sealResponse
-	agreed    atomic.Int64 // latest seal that a majority agrees on, or -1
+	cfg        SealsConfig
+	wake       chan struct{}
+	responses  chan sealResponse
+	agreedSeal atomic.Int64 // latest seal that a majority agrees on, or -1
 
-	reports        map[int64]map[peer.ID]SealDigest // of the other voters, by seal number
-	own            map[int64]SealDigest             // of this replica, the last sealsKept
-	latest         int64                            // number of this replica's latest seal, or -1
+	peerDigests    map[int64]map[peer.ID]SealDigest // of the other voters, by seal number
+	ownDigests     map[int64]SealDigest             // of this replica, the last sealsKept
+	latestSeal     int64                            // number of this replica's latest seal, or -1
 	peers          map[peer.ID]*sealPeer
-	lastWarned     int64 // latest seal for which a disagreement without majority was logged
+	lastWarnedSeal int64 // latest seal for which a disagreement without majority was logged
 	ctx            context.Context
 	cancel         context.CancelFunc
 	loop, requests sync.WaitGroup
@@ -106,17 +106,17 @@ type sealResponse struct {
 // NewSeals starts comparing seals. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
 	s := &Seals{
-		cfg:        cfg,
-		wake:       make(chan struct{}, 1),
-		responses:  make(chan sealResponse),
-		reports:    make(map[int64]map[peer.ID]SealDigest),
-		own:        make(map[int64]SealDigest),
-		latest:     -1,
-		peers:      make(map[peer.ID]*sealPeer),
-		lastWarned: -1,
+		cfg:            cfg,
+		wake:           make(chan struct{}, 1),
+		responses:      make(chan sealResponse),
+		peerDigests:    make(map[int64]map[peer.ID]SealDigest),
+		ownDigests:     make(map[int64]SealDigest),
+		latestSeal:     -1,
+		peers:          make(map[peer.ID]*sealPeer),
+		lastWarnedSeal: -1,
 	}
 
-	s.agreed.Store(-1)
+	s.agreedSeal.Store(-1)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.loop.Go(s.run)
 	return s
@@ -135,7 +135,7 @@ func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 // Agreed returns the latest seal for which a majority of the voters, including this one, computed the same body since
 // this node started. This node may sign checkpoints only up to that seal. ok is false if there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
-	n := s.agreed.Load()
+	n := s.agreedSeal.Load()
 	return n, n >= 0
 }
 
@@ -179,7 +179,7 @@ func (s *Seals) run() {
 func (s *Seals) loadOwnSeals() error {
 	return s.cfg.Read(s.ctx, func(v StateView) error {
 		latest := v.Seals() - 1
-		for n := max(s.latest+1, latest-sealsKept+1, 0); n <= latest; n++ {
+		for n := max(s.latestSeal+1, latest-sealsKept+1, 0); n <= latest; n++ {
 			seal, err := v.SealAt(n)
 			if errors.Is(err, merkle.ErrPruned) {
 				continue
@@ -187,14 +187,14 @@ func (s *Seals) loadOwnSeals() error {
 			if err != nil {
 				return err
 			}
-			s.own[n] = digestOfSeal(n, seal)
-			s.latest = n
+			s.ownDigests[n] = digestOfSeal(n, seal)
+			s.latestSeal = n
 		}
 
-		for n := range s.own {
-			if n <= s.latest-sealsKept {
-				delete(s.own, n)
-				delete(s.reports, n)
+		for n := range s.ownDigests {
+			if n <= s.latestSeal-sealsKept {
+				delete(s.ownDigests, n)
+				delete(s.peerDigests, n)
 			}
 		}
 
@@ -216,18 +216,18 @@ func (s *Seals) handleResponse(r sealResponse) {
 	}
 
 	for _, digest := range r.digests {
-		if _, haveOwn := s.own[digest.Number]; !haveOwn {
+		if _, haveOwn := s.ownDigests[digest.Number]; !haveOwn {
 			continue
 		}
-		if s.reports[digest.Number] == nil {
-			s.reports[digest.Number] = make(map[peer.ID]SealDigest)
+		if s.peerDigests[digest.Number] == nil {
+			s.peerDigests[digest.Number] = make(map[peer.ID]SealDigest)
 		}
-		s.reports[digest.Number][r.from] = digest
+		s.peerDigests[digest.Number][r.from] = digest
 	}
 
 	// Check the requested seal, not the latest. This replica may have a newer one by now, which is no reason to back
 	// off.
-	if _, reported := s.reports[voter.requestedSeal][r.from]; reported {
+	if _, reported := s.peerDigests[voter.requestedSeal][r.from]; reported {
 		voter.backoff = 0
 		voter.retryAt = time.Time{}
 		return
@@ -240,14 +240,14 @@ func (s *Seals) handleResponse(r sealResponse) {
 // sendDueRequests sends a request to each voter that has not reported the latest seal, unless one is in flight or the
 // voter is backing off. It returns the time until the next call.
 func (s *Seals) sendDueRequests(now time.Time) time.Duration {
-	if s.latest < 0 {
+	if s.latestSeal < 0 {
 		return time.Minute // there is no seal yet, and Sealed wakes run
 	}
 
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
 	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
-	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreed.Load() == s.latest {
+	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreedSeal.Load() == s.latestSeal {
 		return time.Minute // this is the only voter, and Sealed wakes run
 	}
 
@@ -268,14 +268,14 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 			delay = max(delay, p.requestedAt.Add(followerInterval).Sub(now))
 		}
 
-		_, reported := s.reports[s.latest][id]
+		_, reported := s.peerDigests[s.latestSeal][id]
 		switch {
 		case p.inFlight || reported:
 		case delay > 0:
 			wait = min(wait, delay)
 		default:
 			p.inFlight = true
-			p.requestedSeal = s.latest
+			p.requestedSeal = s.latestSeal
 			p.requestedAt = now
 			s.requestSeals(id)
 		}
@@ -287,8 +287,8 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 // requestSeals requests a voter's digests in the background: those of the latest seal and of earlier ones that are not
 // agreed yet, as many as fit. The response goes to run.
 func (s *Seals) requestSeals(id peer.ID) {
-	numbers := []int64{s.latest}
-	for n := s.latest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
+	numbers := []int64{s.latestSeal}
+	for n := s.latestSeal - 1; n > s.agreedSeal.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
 		numbers = append(numbers, n)
 	}
 	s.requests.Go(func() {
@@ -305,8 +305,8 @@ func (s *Seals) requestSeals(id peer.ID) {
 // majority has a different digest, so that this replica must stop.
 func (s *Seals) compareWithMajority() *Divergence {
 	voters := s.cfg.Voters()
-	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.own))) {
-		if n <= s.agreed.Load() {
+	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.ownDigests))) {
+		if n <= s.agreedSeal.Load() {
 			break
 		}
 
@@ -314,16 +314,16 @@ func (s *Seals) compareWithMajority() *Divergence {
 		switch {
 		case len(supporters) <= len(voters)/2:
 			// Without a majority, nobody knows which replica is wrong, so none may stop and none may sign.
-			if disagree && n > s.lastWarned {
-				s.lastWarned = n
+			if disagree && n > s.lastWarnedSeal {
+				s.lastWarnedSeal = n
 				s.cfg.Logger.Error("voters disagree on a checkpoint and there is no majority; it will not be signed",
 					"seal", n)
 			}
-		case majority != s.own[n]:
-			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: supporters, OfVoters: len(voters)}
+		case majority != s.ownDigests[n]:
+			return &Divergence{Number: n, Own: s.ownDigests[n], Majority: majority, With: supporters, OfVoters: len(voters)}
 		case slices.Contains(supporters, s.cfg.Self):
 			// A non-voter is never among the supporters: it compares its seals, but must not sign them.
-			s.agreed.Store(n)
+			s.agreedSeal.Store(n)
 			s.cfg.OnAgreed(n)
 		}
 	}
@@ -337,8 +337,8 @@ func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, su
 	votersByDigest := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
 		if id == s.cfg.Self {
-			votersByDigest[s.own[n]] = append(votersByDigest[s.own[n]], id)
-		} else if digest, ok := s.reports[n][id]; ok {
+			votersByDigest[s.ownDigests[n]] = append(votersByDigest[s.ownDigests[n]], id)
+		} else if digest, ok := s.peerDigests[n][id]; ok {
 			votersByDigest[digest] = append(votersByDigest[digest], id)
 		}
 	}

@@ -360,8 +360,8 @@ func TestSeals_CompareLaggingReplica(t *testing.T) {
 			}
 
 			for _, x := range r.all[:2] {
-				if len(x.seals.own) > sealsKept || len(x.seals.reports) > sealsKept {
-					t.Errorf("%d and %d seals are kept, at most %d", len(x.seals.own), len(x.seals.reports), sealsKept)
+				if len(x.seals.ownDigests) > sealsKept || len(x.seals.peerDigests) > sealsKept {
+					t.Errorf("%d and %d seals are kept, at most %d", len(x.seals.ownDigests), len(x.seals.peerDigests), sealsKept)
 				}
 			}
 		})
@@ -402,9 +402,9 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(t, "voters")
 		s := &Seals{
-			cfg:     SealsConfig{Self: "0"},
-			own:     map[int64]SealDigest{},
-			reports: map[int64]map[peer.ID]SealDigest{5: {}},
+			cfg:         SealsConfig{Self: "0"},
+			ownDigests:  map[int64]SealDigest{},
+			peerDigests: map[int64]map[peer.ID]SealDigest{5: {}},
 		}
 
 		var voters []peer.ID
@@ -419,13 +419,13 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 			sum := fakeDigest(5, rapid.SampledFrom([]string{"x", "y", "z"}).Draw(t, "body"))
 			tally[sum]++
 			if i == 0 {
-				s.own[5] = sum
+				s.ownDigests[5] = sum
 			} else {
-				s.reports[5][id] = sum
+				s.peerDigests[5][id] = sum
 			}
 		}
 
-		s.agreed.Store(-1)
+		s.agreedSeal.Store(-1)
 		s.cfg.OnAgreed = func(int64) {}
 		s.cfg.Voters = func() []peer.ID { return voters }
 		s.cfg.Logger = slog.New(slog.DiscardHandler)
@@ -437,11 +437,11 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 			}
 		}
 
-		if wantStop := majority != nil && *majority != s.own[5]; wantStop != (d != nil) {
+		if wantStop := majority != nil && *majority != s.ownDigests[5]; wantStop != (d != nil) {
 			t.Errorf("stopped %v, tally %v of %d", d, tally, n)
 		}
-		if wantAgree := majority != nil && *majority == s.own[5]; wantAgree != (s.agreed.Load() == 5) {
-			t.Errorf("agreed %d, tally %v of %d", s.agreed.Load(), tally, n)
+		if wantAgree := majority != nil && *majority == s.ownDigests[5]; wantAgree != (s.agreedSeal.Load() == 5) {
+			t.Errorf("agreed %d, tally %v of %d", s.agreedSeal.Load(), tally, n)
 		}
 	})
 }

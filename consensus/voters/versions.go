@@ -48,12 +48,14 @@ type Versions struct {
 	Name    func(peer.ID) string // of a voter
 	Logger  *slog.Logger
 
-	reported sync.Map         // peer.ID to int64
-	waitLog  periodic.WaitLog // owned by the caller of Poll
+	reportedVersions sync.Map         // peer.ID to int64
+	waitLog          periodic.WaitLog // owned by the caller of Poll
 }
 
 // Observe records the state version in another node's status; see [StatusClient.OnStatus].
-func (v *Versions) Observe(from peer.ID, s *NodeStatus) { v.reported.Store(from, s.StateVersion) }
+func (v *Versions) Observe(from peer.ID, s *NodeStatus) {
+	v.reportedVersions.Store(from, s.StateVersion)
+}
 
 // peerVersions returns the latest state version that each other node in Raft's configuration supports, or 0 if it has
 // not reported one.
@@ -62,7 +64,7 @@ func (v *Versions) peerVersions() map[peer.ID]int64 {
 	if r := v.Raft(); r != nil {
 		for _, s := range r.Configuration().Servers {
 			if id, err := peer.Decode(string(s.ID)); err == nil && id != v.Self {
-				known, _ := v.reported.Load(id)
+				known, _ := v.reportedVersions.Load(id)
 				versions[id], _ = known.(int64)
 			}
 		}
