@@ -12,7 +12,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// loadCertified reads this region's latest applied certificate, and drops the uncertified checkpoints that it covers.
+// loadCertified reads this region's latest applied certificate, a checkpoint that a quorum of regions has signed, and
+// drops the uncertified checkpoints that it covers. Seals are the region's checkpoints before they are signed, numbered
+// from 0.
 func (m *Machine) loadCertified(v *fsm.View) error {
 	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certified <= m.own.certifiedSeals {
@@ -35,8 +37,9 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	return nil
 }
 
-// signAgreedSeals signs this region's seals that a majority of the voters agrees on and that no certificate covers.
-// Every voter signs them, but only the leader publishes the checkpoints and tries to certify them.
+// signAgreedSeals signs this region's seals, or unsigned checkpoints, that a majority of its voters has computed
+// identically and that no certificate covers. Every voter signs them, but only the leader publishes the checkpoints and
+// tries to certify them.
 func (m *Machine) signAgreedSeals() error {
 	alreadySigned := len(m.own.uncertified)
 	err := m.readOwnState(func(v *fsm.View) error {
@@ -66,8 +69,9 @@ func (m *Machine) signAgreedSeals() error {
 	return m.maybeCertify()
 }
 
-// signSealsBelow signs this region's seals with numbers below end, oldest first, and appends them to m.own.uncertified.
-// It stops at fsm.UncertifiedSealsMax checkpoints, or when a signature is not ready.
+// signSealsBelow signs this region's seals, or unsigned checkpoints, with numbers below end, oldest first, and appends
+// them to m.own.uncertified. It stops at fsm.UncertifiedSealsMax checkpoints, or when a signature is not ready; the
+// next tick then retries.
 func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
 	next := m.own.certifiedSeals
 	if k := len(m.own.uncertified); k > 0 {
@@ -83,7 +87,7 @@ func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
 		if err != nil {
 			return err
 		}
-		if s != nil {
+		if s != nil { // nil for a seal from another federation document
 			m.own.uncertified = append(m.own.uncertified, s)
 		}
 	}
@@ -91,8 +95,8 @@ func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
 	return nil
 }
 
-// signSeal signs the checkpoint of one of this region's seals. It returns nil if the seal was made under another
-// federation document, whose keys this node doesn't have.
+// signSeal turns one of this region's seals, the ledger root that its voters recorded, into a signed checkpoint. It
+// returns nil if the seal was made under another federation document, whose keys this node doesn't have.
 func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	s, err := v.SealAt(number)
 	if err != nil {
@@ -124,14 +128,14 @@ func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 // and certifies the checkpoint if it now has a quorum. It reports whether the cosignature was added.
 func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	if s.Origin != m.cfg.Region {
-		return false, nil
+		return false, nil // only the region whose checkpoint it is collects cosignatures
 	}
 
 	body := s.Checkpoint.Body()
 	for _, own := range m.own.uncertified {
 		if _, has := own.cosignatures[s.Region]; !has && bytes.Equal(own.body, body) {
 			own.cosignatures[s.Region] = s.Line
-			m.regions[s.Region].receivedRefusal = refusedCheckpoint{}
+			m.regions[s.Region].receivedRefusal = refusedCheckpoint{} // that region no longer refuses to cosign
 			return true, m.maybeCertify()
 		}
 	}
@@ -139,8 +143,8 @@ func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	return false, nil
 }
 
-// maybeCertify assembles a certificate for this region's latest checkpoint that has a quorum, publishes it, and
-// proposes it to Raft. That certificate covers all earlier checkpoints. Only the leader does so.
+// maybeCertify assembles a certificate for this region's latest checkpoint that a quorum of regions has signed,
+// publishes it, and proposes it to Raft. That certificate covers all earlier checkpoints. Only the leader does so.
 func (m *Machine) maybeCertify() error {
 	if !m.leading {
 		return nil
@@ -179,8 +183,9 @@ func (m *Machine) proposeCertificate(s *ownCheckpoint, cert []byte) {
 	})
 }
 
-// handleAppliedCertificate processes the result of a certificate command. It reports a new certificate to the caller,
-// and signs any seals that the limit on uncertified checkpoints had held back.
+// handleAppliedCertificate processes the result of a Raft command that records a certificate of this region, and
+// reports a new certificate to the caller. Only a few checkpoints may be uncertified at a time, so it then signs any
+// that this limit had held back.
 func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 	before := m.own.certifiedSeals
 	if err := m.readOwnState(m.loadCertified); err != nil {
@@ -196,12 +201,14 @@ func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 	return m.signAgreedSeals()
 }
 
-// receiveOwnCertificate processes a verified certificate of this region that arrived from another node. It raises an
-// alarm if the certificate contradicts this region's ledger. If it certifies an uncertified checkpoint, the leader
-// proposes it, and a follower reports it to the caller. It reports whether the message was useful.
+// receiveOwnCertificate processes a verified certificate of this region's ledger that arrived from another node. It
+// raises an alarm if the certificate contradicts the ledger. If it is for a checkpoint whose certificate Raft has not
+// recorded yet, the leader proposes it, and a follower reports it to the caller. It reports whether the message was
+// useful.
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	const forkedDetail = "a quorum attested a ledger that differs from this region's ledger"
 
+	// The certificate may show that this region has lost entries, and must not sign anything more.
 	if m.cfg.OnOwnCertificate != nil {
 		m.cfg.OnOwnCertificate(stmt.Note)
 	}
@@ -228,7 +235,7 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 		return true, nil
 	}
 
-	// No uncertified checkpoint has this size, so compare with the applied seals.
+	// No uncertified checkpoint has this size, so compare with the checkpoints (seals) that Raft has applied.
 	var contradicts bool
 	err := m.readOwnState(func(v *fsm.View) (err error) {
 		contradicts, err = contradictsSeals(v, stmt.Checkpoint)
@@ -240,8 +247,9 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	return contradicts, err
 }
 
-// contradictsSeals reports whether the applied state proves that c is not one of this region's checkpoints. It returns
-// false if the state cannot tell, for example because this voter has not reached that size.
+// contradictsSeals reports whether the applied state proves that c is not one of this region's checkpoints. It compares
+// c with the seal, the unsigned checkpoint, that the state has recorded for that size. It returns false if the state
+// cannot tell, for example because this voter has not reached that size.
 func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	number, err := v.SealFrom(c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
@@ -254,8 +262,8 @@ func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 
 	seal, err := v.SealAt(number)
 
-	// A region that was recovered from a read replica has only some of its earlier seals. For the others, only the root
-	// can be compared.
+	// A missing seal proves nothing: a region that was recovered from a read replica has only some of its earlier
+	// seals. For the others, only the root can be compared.
 	if err == nil && seal.Size != c.Size {
 		match, err := compareWithView(v, c)
 		return match == matchConflict, err

@@ -16,13 +16,16 @@ func (m *Machine) isUnderActiveDocument(c *checkpoint.Checkpoint) bool {
 	return c.Document == m.cfg.Document.Version && c.DocumentDigest == m.documentDigest
 }
 
-// knownCheckpoints returns extra, and all checkpoints signed by r that this node still has in certificates, votes and
-// pending notes. It omits those that are not under the active federation document.
+// knownCheckpoints returns extra, and all checkpoints signed by r that this node still has: those in certificates, and
+// those that this region has voted to cosign or has queued for a vote. They are the candidates for evidence of
+// equivocation. It omits those that are not under the active federation document.
 func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([]signedCheckpoint, error) {
 	var notes [][]byte
 	if r.certificate != nil {
 		notes = append(notes, checkpoint.OriginNote(r.certificate))
 	}
+
+	// Somebody who has stolen this region's key can contradict its own checkpoints.
 	if r.isOwn {
 		for _, s := range m.own.uncertified {
 			notes = append(notes, s.note)
@@ -43,8 +46,9 @@ func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([
 	return slices.DeleteFunc(all, func(n signedCheckpoint) bool { return !m.isUnderActiveDocument(&n.Checkpoint) }), nil
 }
 
-// findEvidence looks for two contradicting checkpoints among extra and the known checkpoints of origin. If it finds
-// them, it stores and publishes the evidence, and the leader proposes it. It reports whether it found new evidence.
+// findEvidence looks for evidence that origin has equivocated: two contradicting checkpoints among extra and those that
+// this node knows. If it finds them, it stores and publishes the evidence, and the leader proposes it to Raft. It
+// reports whether it found new evidence.
 func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (bool, error) {
 	if origin.evidence != nil {
 		return false, nil
@@ -69,11 +73,11 @@ func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (
 
 	// Followers publish evidence too, because anybody can verify it.
 	m.publish(TopicEvidence, "", m.encodeEvidence(origin))
-	return true, m.maybeVote(origin)
+	return true, m.maybeVote(origin) // proposes the evidence instead of a vote
 }
 
-// findSameSizeConflict sorts all by size in place. It returns evidence if two checkpoints of the same size differ, and
-// otherwise nil.
+// findSameSizeConflict returns evidence of equivocation if two of a region's checkpoints have the same size but differ,
+// and otherwise nil. It sorts all by size in place.
 func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
 	slices.SortStableFunc(all, func(a, b signedCheckpoint) int { return cmp.Compare(a.Size, b.Size) })
 	for i := 1; i < len(all); i++ {
@@ -84,7 +88,9 @@ func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
 	return nil
 }
 
-// findRewrite returns evidence that r has rewritten its ledger, or nil. See [regionState.findRewriteInView].
+// findRewrite returns evidence that r has rewritten its ledger, or nil: two of its signed checkpoints, of which the
+// larger does not extend the smaller. It proves that with this node's copy of the ledger. sorted must be ordered by
+// size.
 func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *checkpoint.Evidence, err error) {
 	err = m.readLedger(r, func(v *fsm.View) (err error) {
 		e, err = r.findRewriteInView(v, sorted)
@@ -93,16 +99,17 @@ func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *che
 	return e, err
 }
 
-// findRewriteInView looks for a checkpoint of r that conflicts with the mirror, and a larger one that the mirror
-// contains. Together they are evidence, because the mirror proves that the second does not extend the first. It returns
-// nil if there is no such pair. sorted must be ordered by size.
+// findRewriteInView looks for a checkpoint of r that conflicts with the mirror, this node's copy of r's ledger, and a
+// larger one that the mirror contains. Together they are evidence of equivocation, because the mirror proves that the
+// second does not extend the first. It returns nil if there is no such pair. sorted must be ordered by size.
 func (r *regionState) findRewriteInView(mirror *fsm.View, sorted []signedCheckpoint) (*checkpoint.Evidence, error) {
 	size, err := mirror.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 
-	// Each vote extends the previous one. So if the ledger contains the last vote, the earlier ones need no comparison.
+	// Each checkpoint that this region has voted to cosign extends the previous one. So if the ledger contains the
+	// last, the earlier ones need no comparison.
 	verifiedVoteSize := int64(0)
 	if last := r.lastVotedSize(); last > 0 && last <= size {
 		match, err := compareWithView(mirror, &r.votes[len(r.votes)-1].Checkpoint)
@@ -151,9 +158,11 @@ func newRewriteEvidence(v *fsm.View, first, second *signedCheckpoint) (*checkpoi
 	return &checkpoint.Evidence{First: first.note, Second: second.note, Root: root, Proof: proof}, nil
 }
 
-// receiveCertificate processes a verified certificate. It raises an alarm if the certificate contradicts the origin's
-// previous one, the mirror, or a vote of this region. Unless two certificates conflict, it keeps the larger one,
-// because a quorum outweighs whatever this region has replayed or voted for. It reports whether the message was useful.
+// receiveCertificate processes a verified certificate: a checkpoint of one region, its origin, that a quorum has
+// signed. It raises an alarm if the certificate contradicts the origin's previous one, this node's mirror of that
+// ledger, or a checkpoint that this region has voted to cosign. Unless two certificates conflict, it keeps the larger
+// one, because a quorum outweighs whatever this region has replayed or voted for. It reports whether the message was
+// useful.
 func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	if stmt.Origin == m.cfg.Region {
 		return m.receiveOwnCertificate(stmt)
@@ -240,7 +249,8 @@ func compareWithView(v *fsm.View, c *checkpoint.Checkpoint) (ledgerMatch, error)
 }
 
 // raiseConflictAlarm raises an alarm about a conflicting certificate of r, unless the last such alarm was about the
-// same certificate. It then checks whether the certificate's checkpoint yields evidence against r.
+// same certificate. The certificate includes r's own signature, so it then checks whether that proves r to have
+// equivocated.
 func (m *Machine) raiseConflictAlarm(r *regionState, s *Statement, kind AlarmKind, detail string) error {
 	if bytes.Equal(r.alarmedCertificate, s.Note) {
 		return nil

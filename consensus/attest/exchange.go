@@ -24,35 +24,37 @@ type awaitedMessage struct {
 	backoff    int64 // milliseconds between exchanges
 }
 
-// missingMessages returns, for each kind, an ID of the oldest message that is missing between this region and r, or 0
-// if none is. An ID is only compared with the previous one, to detect progress. It is a ledger size, or for evidence
-// the number of regions whose evidence r lacks.
-func (m *Machine) missingMessages(r *regionState) (ids [awaitedKinds]int64) {
-	if r.isOwn {
+// missingMessages returns, for each kind, an ID of the oldest message that is missing between this region and the
+// other, or 0 if none is. An ID is only compared with the previous one, to detect progress. It is a ledger size or, for
+// evidence of equivocation, the number of accused regions whose evidence the other lacks.
+func (m *Machine) missingMessages(other *regionState) (ids [awaitedKinds]int64) {
+	if other.isOwn {
 		return ids
 	}
 
 	for _, s := range m.own.uncertified {
-		if _, has := s.cosignatures[r.name]; !has {
+		if _, has := s.cosignatures[other.name]; !has {
 			ids[awaitedCosignature] = s.size
 			break
 		}
 	}
 
-	if r.awaitsCheckpoint {
-		ids[awaitedCheckpoint] = max(r.lastVotedSize(), r.certified.Size) + 1
+	// This node's replay of the other's ledger has reached a checkpoint, but its signed form has not arrived.
+	if other.awaitsCheckpoint {
+		ids[awaitedCheckpoint] = max(other.lastVotedSize(), other.certified.Size) + 1
 	}
-	if r.evidence == nil && r.lastVotedSize() > r.certified.Size {
-		// Keep the ID until a certificate covers the awaited vote. Otherwise, anybody could postpone the exchange by
-		// replaying older certificates.
-		ids[awaitedCertificate] = r.awaited[awaitedCertificate].id
-		if ids[awaitedCertificate] <= r.certified.Size {
-			ids[awaitedCertificate] = r.lastVotedSize()
+	if other.evidence == nil && other.lastVotedSize() > other.certified.Size {
+		// This region has voted to cosign a checkpoint, and waits for its certificate. Keep the ID until that arrives.
+		// Otherwise, anybody could restart the retry timer by replaying older certificates.
+		ids[awaitedCertificate] = other.awaited[awaitedCertificate].id
+		if ids[awaitedCertificate] <= other.certified.Size {
+			ids[awaitedCertificate] = other.lastVotedSize()
 		}
 	}
 
+	// Count the evidence that the other region has not confirmed receiving.
 	for _, name := range m.regionNames {
-		if name != r.name && m.regions[name].evidenceRecorded && !slices.Contains(r.ackedEvidence, name) {
+		if name != other.name && m.regions[name].evidenceRecorded && !slices.Contains(other.ackedEvidence, name) {
 			ids[awaitedEvidence]++
 		}
 	}
@@ -60,7 +62,8 @@ func (m *Machine) missingMessages(r *regionState) (ids [awaitedKinds]int64) {
 	return ids
 }
 
-// updateAwaited restarts the exchange timer of each kind whose oldest missing message has changed since the last call.
+// updateAwaited restarts the timer of each kind of message whose oldest missing one has changed since the last call.
+// That gives gossip time to deliver the message before it is requested from r directly.
 func (m *Machine) updateAwaited(r *regionState) {
 	for kind, id := range m.missingMessages(r) {
 		if id != r.awaited[kind].id {
@@ -69,8 +72,9 @@ func (m *Machine) updateAwaited(r *regionState) {
 	}
 }
 
-// requestExchangeIfDue requests an exchange with r if a message is still missing after gossip has had time to deliver
-// it. Further requests for the same message back off exponentially.
+// requestExchangeIfDue requests an exchange with r, a direct call in which each region sends what the other lacks, if a
+// message is still missing after gossip has had time to deliver it. Further requests for the same message back off
+// exponentially.
 func (m *Machine) requestExchangeIfDue(r *regionState) {
 	m.updateAwaited(r)
 
@@ -88,8 +92,9 @@ func (m *Machine) requestExchangeIfDue(r *regionState) {
 	m.emit(RequestExchange{r.name})
 }
 
-// requestExchangeNow requests an exchange with r without the usual delay, if any message is missing. A new leader uses
-// it to fetch what r sent to the previous leader, which r will not gossip again.
+// requestExchangeNow requests an exchange with r, a direct call in which each region sends what the other lacks, if any
+// message is missing. It skips the usual wait for gossip: a new leader uses it to fetch what r sent to the previous
+// leader, which r will not gossip again.
 func (m *Machine) requestExchangeNow(r *regionState) {
 	for kind, id := range m.missingMessages(r) {
 		r.awaited[kind] = awaitedMessage{id: id, exchangeAt: m.now}
@@ -97,9 +102,10 @@ func (m *Machine) requestExchangeNow(r *regionState) {
 	m.requestExchangeIfDue(r)
 }
 
-// handleExchange processes the request or response that the named region sent in an exchange. It records which
-// certificate and evidence that region has, and then processes its messages. It ignores an exchange that is malformed
-// or under another federation document.
+// handleExchange processes the request or response that the named region sent in an exchange, a direct call in which
+// each region sends what gossip did not deliver to the other. It records which certificate of this region and which
+// evidence of equivocation that region has, so that they are not sent again, and then processes its messages. It
+// ignores an exchange that is malformed or under another federation document.
 func (m *Machine) handleExchange(name string, x *Exchange) error {
 	other, ok := m.regions[name]
 	usable := x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version
@@ -141,15 +147,17 @@ func (m *Machine) handleExchange(name string, x *Exchange) error {
 	return nil
 }
 
-// isCertified reports whether note is a checkpoint of r that the latest known certificate of r covers. It does not
-// verify the note's signature.
+// isCertified reports whether note is a signed checkpoint of r that the latest known certificate of r covers. It does
+// not verify the signature.
 func (r *regionState) isCertified(note []byte) bool {
 	c, err := parseNoteBody(note)
 	return err == nil && c.Region() == r.name && c.Size <= r.certified.Size
 }
 
-// Exchange returns the messages that the named region may lack, as many as fit. The result serves as the request of an
-// exchange, or as the response once the request was passed to [Machine.Step]. An error has the same meaning as in Step.
+// Exchange returns the messages that the named region may lack because gossip lost them, as many as fit: certificates,
+// checkpoints that it has not cosigned, this region's cosignatures and refusal for its checkpoints, and evidence of
+// equivocation. The result is sent to that region as a request, or as the response once its request was passed to
+// [Machine.Step]. An error means that this node's keys failed, as in Step.
 func (m *Machine) Exchange(name string) (*Exchange, error) {
 	exchange := &Exchange{
 		Version:  exchangeVersion,
@@ -172,9 +180,9 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 		}
 	}
 
-	// The region's leader may have published this certificate and crashed before its own Raft committed it. Without it
-	// the region is stuck: nobody cosigns a certified checkpoint again, and it stops sealing when too many seals are
-	// uncertified.
+	// The other region's leader may have published its certificate and crashed before its Raft committed it. Without
+	// it, that region is stuck: nobody cosigns a certified checkpoint again, and it makes no new checkpoints while too
+	// many are uncertified.
 	if other.lacksOwnCertificate {
 		add(m.encodeMessage(KindCertificate, other.certificate))
 	}
@@ -210,8 +218,9 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 	return exchange, nil
 }
 
-// cosignUncertifiedVotes returns the encoded cosignatures for this region's votes for r that no known certificate
-// covers. It omits signatures that are not ready, and returns none if there is evidence against r.
+// cosignUncertifiedVotes returns the encoded cosignatures for the checkpoints of r that this region has voted to
+// cosign, and that no known certificate covers. It omits signatures that are not ready, and returns none if there is
+// evidence that r has equivocated.
 func (m *Machine) cosignUncertifiedVotes(r *regionState) ([][]byte, error) {
 	if r.evidence != nil {
 		return nil, nil

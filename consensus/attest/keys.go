@@ -26,7 +26,8 @@ func NewKeys(region string, log, cosign pci.Signer) *Keys {
 	}
 }
 
-// Checkpoint implements [RegionSigner].
+// Checkpoint implements [RegionSigner]. It signs with the log key that the region has in the federation document that c
+// names.
 func (k *Keys) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	log, _, err := k.Open(c.Document)
 	if err != nil {
@@ -35,7 +36,8 @@ func (k *Keys) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	return checkpoint.Sign(c, log)
 }
 
-// Cosign implements [RegionSigner].
+// Cosign implements [RegionSigner]. It signs the body of another region's checkpoint, with the cosign key that this
+// region has in the federation document that the checkpoint names.
 func (k *Keys) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -48,7 +50,7 @@ func (k *Keys) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	return certificate.Cosign(body, k.Region(), cosign, unixSeconds)
 }
 
-// Refuse implements [RegionSigner].
+// Refuse implements [RegionSigner]. It signs the reason why this region does not cosign another region's checkpoint.
 func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	c := r.Checkpoint
 	_, cosign, err := k.Open(c.Document)
@@ -56,7 +58,8 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 		return nil, err
 	}
 
-	// A refusal names its signer without the generation.
+	// k.Region has the suffix /<generation> once the region has received new keys. A refusal names its signer without
+	// it.
 	region, _, _ := strings.Cut(k.Region(), "/")
 	refusal := certificate.SignedRefusal{
 		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,

@@ -170,7 +170,8 @@ type signedCheckpoint struct {
 	checkpoint.Checkpoint
 }
 
-// parseNotes parses notes that were verified earlier. It does not check their signatures again.
+// parseNotes parses signed checkpoints (C2SP signed notes) that were verified earlier. It does not check their
+// signatures again.
 func parseNotes(notes [][]byte) ([]signedCheckpoint, error) {
 	var all []signedCheckpoint
 	for _, note := range notes {
@@ -190,7 +191,8 @@ type refusedCheckpoint struct {
 	code   string
 }
 
-// New returns the machine of a voter. It reads the applied state.
+// New returns the attestation state machine of a voter. It has no storage of its own, so it starts from what the
+// region's Raft has applied.
 func New(cfg Config, nowMillis int64) (*Machine, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -207,8 +209,9 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	return m, nil
 }
 
-// resetRegions discards the uncertified checkpoints and all per-region state, and creates an empty state for each
-// region in cfg.Document.
+// resetRegions discards this region's uncertified checkpoints and all per-region state, and creates an empty state for
+// each region in the federation document. It is called at the start and for each new document, under which earlier
+// signatures no longer count.
 func (m *Machine) resetRegions() {
 	doc := m.cfg.Document
 	m.documentDigest = doc.Digest()
@@ -228,8 +231,9 @@ func (m *Machine) resetRegions() {
 	}
 }
 
-// loadAppliedState reads the locks, votes, evidence and certificates that this region's Raft has applied. If the active
-// federation document has changed, it first replaces every element of m.regions, so pointers to them become stale.
+// loadAppliedState reloads what this region's Raft has applied: for each region, the lock (the size and root that the
+// next vote for it must extend), the votes and any evidence of equivocation; and this region's latest certificate. If
+// the federation document has changed, it first replaces every element of m.regions, so pointers to them become stale.
 func (m *Machine) loadAppliedState(v *fsm.View) error {
 	doc, err := v.Document()
 	switch {
@@ -249,6 +253,7 @@ func (m *Machine) loadAppliedState(v *fsm.View) error {
 		}
 	}
 
+	// A region that has equivocated, or was recovered from one disk, must not vote until it has new keys.
 	if m.own.needsKeys, err = v.Documents().NeedsKeys(); err != nil {
 		return err
 	}
@@ -263,7 +268,8 @@ func (m *Machine) readOwnState(f func(v *fsm.View) error) error {
 	return nil
 }
 
-// loadLock reads this region's lock on r, and its latest votes for r, from the applied state.
+// loadLock reads this region's lock on r from the applied state: the size and root of r's ledger that the next vote for
+// r must extend. It also reads the checkpoints of r that this region last voted to cosign.
 func (r *regionState) loadLock(v *fsm.View) error {
 	lock, err := v.Attestation().Lock(r.name)
 	if err != nil {
@@ -276,7 +282,8 @@ func (r *regionState) loadLock(v *fsm.View) error {
 	return err
 }
 
-// loadLockAndEvidence reads this region's lock on r, and any recorded evidence against r, from the applied state.
+// loadLockAndEvidence reads from the applied state this region's lock on r, the size and root that its next vote for r
+// must extend, and any recorded evidence that r has signed conflicting checkpoints.
 func (r *regionState) loadLockAndEvidence(v *fsm.View) error {
 	if err := r.loadLock(v); err != nil {
 		return err
@@ -305,7 +312,7 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	m.outputs = nil
 
 	err := m.handleEvent(ev)
-	err = errors.Join(err, m.signErr)
+	err = errors.Join(err, m.signErr) // publishRefusal stores a signer's failure instead of returning it
 
 	out := m.outputs
 	m.outputs = nil
@@ -330,7 +337,8 @@ func (m *Machine) shiftTimersBack(millis int64) {
 	}
 }
 
-// handleEvent passes an event to its handler. It ignores the mirror events of unknown regions and of this region.
+// handleEvent passes an event to its handler. [Executed] and [Diverged] come from a mirror, this node's replay of
+// another region's ledger, so they are ignored for this region and for unknown ones.
 func (m *Machine) handleEvent(ev Event) error {
 	switch ev := ev.(type) {
 	case Tick:
@@ -338,6 +346,7 @@ func (m *Machine) handleEvent(ev Event) error {
 	case Leading:
 		return m.handleLeadershipChange(ev.Leading)
 	case Agreed:
+		// A majority of the voters computed the same seals, or unsigned checkpoints, up to this one.
 		m.own.agreedSeals = max(m.own.agreedSeals, ev.Number+1)
 		return m.signAgreedSeals()
 	case Applied:
@@ -347,7 +356,7 @@ func (m *Machine) handleEvent(ev Event) error {
 		if !ok || r.isOwn {
 			return nil
 		}
-		r.divergence = nil
+		r.divergence = nil // the mirror has advanced, so it is no longer stuck
 		return m.findEvidenceOrVote(r)
 	case Diverged:
 		r, ok := m.regions[ev.Origin]
@@ -384,13 +393,13 @@ func (m *Machine) publish(topic, region string, data []byte) {
 	m.emit(Publish{Topic{topic, region}, data})
 }
 
-// encodeMessage wraps a payload in a [Message] under the active federation document.
+// encodeMessage wraps a payload in a [Message] with the version of the active federation document.
 func (m *Machine) encodeMessage(kind Kind, payload []byte) []byte {
 	return (&Message{Kind: kind, Document: m.cfg.Document.Version, Payload: payload}).Encode()
 }
 
-// handleTick retries delayed signatures. On the leader, it also retries lost Raft proposals, and requests exchanges for
-// messages that gossip has not delivered.
+// handleTick retries delayed signatures. On the leader, it also retries lost Raft proposals, and requests an exchange,
+// a direct call to another region, for messages that gossip has not delivered.
 func (m *Machine) handleTick() error {
 	if m.awaitsSignature {
 		m.awaitsSignature = false
@@ -410,10 +419,13 @@ func (m *Machine) handleTick() error {
 		r := m.regions[name]
 		unrecordedEvidence := r.evidence != nil && !r.evidenceRecorded
 		if len(r.pendingCheckpoints) > 0 || unrecordedEvidence {
-			// Reload the lock, because operators can replace it (region.confirm) without an [Applied] event.
+			// Reload the lock, the size and root that a vote for r must extend, because operators can replace it
+			// (region.confirm) without an [Applied] event.
 			if err := m.readOwnState(r.loadLock); err != nil {
 				return err
 			}
+
+			// This proposes either the next vote to cosign a checkpoint of r, or the evidence that r equivocated.
 			if err := m.maybeVote(r); err != nil {
 				return err
 			}
@@ -432,9 +444,11 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 		return nil
 	}
 
-	// leading stays false until signAgreedSeals has run. Otherwise, that call would publish the new checkpoints, and
-	// the loop after it would publish them again.
+	// leading stays false until signAgreedSeals has signed any new checkpoints. Otherwise, that call would publish
+	// them, and the loop after it would publish them again.
 	m.leading = false
+
+	// Forget the retry timers of proposals and of missing messages, so that a new leader acts immediately.
 	m.own.certificateProposal = proposal{}
 	for _, name := range m.regionNames {
 		r := m.regions[name]
@@ -474,14 +488,14 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 	return nil
 }
 
-// resumeAttestation is called on a new leader for each region. It resumes voting for the region, republishes the
-// cosignatures that no certificate covers, and requests an exchange if any message is missing.
+// resumeAttestation is called on a new leader for each region r. It resumes voting to cosign r's checkpoints,
+// republishes the cosignatures that no certificate covers, and requests any missing messages from r directly.
 func (m *Machine) resumeAttestation(r *regionState) error {
 	if err := m.findEvidenceOrVote(r); err != nil {
 		return err
 	}
 
-	// The previous leader may have crashed between a vote and its cosignature.
+	// A vote is committed in Raft before its cosignature is made, and the previous leader may have crashed in between.
 	messages, err := m.cosignUncertifiedVotes(r)
 	if err != nil {
 		return err
@@ -494,8 +508,11 @@ func (m *Machine) resumeAttestation(r *regionState) error {
 	return nil
 }
 
-// handleApplied processes the result of an attestation command that this region's Raft has applied or rejected.
+// handleApplied processes the result of an attestation command that this region's Raft has applied or rejected. Such a
+// command records a vote to cosign another region's checkpoint, a certificate of this region, or evidence of
+// equivocation. Or it moves locks: for each other region, the size and root that the next vote for it must extend.
 func (m *Machine) handleApplied(res *attestation.Result) error {
+	// This command is about all regions, so it has no origin.
 	if res.Kind == attestation.KindLocks {
 		return m.handleAppliedLocks()
 	}
@@ -517,8 +534,10 @@ func (m *Machine) handleApplied(res *attestation.Result) error {
 	}
 }
 
-// handleAppliedLocks resumes voting after a lock handover. Under a new federation document, a region must not vote
-// until it has taken over the other regions' locks (docs/design/safety.md, invariant 6).
+// handleAppliedLocks resumes voting for other regions' checkpoints after a lock handover. A lock is the size and root
+// of a ledger that a region has committed to. Under a new federation document, a region must not vote until it has
+// taken over the locks that the other regions report, or it could contradict an earlier certificate
+// (docs/design/safety.md, invariant 6).
 func (m *Machine) handleAppliedLocks() error {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
@@ -531,8 +550,9 @@ func (m *Machine) handleAppliedLocks() error {
 	return nil
 }
 
-// handleAppliedEvidence processes the result of an evidence command. The first time that evidence against a region is
-// recorded, it drops that region's pending checkpoints, raises an alarm and, on the leader, publishes the evidence.
+// handleAppliedEvidence processes the result of a Raft command that records evidence: two conflicting checkpoints that
+// the accused region has signed. The first time, it drops that region's pending checkpoints and this region's
+// cosignatures for it, raises an alarm and, on the leader, publishes the evidence.
 func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.Result) error {
 	if !res.Accepted() {
 		accused.evidence = nil // our evidence is invalid, which must be a bug
@@ -564,12 +584,12 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 	return nil
 }
 
-// encodeEvidence returns the message that carries the evidence against r.
+// encodeEvidence returns the message that carries the evidence that r has equivocated.
 func (m *Machine) encodeEvidence(r *regionState) []byte {
 	return EncodeEvidence(m.cfg.Document.Version, r.name, r.evidence)
 }
 
-// regionsWithEvidence returns the sorted names of the regions against which this node has evidence.
+// regionsWithEvidence returns the sorted names of the regions that this node can prove to have equivocated.
 func (m *Machine) regionsWithEvidence() []string {
 	var names []string
 	for _, name := range m.regionNames {
@@ -586,6 +606,7 @@ func (m *Machine) receiveMessage(data []byte) error {
 	m.counts.Received++
 	s, err := m.cfg.Open(data, m.cfg.Document)
 	switch {
+	// The sender has another version of the federation document or of the message format, and may be honest.
 	case errors.Is(err, ErrOtherDocument):
 		m.counts.Other++
 		return nil
@@ -614,23 +635,24 @@ func (m *Machine) receiveMessage(data []byte) error {
 	return err
 }
 
-// receiveEvidence stops voting for the accused region immediately and, on the leader, proposes to record the evidence.
-// It reports whether the evidence was new.
+// receiveEvidence processes verified evidence that a region has signed conflicting checkpoints. This node immediately
+// stops voting to cosign for that region and, if it is the leader, proposes to record the evidence. It reports whether
+// the evidence was new.
 func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 	r := m.regions[s.Origin]
 	if r.evidence != nil {
 		return false, nil
 	}
 	r.evidence = slices.Clone(s.Note)
-	return true, m.maybeVote(r)
+	return true, m.maybeVote(r) // proposes the evidence instead of a vote
 }
 
-// receiveRefusal raises an alarm if another region refuses an uncertified checkpoint of this region. It reports whether
-// it raised one.
+// receiveRefusal raises an alarm if another region, s.Region, refuses to cosign an uncertified checkpoint of this
+// region. It reports whether it raised one.
 func (m *Machine) receiveRefusal(s *Statement) bool {
 	r := m.regions[s.Region]
 	if s.Origin != m.cfg.Region {
-		return false
+		return false // the refused checkpoint belongs to a third region
 	}
 
 	for _, own := range m.own.uncertified {

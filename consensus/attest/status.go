@@ -26,7 +26,8 @@ type RegionStatus struct {
 	Diverged  string // why its ledger could not be replayed, or ""
 }
 
-// Status returns the current status. Regions contains this region only if there is evidence against it.
+// Status returns the progress of attestation, for this region and for each other one. Regions contains this region only
+// if there is evidence that it has equivocated.
 func (m *Machine) Status() MachineStatus {
 	st := MachineStatus{
 		Leading:            m.leading,
@@ -51,6 +52,8 @@ func (m *Machine) Status() MachineStatus {
 			Waiting:   len(other.pendingCheckpoints),
 		}
 
+		// Count this region's checkpoints that the other has not cosigned. It delays attestation if the oldest is among
+		// them.
 		for i, s := range m.own.uncertified {
 			if _, has := s.cosignatures[name]; !has && !other.isOwn {
 				rs.Missing++
@@ -58,7 +61,7 @@ func (m *Machine) Status() MachineStatus {
 			}
 		}
 
-		// A refusal is reported only until a later certificate or vote supersedes it.
+		// A refusal to cosign, by either region, is reported only until a later certificate or vote supersedes it.
 		if other.receivedRefusal.size > m.own.certifiedSize {
 			rs.Refuses = other.receivedRefusal.code + ": " + other.receivedRefusalDetail
 		}

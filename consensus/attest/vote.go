@@ -16,11 +16,13 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// receiveCheckpoint processes a verified checkpoint. A new checkpoint of another region is queued for a vote. An old
-// one, or one that somebody else signed with this region's key, is only checked for equivocation. It reports whether
-// the message was useful.
+// receiveCheckpoint processes a verified checkpoint of a region, its origin. A new checkpoint of another region is
+// queued for a vote, the Raft command by which this region commits to cosigning it. An old one, or one that somebody
+// else signed with this region's key, is only checked for equivocation. It reports whether the message was useful.
 func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	origin := m.regions[s.Origin]
+
+	// A region that has provably equivocated gets no more cosignatures.
 	if origin.evidence != nil && origin.evidenceRecorded {
 		if s.Checkpoint.Size > origin.lastVotedSize() {
 			return true, m.publishRefusal(origin, s.Checkpoint, certificate.RefusedEvidence, "there is proof that the "+
@@ -51,7 +53,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	return true, m.findEvidenceOrVote(origin)
 }
 
-// lastVotedSize returns the size of the latest checkpoint of r that this region has voted for, or 0.
+// lastVotedSize returns the size of the latest checkpoint of r that this region has voted to cosign, or 0.
 func (r *regionState) lastVotedSize() int64 {
 	if len(r.votes) == 0 {
 		return 0
@@ -59,24 +61,25 @@ func (r *regionState) lastVotedSize() int64 {
 	return r.votes[len(r.votes)-1].Size
 }
 
-// hasCheckpoint reports whether n is among the latest votes for r, or among its pending notes.
+// hasCheckpoint reports whether this region has recently voted to cosign n, or has queued it for such a vote.
 func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
 	same := func(o signedCheckpoint) bool { return o.Checkpoint == n.Checkpoint }
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingCheckpoints, same)
 }
 
-// addPendingCheckpoint inserts a checkpoint into pendingCheckpoints, which is sorted by size.
+// addPendingCheckpoint queues a checkpoint of r until this region can vote to cosign it. The queue is bounded, and
+// sorted by size.
 func (r *regionState) addPendingCheckpoint(n signedCheckpoint) {
 	at, _ := slices.BinarySearchFunc(r.pendingCheckpoints, n.Size, func(o signedCheckpoint, size int64) int {
 		return cmp.Compare(o.Size, size)
 	})
 	r.pendingCheckpoints = slices.Insert(r.pendingCheckpoints, at, n)
-	r.trimPendingCheckpoints(NotesMax + 1) // one extra, until the new note has been checked for evidence
+	r.trimPendingCheckpoints(NotesMax + 1) // one extra, until n has been checked for equivocation
 }
 
-// trimPendingCheckpoints drops pending notes from the middle until at most limit remain; the origin resends any that it
-// still needs. The smallest stay, because votes are cast in order. So do the largest, because an honest origin has
-// certificates for all others.
+// trimPendingCheckpoints drops checkpoints that wait for a vote until at most limit remain. It drops them from the
+// middle; r resends any that it still needs. The smallest stay, because votes are cast in order. So do the largest: an
+// honest region has at most [fsm.UncertifiedSealsMax] checkpoints without a certificate, its latest.
 func (r *regionState) trimPendingCheckpoints(limit int) {
 	if surplus := len(r.pendingCheckpoints) - limit; surplus > 0 {
 		largest := len(r.pendingCheckpoints) - fsm.UncertifiedSealsMax
@@ -84,8 +87,9 @@ func (r *regionState) trimPendingCheckpoints(limit int) {
 	}
 }
 
-// dropSettled drops the pending notes that a vote or a certificate already covers. It also drops the cached
-// cosignatures of checkpoints that are certified, or no longer among the latest votes.
+// dropSettled drops the pending checkpoints of r that need no vote anymore, because this region has voted to cosign one
+// at least as large, or a certificate covers them. It also drops the cached cosignatures of checkpoints that are
+// certified, or no longer among the latest votes.
 func (r *regionState) dropSettled() {
 	coveredSize := max(r.lastVotedSize(), r.certified.Size)
 	r.pendingCheckpoints = slices.DeleteFunc(r.pendingCheckpoints, func(n signedCheckpoint) bool {
@@ -98,8 +102,8 @@ func (r *regionState) dropSettled() {
 	})
 }
 
-// findEvidenceOrVote checks the known checkpoints of r for equivocation. If it finds none, it proceeds to the next
-// vote.
+// findEvidenceOrVote checks whether the known checkpoints of r conflict, which is evidence of equivocation. If they do
+// not, it proceeds to the next vote to cosign one of them.
 func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	if r.evidence == nil {
 		if found, err := m.findEvidence(r); err != nil || found {
@@ -110,8 +114,9 @@ func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	return m.maybeVote(r)
 }
 
-// maybeVote proposes the next vote for origin, if this node is the leader and a vote is possible. If there is evidence
-// against origin, it proposes that instead.
+// maybeVote proposes the next vote for origin, if this node is the leader and a vote is possible. A vote is the Raft
+// command by which this region commits to cosigning a checkpoint of origin. If there is evidence that origin has
+// equivocated, it proposes to record that instead.
 func (m *Machine) maybeVote(origin *regionState) error {
 	if !m.leading {
 		return nil
@@ -121,15 +126,16 @@ func (m *Machine) maybeVote(origin *regionState) error {
 		return nil
 	}
 
-	// A region that has prepared to readmit the origin must not vote for it under this document (docs/design/safety.md,
-	// invariant 5). Nor may a region that needs new keys: it has equivocated, or may have lost its earlier votes in a
-	// recovery.
+	// Once this region has prepared to readmit origin, which restarts its ledger with new keys, it casts no more votes
+	// for it under this federation document (docs/design/safety.md, invariant 5). Nor may it vote while it needs new
+	// keys itself: it has equivocated, or may have lost its earlier votes in a recovery.
 	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
 	if origin.isOwn || m.own.needsKeys || frozen {
 		return nil
 	}
 
-	// Votes are rejected until the lock handover for this origin has finished. If the origin has forked, that may never
+	// Under a new federation document, votes are rejected until the handover has finished, in which this region takes
+	// over the other regions' locks, the ledger roots that they have committed to. If origin has forked, that may never
 	// happen, so check the state instead of filling the Raft log with attempts.
 	if origin.awaitsHandover {
 		err := m.readOwnState(func(v *fsm.View) error {
@@ -145,8 +151,8 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	return m.readLedger(origin, func(v *fsm.View) error { return m.voteOnMirror(origin, v) })
 }
 
-// readLedger calls f with the ledger of r: the applied state for this region, and the mirror for any other. If there is
-// no mirror, f is not called.
+// readLedger calls f with this node's copy of the ledger of r: the applied state if r is this region, and otherwise the
+// mirror in which this node replays r's ledger. If there is no mirror, f is not called.
 func (m *Machine) readLedger(r *regionState, f func(v *fsm.View) error) error {
 	if r.isOwn {
 		return m.readOwnState(f)
@@ -157,9 +163,10 @@ func (m *Machine) readLedger(r *regionState, f func(v *fsm.View) error) error {
 	return nil
 }
 
-// proposeEvidence proposes to record the evidence against r, unless it is already recorded or was proposed recently.
+// proposeEvidence proposes a Raft command that records the evidence that r has equivocated, unless it is already
+// recorded or was proposed recently.
 func (m *Machine) proposeEvidence(r *regionState) {
-	// Evidence has no size, so its proposal uses 1.
+	// Proposals are tracked by the size of their checkpoint. Evidence has no size, so it uses 1.
 	if r.evidenceRecorded || r.evidenceProposal.isPending(1, m.now) {
 		return
 	}
@@ -171,16 +178,18 @@ func (m *Machine) proposeEvidence(r *regionState) {
 	})
 }
 
-// voteOnMirror finds the next seal to vote for in the origin's mirror, and compares it with the origin's pending
-// checkpoints. Votes are cast in order, so that each seal can be certified.
+// voteOnMirror looks for the next checkpoint of origin that this region can vote to cosign. The mirror, this node's
+// replay of origin's ledger, has computed seals, which are unsigned checkpoints. voteOnMirror finds the first seal that
+// still needs a vote, and compares it with the signed checkpoints that origin has sent. Votes are cast in order, so
+// that each seal can be certified.
 func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
 	if err != nil {
 		return err
 	}
 	if !verified {
-		// The mirror began with an imported state that is not verified under the active keys. That state may be false,
-		// so it must not lead to a vote (docs/design/safety.md, "Imported states").
+		// The mirror began with a snapshot that is not verified under the regions' current keys. Retired keys may have
+		// signed a false state, so it must not lead to a vote (docs/design/safety.md, "Imported states").
 		return m.refuseIfDiverged(origin)
 	}
 
@@ -189,21 +198,23 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 		return err
 	}
 
-	// After state sync, the mirror can have a later certificate than this machine has received, and no earlier seal.
+	// A mirror that began with a snapshot can have a later certificate than this machine has received, and no earlier
+	// seal.
 	certified, err := mirror.CertifiedSize()
 	if err != nil {
 		return err
 	}
 	certified = max(certified, origin.certified.Size)
 
-	// The applied state shows a vote before its [Applied] event arrives and drops its note. The search for a seal
-	// begins after that vote, so the note would be refused as unsealed if it stayed.
+	// The applied state shows a vote before its [Applied] event arrives and drops its pending checkpoint. The search
+	// for a seal begins after that vote, so that checkpoint would be refused for having no seal if it stayed.
 	votableFrom := max(certified+1, origin.lastVotedSize()+1, verifiedFrom)
 	origin.pendingCheckpoints = slices.DeleteFunc(origin.pendingCheckpoints, func(n signedCheckpoint) bool {
 		return n.Size < votableFrom
 	})
 
-	// Skip seals from an earlier federation document, because the origin no longer signs them.
+	// A vote must extend the lock, the size and root that this region has already committed to. Also skip seals from an
+	// earlier federation document, because origin no longer signs them.
 	minSealSize := max(votableFrom, origin.lock.Size)
 	number, err := mirror.SealFromDocument(m.cfg.Document.Version, minSealSize)
 	if err != nil {
@@ -217,15 +228,16 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 		}
 	}
 
-	origin.awaitsCheckpoint = seal != nil
+	origin.awaitsCheckpoint = seal != nil // requested from origin, unless it is among the pending ones
 	if len(origin.pendingCheckpoints) == 0 {
 		return m.maybeAdvanceLock(origin, mirror)
 	}
 	return m.voteOnCheckpoints(origin, mirror, seal, mirrorSize)
 }
 
-// refuseIfDiverged refuses the origin's smallest pending checkpoint if the mirror has reported a divergence. It is used
-// while the mirror is unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
+// refuseIfDiverged publishes a refusal to cosign origin's smallest pending checkpoint if the mirror, this node's replay
+// of origin's ledger, has rejected what origin serves. It is used while the snapshot that the mirror began with is
+// unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
 func (m *Machine) refuseIfDiverged(origin *regionState) error {
 	if origin.divergence == nil || len(origin.pendingCheckpoints) == 0 {
 		return nil
@@ -234,10 +246,13 @@ func (m *Machine) refuseIfDiverged(origin *regionState) error {
 		origin.divergence.Code, origin.divergence.Detail)
 }
 
-// maybeAdvanceLock proposes to move the lock to the mirror's latest certificate, if the lock is older than the mirror's
-// horizon. That happens when a quorum always forms before this region votes. The lock would otherwise outlive its
-// hashes, and operators would have to confirm a checkpoint. Hashes are kept far longer than the horizon, so the
-// consistency proof is still available.
+// maybeAdvanceLock keeps this region's lock on origin, the size and root that its next vote must extend, from becoming
+// too old to prove. Votes move the lock, so it stays behind if a quorum always forms before this region votes. Once the
+// ledger's hashes at that size were pruned, operators would have to confirm a checkpoint by hand.
+//
+// So if the lock is older than the horizon, before which entries may be pruned, this proposes to move it to the latest
+// certificate in the mirror of origin's ledger. Hashes are kept far longer than entries, so the consistency proof is
+// still available.
 func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error {
 	isBeforeHorizon := origin.lock.Size > 0 && origin.lock.Size < mirror.Horizon()
 	if !isBeforeHorizon || origin.advanceProposal.isPending(1, m.now) {
@@ -252,7 +267,7 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	move := attestation.LockMove{Origin: origin.name, To: checkpoint.HeadOf(seal.Checkpoint())}
 	move.Proof, err = mirror.ProveConsistent(origin.lock, move.To)
 	if fsm.IsUnproven(err) {
-		return nil // the next checkpoint is refused for the same reason, with an alarm
+		return nil // the mirror does not contain the lock; the next checkpoint is refused for that, with an alarm
 	}
 	if err != nil {
 		return err
@@ -268,17 +283,18 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	return nil
 }
 
-// voteOnCheckpoints goes through the origin's pending checkpoints, smallest first. It refuses or skips those that
-// cannot get a vote, and proposes a vote for the one that equals seal. seal is the mirror's next seal to vote for, or
-// nil if it has none.
+// voteOnCheckpoints goes through the signed checkpoints that origin has sent, smallest first, and proposes a vote to
+// cosign the one that equals seal. It refuses or skips those that cannot get a vote. seal is the next unsigned
+// checkpoint that the mirror, this node's replay of origin's ledger, has computed, or nil if it has none.
 func (m *Machine) voteOnCheckpoints(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
 	for len(origin.pendingCheckpoints) > 0 {
 		note := origin.pendingCheckpoints[0]
 		switch {
 		case note.Size < origin.lock.Size:
-			// A handover can move the lock past a checkpoint of an honest origin: a Byzantine region only has to report
-			// the origin's second uncertified checkpoint. Skip the first, or votes would stop. The origin is at fault
-			// only if the checkpoint belongs to another ledger.
+			// A vote must extend the lock, the size and root that this region has committed to. But under a new
+			// federation document, it takes over the locks that other regions report, and a Byzantine one can report an
+			// honest origin's second uncertified checkpoint. Skip the first, or votes would stop. The origin is at
+			// fault only if the checkpoint belongs to another ledger.
 			match, err := compareWithView(mirror, &note.Checkpoint)
 			if err == nil && match == matchConflict {
 				err = m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtendingDetail)
@@ -320,9 +336,10 @@ const refusedUnsealed = "unsealed"
 
 const notExtendingDetail = "the checkpoint does not extend this region's lock"
 
-// proposeVote proposes a vote for a checkpoint that the mirror has reproduced, with a consistency proof from the lock.
-// If the checkpoint must not get a vote, it publishes a refusal instead. It does nothing if the vote is already pending
-// or exceeds the rate limit; a later tick retries.
+// proposeVote proposes the Raft command by which this region commits to cosigning next, a checkpoint that its mirror of
+// origin's ledger has reproduced. The command has a consistency proof from the lock, the size and root that this region
+// last committed to. If next must not be cosigned, it publishes a refusal instead. It does nothing if the vote is
+// already pending or exceeds the rate limit; a later tick retries.
 func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signedCheckpoint) error {
 	code, detail, err := origin.findRefusalReason(mirror, next)
 	if err != nil {
@@ -332,8 +349,9 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 		return m.publishRefusal(origin, &next.Checkpoint, code, detail)
 	}
 
-	// Each vote moves voteLimitUsedUntil one gap into the future, and at most VoteBatchMax gaps may be outstanding.
-	// Without this limit, an origin that seals after every entry would make this region commit a vote for each seal.
+	// Allow one vote per gap, the minimum time between checkpoints, with a burst of VoteBatchMax: each vote moves
+	// voteLimitUsedUntil one gap into the future. Otherwise, an origin that signs a checkpoint after every entry would
+	// make this region commit a vote for each.
 	gap := m.cfg.Document.CheckpointGap().Milliseconds()
 	rateLimited := origin.voteLimitUsedUntil > m.now+(VoteBatchMax-1)*gap
 	if origin.voteProposal.isPending(next.Size, m.now) || rateLimited {
@@ -347,7 +365,7 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 
 	origin.voteLimitUsedUntil = max(origin.voteLimitUsedUntil, m.now) + gap
 	origin.voteProposal = proposal{next.Size, m.now}
-	origin.voteProofFrom = origin.lock
+	origin.voteProofFrom = origin.lock // if the vote is rejected, this shows whether its proof was outdated
 	m.emit(Propose{
 		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof),
 		Statement: attestation.KindVote,
@@ -358,9 +376,10 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 	return nil
 }
 
-// findRefusalReason returns the refusal code and detail if this region must not vote for next, a checkpoint that the
-// mirror has reproduced. The code is empty if next extends both the lock and the latest certificate, and its log time
-// does not go backward. What the mirror cannot prove counts as a contradiction (docs/design/safety.md, invariant 7).
+// findRefusalReason returns a refusal code and detail if this region must not cosign next, a checkpoint that the mirror
+// of r's ledger has reproduced. The code is empty if that ledger also contains r's latest certificate and the lock, the
+// size and root that this region has already committed to, and if the log time does not go backward. What the mirror
+// cannot prove counts as a contradiction (docs/design/safety.md, invariant 7).
 func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
 	case errors.Is(err, merkle.ErrPruned):
@@ -398,11 +417,12 @@ func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint,
 
 	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: cp, Code: code, Detail: detail})
 	if errors.Is(err, ErrUnsigned) {
-		m.awaitsSignature = true
+		m.awaitsSignature = true // the signature is not ready yet
 		return nil
 	}
 	if err != nil {
-		// This runs inside Views.Mirror, which would take a returned error for a damaged mirror.
+		// This can run in a callback of Views.Mirror, which would take a returned error to mean that this node's copy
+		// of origin's ledger is damaged. Step returns signErr instead.
 		m.signErr = fmt.Errorf("sign a refusal: %w", err)
 		return nil
 	}
@@ -413,7 +433,7 @@ func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint,
 
 	kind := AlarmRefuses
 	if code == certificate.RefusedUnproven {
-		kind = AlarmUnproven
+		kind = AlarmUnproven // the ledger could not be compared, so origin may be honest
 	}
 
 	m.emit(Alarm{kind, origin.name, fmt.Sprintf("size %d: %s: %s", cp.Size, code, detail)})
@@ -421,8 +441,9 @@ func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint,
 	return nil
 }
 
-// handleAppliedAdvance reloads the lock after a command to advance it. It proposes any pending vote again, because that
-// vote's consistency proof began at the old lock.
+// handleAppliedAdvance reloads this region's lock on r, the size and root that its next vote for r must extend, after a
+// Raft command to move it forward. It proposes any pending vote again, because that vote's consistency proof began at
+// the old lock.
 func (m *Machine) handleAppliedAdvance(r *regionState) error {
 	if err := m.readOwnState(r.loadLock); err != nil {
 		return err
@@ -432,9 +453,11 @@ func (m *Machine) handleAppliedAdvance(r *regionState) error {
 	return m.maybeVote(r)
 }
 
-// handleAppliedVote processes the result of a vote command. If the vote was accepted, the leader cosigns its checkpoint
-// and publishes the cosignature. If it was rejected, a retry is scheduled. The leader then proceeds to the next vote.
+// handleAppliedVote processes the result of a vote, the Raft command by which this region commits to cosigning a
+// checkpoint of origin. An accepted vote makes that checkpoint the lock, which later votes must extend, and the leader
+// publishes the cosignature. If the vote was rejected, a retry is scheduled. The leader then proceeds to the next vote.
 func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result) error {
+	// Under a new federation document, votes are rejected until this region has taken over the other regions' locks.
 	origin.awaitsHandover = res.Refusal == attestation.RefusedLocks
 	if err := m.readOwnState(origin.loadLockAndEvidence); err != nil {
 		return err
@@ -455,7 +478,7 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 		return nil
 	}
 
-	// Cosign only what is in the applied lock, so that no two voters of this region sign conflicting checkpoints.
+	// Cosign only a vote that Raft has applied, so that no two voters of this region sign conflicting checkpoints.
 	for _, n := range origin.votes {
 		if n.Size != res.Size || !res.Accepted() || origin.evidence != nil || n.Size <= origin.certified.Size {
 			continue
@@ -488,6 +511,9 @@ func (m *Machine) retrySigning() error {
 
 	for _, name := range m.regionNames {
 		r := m.regions[name]
+
+		// A committed vote needs no cosignature if it has one, if r has equivocated, if a certificate covers it, or if
+		// it is from an earlier federation document.
 		for _, n := range r.votes {
 			_, cosigned := r.cosignatures[n.Checkpoint]
 			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.isUnderActiveDocument(&n.Checkpoint) {
@@ -502,8 +528,9 @@ func (m *Machine) retrySigning() error {
 	return nil
 }
 
-// cosignVote returns the encoded cosignature message for a checkpoint of r that this region has voted for. It caches
-// the message, so repeated calls return the same bytes. It returns nil if the signature is not ready yet.
+// cosignVote returns the encoded cosignature message for a checkpoint of r that this region's Raft has voted to cosign.
+// It caches the message, so repeated calls return the same bytes. If the signature is not ready yet, it returns nil,
+// and the next tick retries.
 func (m *Machine) cosignVote(r *regionState, c checkpoint.Checkpoint) ([]byte, error) {
 	if line, ok := r.cosignatures[c]; ok {
 		return line, nil

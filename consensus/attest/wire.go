@@ -73,7 +73,8 @@ func (m *Message) Encode() []byte {
 	return append([]byte{messageVersion}, certificate.Marshal(m)...)
 }
 
-// EncodeCosignature encodes a message with a region's cosignature of a body.
+// EncodeCosignature encodes a message with a region's cosignature, line, of the body of another region's checkpoint.
+// document is the version of the federation document.
 func EncodeCosignature(document int64, region string, body, line []byte) []byte {
 	m := Message{
 		Kind:     KindCosignature,
@@ -83,7 +84,8 @@ func EncodeCosignature(document int64, region string, body, line []byte) []byte 
 	return m.Encode()
 }
 
-// EncodeEvidence encodes a message with evidence against a region.
+// EncodeEvidence encodes a message with evidence that the region origin has equivocated. document is the version of the
+// federation document.
 func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
 	m := Message{
 		Kind:     KindEvidence,
@@ -142,8 +144,9 @@ type Statement struct {
 	Evidence   *checkpoint.Evidence
 }
 
-// Open decodes a message and verifies its signatures under a federation document. An error wraps [ErrMessage] or
-// [ErrOtherDocument]. The gossip validators call it too.
+// Open decodes an attestation message, and verifies its signatures with the regions' keys in the federation document.
+// An error wraps [ErrMessage] if the sender is at fault, and [ErrOtherDocument] if the message may be valid under
+// another version. The gossip validators call it too.
 func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	msg, err := DecodeMessage(data)
 	if err != nil {
@@ -178,6 +181,7 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 		return nil, fmt.Errorf("%w: %w", ErrMessage, err)
 	}
 
+	// Origin is the region that the message is about, and Region is the one that signed it.
 	if stmt.Checkpoint != nil {
 		stmt.Origin = stmt.Checkpoint.Region()
 	}
@@ -194,7 +198,8 @@ func parseNoteBody(note []byte) (*checkpoint.Checkpoint, error) {
 	return checkpoint.ParseBody(append(slices.Clip(body), '\n'))
 }
 
-// openCheckpoint verifies the note in s.Note with its origin's log key in doc, and sets s.Checkpoint.
+// openCheckpoint verifies the signed checkpoint in s.Note with the log key that the federation document lists for its
+// region, and sets s.Checkpoint.
 func (s *Statement) openCheckpoint(doc *federation.Document) error {
 	c, err := parseNoteBody(s.Note)
 	if err != nil {
@@ -213,8 +218,8 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 	return err
 }
 
-// openCosignature decodes the payload in s.Note, verifies the cosignature with its region's cosign key in doc, and
-// fills in s.
+// openCosignature decodes the payload in s.Note, one region's signature of another's checkpoint. It verifies that with
+// the signer's cosign key in the federation document, and fills in s.
 func (s *Statement) openCosignature(doc *federation.Document) error {
 	var payload cosignaturePayload
 	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
@@ -239,8 +244,8 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 	return nil
 }
 
-// openEvidence decodes the payload in s.Note, verifies the evidence with the accused region's log key in doc, and fills
-// in s.
+// openEvidence decodes the payload in s.Note, two conflicting checkpoints of one region. It verifies that the region
+// signed both, with its log key in the federation document, and fills in s.
 func (s *Statement) openEvidence(doc *federation.Document) error {
 	var payload evidencePayload
 	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
@@ -279,7 +284,8 @@ type Exchange struct {
 	Messages  [][]byte // encoded
 }
 
-// Check returns an error if the exchange exceeds a limit or has an unknown version. It does not check the messages.
+// Check returns an error if the exchange, which another region has sent, exceeds a limit or has an unknown version. It
+// does not check the messages.
 func (x *Exchange) Check() error {
 	if x.Version != exchangeVersion {
 		return fmt.Errorf("%w: exchange version %d; this binary supports version %d",
