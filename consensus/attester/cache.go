@@ -41,8 +41,8 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 
 	previous, known := c.latest[cert.Origin]
 
-	// Compare the document versions before the sizes. A node that was behind may have accepted a certificate of any
-	// size from a quorum whose keys had been retired.
+	// Compare the versions of the federation document before the sizes. A node that had missed a new version may have
+	// accepted a certificate of any size, signed with keys that were already retired and may have leaked.
 	order := cmp.Or(cmp.Compare(document, previous.document), cmp.Compare(cert.Size, previous.Size))
 	if known && order <= 0 {
 		return false
@@ -68,7 +68,8 @@ func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
 	return latest
 }
 
-// Forget removes the certificate and the evidence of a region whose ledger has ended.
+// Forget removes what the cache knows about a region whose ledger has ended, because the region has left the federation
+// or has restarted its ledger with new keys.
 func (c *CertificateCache) Forget(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,15 +78,16 @@ func (c *CertificateCache) Forget(origin string) {
 	delete(c.evidence, origin)
 }
 
-// AddEvidence records that there is evidence against a region.
+// AddEvidence records that there is evidence that a region has equivocated.
 func (c *CertificateCache) AddEvidence(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.evidence[origin] = true
 }
 
-// Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there
-// is evidence against it.
+// Status returns the attestation status of a node that runs no [Driver], such as a read replica: how much of each other
+// region's ledger is certified, and whether there is evidence that it has equivocated. own is the node's region, which
+// is listed only if there is such evidence.
 func (c *CertificateCache) Status(doc *federation.Document, own string) attest.MachineStatus {
 	st := attest.MachineStatus{CosignaturesNeeded: federation.Quorum(len(doc.Regions)) - 1}
 	c.mu.Lock()

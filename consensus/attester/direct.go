@@ -57,7 +57,8 @@ type regionLink struct {
 	silentSince    time.Time // start of the current series of messages without a response
 }
 
-// newDirectPath returns a direct path that serves [p2p.ProtocolDirect] until close.
+// newDirectPath returns a path on which the leaders of regions send each other the checkpoints and cosignatures that
+// are too frequent for gossip. It serves [p2p.ProtocolDirect] until close.
 func newDirectPath(cfg DispatcherConfig) *directPath {
 	p := &directPath{cfg: cfg, queues: map[peer.ID]chan []byte{}, links: map[string]*regionLink{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -101,8 +102,9 @@ func (p *directPath) send(region string, message []byte) {
 	}
 }
 
-// recordSend records that a message is being sent to a region, and returns the region's leader. If that is unknown, it
-// returns "" and how long the region has been silent while this node kept sending.
+// recordSend records that a message is being sent to a region, and returns the region's leader: the sender of its last
+// message, if that is recent. Otherwise, it returns "" and how long the region has been silent while this node kept
+// sending.
 func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +113,8 @@ func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.D
 	now := time.Now()
 	isLeaderKnown := now.Sub(link.lastReceivedAt) <= leaderTTL
 
-	// A region responds to a single message only by gossip, so silence counts only during a continuous series.
+	// A region responds directly only when messages are too frequent for gossip. Its silence after a single message
+	// therefore means nothing, and counts only while this node keeps sending.
 	if isLeaderKnown || now.Sub(link.lastSentAt) > directIdleTimeout {
 		link.silentSince = now
 	}
@@ -123,7 +126,8 @@ func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.D
 	return "", now.Sub(link.silentSince)
 }
 
-// linkTo returns the link to a region, and creates it if necessary. The caller must hold mu.
+// linkTo returns the state of the direct path to a region, and creates it if necessary. The rate limit stays 0 until
+// [directPath.recordReceive] sets it. The caller must hold mu.
 func (p *directPath) linkTo(region string) *regionLink {
 	if p.links[region] == nil {
 		p.links[region] = &regionLink{limiter: rate.NewLimiter(0, directQueueMax)}
@@ -224,7 +228,7 @@ func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream netw
 }
 
 // checkFrame returns an error unless a frame comes from a voter of the other region that it names, and has a
-// checkpoint, cosignature or refusal. It does not verify signatures.
+// checkpoint, a cosignature or a refusal to cosign. It does not verify signatures.
 func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
 	// The frame names its region because the peer ID alone is ambiguous: a Byzantine region can list another region's
 	// voter as its own.
@@ -237,23 +241,25 @@ func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
 		return err
 	}
 
-	// These take much longer to verify than the rate limit assumes.
+	// These have several signatures, and take much longer to verify than the stream's rate limit assumes.
 	if message.Kind == attest.KindCertificate || message.Kind == attest.KindEvidence {
 		return fmt.Errorf("%w: kind %d on a direct stream", attest.ErrMessage, message.Kind)
 	}
 	return nil
 }
 
-// recordReceive records the sender of a message as its region's leader, and returns the region's rate limiter.
+// recordReceive records the sender of a direct message as its region's leader, because only leaders send any. It
+// returns the rate limiter for that region's messages.
 func (p *directPath) recordReceive(region string, from peer.ID) *rate.Limiter {
-	// In each checkpoint gap, an honest region sends at most one checkpoint, and one vote for this region.
+	// The gap is the minimum time between a region's checkpoints. In each gap, an honest region sends at most one
+	// checkpoint of its own, and one cosignature for this region.
 	limit := 2 * rate.Every(p.cfg.Access.Document().CheckpointGap())
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	link := p.linkTo(region)
-	link.limiter.SetLimit(limit) // the document may have changed
+	link.limiter.SetLimit(limit) // a new federation document may have changed the gap
 	link.leader = from
 	link.lastReceivedAt = time.Now()
 	return link.limiter

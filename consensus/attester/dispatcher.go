@@ -55,7 +55,8 @@ type topicBudget struct {
 	pending []byte // the latest message, if it is waiting for a token
 }
 
-// NewDispatcher starts a dispatcher. It serves [p2p.ProtocolDirect] until Close.
+// NewDispatcher starts a dispatcher, which sends attestation messages by gossip and directly to other regions' leaders.
+// It serves [p2p.ProtocolDirect] until Close.
 func NewDispatcher(cfg DispatcherConfig) *Dispatcher {
 	d := &Dispatcher{cfg: cfg, direct: newDirectPath(cfg), topics: map[attest.Topic]*topicBudget{}}
 	d.flushTask.Start(flushIdleInterval, d.flushPending)
@@ -68,10 +69,11 @@ func (d *Dispatcher) Close() error {
 	return d.direct.close()
 }
 
-// Publish passes a message to gossip now, or holds it until its topic has a token. If the topic is busy, it also sends
-// the message directly. It implements [Config.Publish].
+// Publish passes a message to gossip now, or holds it until its topic's rate limit has a token. Only the latest held
+// message is kept. If the topic has more messages than periodic checkpoints explain, it also sends the message directly
+// to the leaders that need it. It implements [Config.Publish].
 func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
-	// Evidence bypasses the limit: it is rare, and a later message must not replace it.
+	// Evidence of equivocation bypasses the limit: it is rare, and a later message must not replace it.
 	if topic.Name == attest.TopicEvidence {
 		return d.cfg.Gossip(topic, data)
 	}
@@ -86,8 +88,8 @@ func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
 	return d.cfg.Gossip(topic, data)
 }
 
-// sendDirectly sends a vote to its origin's leader, or a checkpoint to the leaders of all other regions. It ignores
-// other messages.
+// sendDirectly sends a message to other regions' leaders without gossip. A cosignature or refusal (the votes topic)
+// goes to the region whose checkpoint it is about, and a checkpoint to all other regions. It ignores other messages.
 func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
 	switch topic.Name {
 	case attest.TopicVotes:
@@ -99,9 +101,9 @@ func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
 	}
 }
 
-// takeToken takes a token for a message and reports whether one was available. If not, it stores the message until the
-// next token. In both cases, the message supersedes any pending one. busy reports whether the topic has more messages
-// than periodic checkpoints explain.
+// takeToken takes a token from the topic's gossip rate limit, and reports whether one was available. If not, it stores
+// the message until the next token. In both cases, the message supersedes any pending one. busy reports whether the
+// topic has more messages than periodic checkpoints explain.
 func (d *Dispatcher) takeToken(topic attest.Topic, data []byte) (granted, busy bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -132,8 +134,8 @@ func (b *topicBudget) timeUntilToken() time.Duration {
 
 const flushIdleInterval = time.Hour // or until a message is pending
 
-// flushPending gossips the pending messages whose topics have a token again, or drops them if the node is muted. It
-// returns the time until the next call.
+// flushPending gossips the messages that the rate limit has held back and now allows. It drops them if the node is
+// muted, because its region has lost entries and must send no signatures. It returns the time until the next call.
 func (d *Dispatcher) flushPending() time.Duration {
 	due, next := d.takeDueMessages()
 	if d.cfg.Muted() {
@@ -148,8 +150,8 @@ func (d *Dispatcher) flushPending() time.Duration {
 	return next
 }
 
-// takeDueMessages removes and returns the pending messages whose topics have a token again, and uses those tokens. next
-// is the time until the next of the remaining messages is due.
+// takeDueMessages removes and returns the messages that their topics' rate limits have held back and now allow, and
+// takes a token for each. next is the time until the next of the remaining messages is due.
 func (d *Dispatcher) takeDueMessages() (due []attest.Publish, next time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -94,7 +94,7 @@ type Driver struct {
 	proposalSlots   chan struct{}       // semaphore for proposalsMax
 }
 
-// New starts a driver. Close ends it.
+// New starts a driver, which feeds events to this voter's [attest.Machine] and carries out its outputs. Close ends it.
 func New(cfg Config) (*Driver, error) {
 	driver := &Driver{
 		cfg: cfg,
@@ -115,6 +115,8 @@ func New(cfg Config) (*Driver, error) {
 	}
 
 	driver.ctx, driver.cancel = context.WithCancel(context.Background())
+
+	// Wrap the signer, so that slow or unavailable keys never block the machine.
 	driver.signer = &asyncSigner{driver: driver, inner: cfg.Attest.Signer, signatures: map[string][]byte{}}
 	driver.cfg.Attest.Signer = driver.signer
 	var err error
@@ -157,11 +159,11 @@ func (d *Driver) Status() attest.MachineStatus {
 	}
 
 	st := *d.status.Load()
-	st.Unsigned = d.signer.lastFailure()
+	st.Unsigned = d.signer.lastFailure() // why this node cannot sign, which the machine does not know
 	return st
 }
 
-// run owns the machine. It passes events to it until the driver is closed or a step fails.
+// run owns the attestation state machine. It passes events to it until the driver is closed or a step fails.
 func (d *Driver) run() {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
@@ -169,8 +171,8 @@ func (d *Driver) run() {
 	d.LeaderChanged() // this node may lead already
 
 	for {
-		// Let an idle node without peers sleep. The ticker need not be stopped, because it wakes the process only while
-		// a goroutine is receiving from it.
+		// Let a node without peers sleep while no checkpoint waits for its certificate (agreedAt is empty). The ticker
+		// need not be stopped, because it wakes the process only while a goroutine is receiving from it.
 		tickDue := tick.C
 		if d.cfg.Alone && d.leading && len(d.agreedAt) == 0 {
 			tickDue = time.After(idleTickInterval)
@@ -183,10 +185,10 @@ func (d *Driver) run() {
 		case <-tickDue:
 			err = d.stepMachine(attest.Tick{})
 		case <-d.signatureReady:
-			err = d.stepMachine(attest.Tick{})
+			err = d.stepMachine(attest.Tick{}) // on a tick, the machine collects delayed signatures
 		case <-d.inbox.wake:
 			err = d.processInbox()
-		case in := <-d.inbox.incoming:
+		case in := <-d.inbox.incoming: // a request from another region
 			err = d.respondToExchange(in)
 		}
 
@@ -215,8 +217,8 @@ func (d *Driver) syncLeadership() error {
 	return d.stepMachine(attest.Leading{Leading: leading})
 }
 
-// processInbox passes all pending events to the machine, Raft results first and gossip last. If results were missed, it
-// restarts the machine first. Only run may call it.
+// processInbox passes all pending events to the machine, Raft results first and gossip last. If Raft results were
+// missed, it first restarts the machine, which then reads their effects from the state. Only run may call it.
 func (d *Driver) processInbox() error {
 	pending := d.inbox.drain()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(pending.dropped))
@@ -227,6 +229,8 @@ func (d *Driver) processInbox() error {
 	}
 
 	events := pending.raftResults
+
+	// A majority of the voters has computed the same seal, or unsigned checkpoint, so the machine may sign it.
 	if pending.agreedSeal > d.agreedSeal {
 		d.recordAgreement(pending.agreedSeal)
 		events = append(events, attest.Agreed{Number: pending.agreedSeal})
@@ -239,6 +243,7 @@ func (d *Driver) processInbox() error {
 		}
 	}
 
+	// An exchange is a direct call to another region for messages that gossip lost. Only one runs per region.
 	return d.finishExchanges(pending.endedExchanges)
 }
 
@@ -255,7 +260,8 @@ func (d *Driver) restartMachine() error {
 	d.machine = machine
 	<-d.machineLock
 
-	// The new machine knows neither the leadership nor the agreed seal. syncLeadership reports the former again.
+	// The new machine knows neither whether this node leads, nor up to which seal (unsigned checkpoint) the voters
+	// agree, so that it may sign. syncLeadership reports the former again.
 	d.leading = false
 	if d.agreedSeal >= 0 {
 		return d.stepMachine(attest.Agreed{Number: d.agreedSeal})
@@ -263,8 +269,9 @@ func (d *Driver) restartMachine() error {
 	return nil
 }
 
-// recordAgreement advances agreedSeal to number, and records the current time for each newly agreed seal. The metric
-// for certificate latency starts at that time. Only run may call it.
+// recordAgreement records that a majority of the voters has computed the same seals, or unsigned checkpoints, up to
+// number. It stores the current time for each newly agreed seal, because the metric for certificate latency starts
+// then. Only run may call it.
 func (d *Driver) recordAgreement(number int64) {
 	now := time.Now()
 	first := d.agreedSeal + 1
@@ -305,8 +312,8 @@ func (d *Driver) isMuted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
 // performOutput carries out one output of the machine without blocking. A message that does not fit into its queue is
 // dropped; the machine recovers it later. Only run may call it.
 func (d *Driver) performOutput(output attest.Output) error {
-	// A region that has lost entries has also forgotten checkpoints and locks, so it could equivocate; see
-	// [LossDetector].
+	// The driver is muted if its region has lost entries. Such a region has also forgotten what it has signed, so it
+	// could equivocate; see [LossDetector].
 	switch output.(type) {
 	case attest.Publish, attest.Propose, attest.RequestExchange:
 		if d.isMuted() {
@@ -338,7 +345,7 @@ func (d *Driver) performOutput(output attest.Output) error {
 }
 
 // handleNewCertificate passes a certificate to Config.OnCertificate. For a certificate of this region, it first records
-// the latency of the seals that are now certified. Only run may call it.
+// the latency of each checkpoint that is now certified, from when the voters agreed on it. Only run may call it.
 func (d *Driver) handleNewCertificate(o attest.NewCertificate) {
 	if o.Origin == d.cfg.Attest.Region {
 		certified := d.machine.Status().Certified

@@ -24,7 +24,8 @@ const (
 	servedStreamsMax = perRegionMax * federation.RegionsMax
 )
 
-// serveExchanges serves [p2p.ProtocolAttest] for the voters of other regions.
+// serveExchanges serves [p2p.ProtocolAttest], on which the voters of other regions exchange the attestation messages
+// that gossip has lost.
 func (d *Driver) serveExchanges() *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  frameBytesMax,
@@ -39,8 +40,9 @@ func (d *Driver) serveExchanges() *p2p.Server {
 	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handleExchangeRequest)
 }
 
-// handleExchangeRequest checks an exchange request, and that its sender is a voter of the other region that it names.
-// It then passes the request to [Driver.run] and waits for the response.
+// handleExchangeRequest serves an exchange, in which two regions send each other the attestation messages that gossip
+// has lost. It checks the request, and that its sender is a voter of the other region that it names. It then passes the
+// request to [Driver.run] and waits for the response.
 func (d *Driver) handleExchangeRequest(
 	ctx context.Context, from peer.ID, request *attest.Exchange,
 ) (*attest.Exchange, error) {
@@ -53,7 +55,7 @@ func (d *Driver) handleExchangeRequest(
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
 
-	// The response would contain signatures of a region that has lost entries.
+	// This region has lost entries, so it must not send signatures, which could contradict ones that it has forgotten.
 	if d.isMuted() {
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: ErrEntriesLost.Error()}
 	}
@@ -62,8 +64,8 @@ func (d *Driver) handleExchangeRequest(
 	return d.inbox.awaitResponse(ctx, in)
 }
 
-// respondToExchange passes an exchange request to the machine, and sends the machine's response to the waiting handler.
-// Only run may call it.
+// respondToExchange passes another region's request to the machine, and gives the waiting handler the machine's
+// response: the attestation messages that this region has and the other lacks. Only run may call it.
 func (d *Driver) respondToExchange(in *incomingExchange) error {
 	d.metrics.exchanges.WithLabelValues("answered").Inc()
 	if err := d.stepMachine(attest.Exchanged{Region: in.region, Exchange: in.request}); err != nil {
@@ -77,8 +79,9 @@ func (d *Driver) respondToExchange(in *incomingExchange) error {
 	return nil
 }
 
-// startExchange starts an exchange with a voter of a region in the background; its response arrives through the inbox.
-// If one with that region is already running, it queues another instead. Only run may call it.
+// startExchange calls a voter of a region in the background, to exchange the attestation messages that gossip has lost.
+// The response arrives through the inbox. If an exchange with that region is already running, it queues another
+// instead. Only run may call it.
 func (d *Driver) startExchange(region string) error {
 	if d.activeExchanges[region] {
 		d.queuedExchanges[region] = true
@@ -122,8 +125,9 @@ func (d *Driver) startExchange(region string) error {
 	return nil
 }
 
-// finishExchanges records that the exchanges with these regions have ended. It starts those that were queued behind
-// them, if this node is still the leader. Only run may call it.
+// finishExchanges records that the exchanges with these regions, direct calls for lost messages, have ended. Only one
+// runs per region, so it starts those that were queued behind them, if this node is still the leader. Only run may call
+// it.
 func (d *Driver) finishExchanges(regions []string) error {
 	for _, region := range regions {
 		isQueued := d.queuedExchanges[region]

@@ -65,8 +65,9 @@ type ServeConfig struct {
 	Observe func(note []byte)
 }
 
-// Serve serves [p2p.ProtocolCertificates]. A node of this region can fetch newer certificates of all regions. A
-// [LossDetector] of any region can fetch those of its own region, and a voter of this region can also report a loss.
+// Serve serves [p2p.ProtocolCertificates]. A node of this region can fetch newer certificates of all regions. A voter
+// of any region can fetch those of its own region, to check whether that has lost entries ([LossDetector]). A voter of
+// this region can also report such a loss.
 func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
@@ -81,12 +82,15 @@ func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 
 		place := cfg.Access.Place(from)
 		switch {
+		// A node of this region polls for the certificates of all regions. Other requests name the caller's region in
+		// Of.
 		case req.Of == "" && place.Role != p2p.Foreign:
 			return c.respondWithNewer(req, cfg.Document())
 		case !place.IsInRegion(req.Of):
 			return nil, &p2p.RemoteError{Code: "region", Detail: "peers can only request " +
 				"certificates for their own region"}
 		case place.Role == p2p.Voter && req.Lost != nil:
+			// Another voter of this region has a certificate for entries that the region's ledger lacks.
 			cfg.Observe(req.Lost)
 		}
 		return c.respondToLossQuery(req.Of, cfg.Stored)
@@ -94,7 +98,8 @@ func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	return p2p.Serve(cfg.Host, cfg.Access, p2p.ProtocolCertificates, limits, handle)
 }
 
-// respondToLossQuery responds to a [LossDetector] with the stored and the cached latest certificates of its region.
+// respondToLossQuery responds with the latest certificates of the caller's region, from disk (stored) and from the
+// cache. The caller's [LossDetector] compares them with its ledger, to find out whether its region has lost entries.
 func (c *CertificateCache) respondToLossQuery(
 	region string, stored func(string) ([][]byte, error),
 ) (*certificatesResponse, error) {
@@ -109,8 +114,9 @@ func (c *CertificateCache) respondToLossQuery(
 	return &certificatesResponse{Certificates: slices.CompactFunc(notes, bytes.Equal)}, nil
 }
 
-// respondWithNewer responds with the cached certificates that are larger than those which the request lists, up to
-// [certificatesPerResponseMax]. It omits certificates that are not under doc.
+// respondWithNewer responds with the cached certificates that cover more entries than those which the request lists, up
+// to [certificatesPerResponseMax]. It omits those from another version of the federation document than doc, which the
+// caller would reject.
 func (c *CertificateCache) respondWithNewer(
 	req *certificatesRequest, doc *federation.Document,
 ) (*certificatesResponse, error) {
@@ -152,8 +158,8 @@ type CertificateFetcher struct {
 	lastPeer peer.ID
 }
 
-// Fetch requests newer certificates from one of the peers, and passes them to OnCertificate. It picks a different peer
-// each time, because one may have none. It sorts peers in place.
+// Fetch requests the certificates that gossip has not delivered from one of the peers, and passes them to
+// OnCertificate. It picks a different peer each time, because one may have none. It sorts peers in place.
 func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	if len(peers) == 0 {
 		return nil
@@ -198,8 +204,8 @@ func (f *CertificateFetcher) newRequest() *certificatesRequest {
 	req := &certificatesRequest{Version: certificatesVersion}
 	doc := f.Document()
 	for _, r := range doc.Regions {
-		// Omit a certificate under an earlier document, because any certificate under the active one replaces it, even
-		// a smaller one.
+		// Omit a certificate under an earlier federation document, because any certificate under the active one
+		// replaces it, even a smaller one.
 		if latest := f.Cache.Latest(r.Name); checkpoint.DocumentVersion(latest.Note) >= doc.Version {
 			req.Have = append(req.Have, regionSize{Region: r.Name, Size: latest.Size})
 		}

@@ -22,8 +22,8 @@ const (
 // Handle registers the attestation topics with a gossip router. It verifies each message with open, and passes the
 // valid ones to deliver.
 //
-// consume gets each valid statement first, during its validation, so it must not block. If it returns true, deliver is
-// not called, which saves a goroutine and a second verification.
+// consume gets each valid statement first, during its validation, so it must not block. It returns true if it has fully
+// processed the statement. deliver is then not called, which saves a goroutine and a second verification.
 func (c *CertificateCache) Handle(
 	r *gossip.Router, open func([]byte) (*attest.Statement, error),
 	consume func(*attest.Statement) bool, deliver func([]byte),
@@ -33,8 +33,8 @@ func (c *CertificateCache) Handle(
 			st, err := open(payload)
 			switch {
 			case errors.Is(err, attest.ErrOtherDocument):
-				// The message may be valid under another document or a newer version, so do not lower the sender's
-				// score.
+				// The message may be valid under another federation document or a newer message version, so do not
+				// lower the sender's score.
 				return gossip.Validation{Result: gossip.Ignore}
 			case err != nil:
 				return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
@@ -61,14 +61,15 @@ func (c *CertificateCache) Handle(
 // limit of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificatesLimit = "older certificates"
 
-// decideRelay tells gossip whether to accept a verified statement, and which relay limit it counts against. It ignores
-// a certificate for the latest known checkpoint if gossip has already brought one.
+// decideRelay tells gossip whether to accept a verified statement, and which rate limit on relaying it counts against:
+// by default, that of the region that signed it. It ignores a certificate for the latest known checkpoint if gossip has
+// already brought one.
 func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
 	case attest.KindEvidence:
-		// Evidence counts against the accused region's limit, so that a region cannot use up another's with evidence
-		// against itself.
+		// Evidence of equivocation counts against the accused region's limit, so that a region cannot use up another's
+		// with evidence against itself.
 		v.RelayLimit = st.Origin
 	case attest.KindCertificate:
 		switch known := c.Latest(st.Origin); {
@@ -82,6 +83,7 @@ func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 				v.Result = gossip.Ignore
 			}
 		default:
+			// Any cosigner can create variants of an old certificate, which must not use up the region's limit.
 			v.RelayLimit = olderCertificatesLimit
 		}
 	}
@@ -90,7 +92,7 @@ func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 }
 
 // markGossiped records that gossip has brought a region's latest certificate, and reports whether it had already done
-// so.
+// so. That lets a node relay each certified checkpoint only once.
 func (c *CertificateCache) markGossiped(st *attest.Statement) (repeated bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

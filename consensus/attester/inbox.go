@@ -59,7 +59,8 @@ func (in *inbox) update(change func(w *pendingEvents)) {
 	periodic.Wake(in.wake)
 }
 
-// awaitResponse passes an exchange request to [Driver.run], and waits for the response or until ctx ends.
+// awaitResponse passes another region's request to [Driver.run], which owns the machine, and waits for the response or
+// until ctx ends.
 func (in *inbox) awaitResponse(ctx context.Context, exchange *incomingExchange) (*attest.Exchange, error) {
 	select {
 	case in.incoming <- exchange:
@@ -93,10 +94,12 @@ func (d *Driver) Applied(res *fsm.Result) {
 	})
 }
 
-// LeaderChanged must be called when this node gains or loses leadership.
+// LeaderChanged must be called when this node gains or loses leadership. It only wakes [Driver.run], which then checks
+// the leadership.
 func (d *Driver) LeaderChanged() { d.inbox.update(func(*pendingEvents) {}) }
 
-// Restored must be called when a Raft snapshot has replaced this region's state. It restarts the machine.
+// Restored must be called when a Raft snapshot has replaced this region's state. The machine has then missed the
+// results of some commands, so it is restarted and reads the new state.
 func (d *Driver) Restored() {
 	d.inbox.update(func(w *pendingEvents) {
 		w.raftResults = nil
@@ -104,13 +107,14 @@ func (d *Driver) Restored() {
 	})
 }
 
-// Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see
-// voters.SealsConfig.OnAgreed.
+// Agreed must be called with each newer seal, or unsigned checkpoint, that a majority of this region's voters has
+// computed identically, so that it may be signed. See voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
 	d.inbox.update(func(w *pendingEvents) { w.agreedSeal = max(w.agreedSeal, number) })
 }
 
-// Executed must be called when the mirror of a region's ledger has a new seal. It supersedes a pending
+// Executed must be called when the mirror, this node's replay of another region's ledger, has computed a new
+// checkpoint, which this region may then cosign. The mirror is no longer stuck, so this supersedes a pending
 // [Driver.Diverged] for that region.
 func (d *Driver) Executed(origin string) {
 	d.inbox.update(func(w *pendingEvents) {
@@ -121,8 +125,9 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the mirror of a region's ledger rejects what the region serves. It ignores what only a
-// minority of that region's nodes serves.
+// Diverged must be called when the mirror, this node's replay of another region's ledger, rejects what that region
+// serves. This region then refuses to cosign its checkpoints. It ignores what only a minority of that region's nodes
+// serves, because the others may be correct.
 func (d *Driver) Diverged(r *follow.Refusal) {
 	if !r.HasMajority() {
 		return
@@ -134,7 +139,8 @@ func (d *Driver) Diverged(r *follow.Refusal) {
 	})
 }
 
-// toRefusalCode maps a mirror's reason for rejecting a ledger, from package follow, to the code for a signed refusal.
+// toRefusalCode maps the reason why this node rejected another region's ledger, from package follow, to the code in the
+// signed refusal to cosign that region's checkpoint.
 func toRefusalCode(code string) string {
 	switch code {
 	case follow.RefusedTime:
@@ -156,8 +162,8 @@ func (w *pendingEvents) removeDiverged(origin string) {
 	})
 }
 
-// Received must be called with every attestation message from gossip or from the direct path. It drops the message if
-// [receivedMax] are already waiting.
+// Received must be called with every attestation message from gossip, or directly from another region's leader. It
+// drops the message if [receivedMax] are already waiting.
 func (d *Driver) Received(data []byte) {
 	d.inbox.update(func(w *pendingEvents) {
 		if len(w.received) >= receivedMax {

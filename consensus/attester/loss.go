@@ -100,8 +100,8 @@ type missingCertificate struct {
 	lost       bool // the committed ledger does not contain it either
 }
 
-// NewLossDetector loads any certificate of lost entries that an earlier run has saved, and starts querying peers. Close
-// stops it.
+// NewLossDetector starts a detector, which blocks this voter if its ledger lacks entries that a quorum has certified.
+// It loads any such certificate that an earlier run has saved, and starts querying peers for others. Close stops it.
 func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 	d := &LossDetector{cfg: cfg, startupDone: make(chan struct{}), peers: map[peer.ID]*peerQueryState{}}
 
@@ -111,7 +111,8 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 	}
 	if err == nil {
 		d.savedLoss = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
-		// The certificate no longer verifies if the region has been recovered. confirmLoss then removes the file.
+		// The certificate no longer verifies if the region has since been recovered, with new keys. confirmLoss then
+		// removes the file.
 		if cp, err := certificate.VerifyKeys(note, d.savedLoss.verifiedBy, cfg.Region); err == nil {
 			d.savedLoss.head = checkpoint.HeadOf(cp)
 			d.missing.Store(d.savedLoss)
@@ -134,7 +135,8 @@ func (d *LossDetector) Close() error {
 	return nil
 }
 
-// Check returns an error if the voter must not accept proofs or sign now. All errors except [ErrEntriesLost] are
+// Check returns an error if the voter must not accept proofs or sign now: it has a certificate for entries that its
+// ledger lacks, or has just started and is still querying its peers for one. All errors except [ErrEntriesLost] are
 // temporary.
 func (d *LossDetector) Check() error {
 	if missing := d.currentMissingCertificate(); missing != nil {
@@ -149,7 +151,8 @@ func (d *LossDetector) Check() error {
 	}
 }
 
-// Await is like Check, but first waits a few seconds at most for the queries to the peers after the start.
+// Await is like [LossDetector.Check], but first waits a few seconds at most for the queries by which a starting voter
+// learns whether its region has lost entries.
 func (d *LossDetector) Await(ctx context.Context) error {
 	select {
 	case <-d.startupDone:
@@ -157,8 +160,8 @@ func (d *LossDetector) Await(ctx context.Context) error {
 	default:
 	}
 
-	// startupDone is closed only after this voter has caught up. A leader does so immediately, but one that has lost
-	// its leadership meanwhile may never do so.
+	// Limit the wait, because startupDone is closed only after this voter has caught up with its region. A leader does
+	// so immediately, but one that has lost its leadership meanwhile may never do so.
 	ctx, cancel := context.WithTimeout(ctx, 2*startupWaitMax)
 	defer cancel()
 
@@ -178,8 +181,8 @@ func (d *LossDetector) Lost() error {
 	return nil
 }
 
-// err returns the error that blocks the voter: [ErrEntriesLost] with instructions if the loss is confirmed, and
-// otherwise a temporary one.
+// err returns the error that blocks a voter whose ledger lacks this certificate's entries: [ErrEntriesLost] with
+// instructions if the loss is confirmed, and a temporary one while the voter may only be lagging.
 func (m *missingCertificate) err() error {
 	if !m.lost {
 		return errUnconfirmed
@@ -192,8 +195,8 @@ func (m *missingCertificate) err() error {
 }
 
 // Observe must be called with everything that may be a certificate of this region, whoever has sent it. If it is a
-// valid certificate that the ledger does not contain, Observe blocks the voter and schedules
-// [LossDetector.confirmLoss]. It ignores everything else.
+// valid certificate for entries that the ledger does not contain, the region may have lost them. Observe then keeps the
+// voter from accepting proofs or signing, and schedules [LossDetector.confirmLoss]. It ignores everything else.
 func (d *LossDetector) Observe(note []byte) {
 	// Check the ledger first. It contains nearly every certificate, and that is cheaper than verifying the signatures.
 	cp, err := checkpoint.ParseUnverified(note)
@@ -229,12 +232,12 @@ func (d *LossDetector) Missing() []byte {
 	return nil
 }
 
-// currentMissingCertificate returns the certificate that blocks this voter, or nil. It checks the stored one again, and
-// clears it if it is no longer missing.
+// currentMissingCertificate returns the certificate that blocks this voter, because it covers entries that the ledger
+// lacks, or nil. It checks the stored one again, and clears it if the ledger has caught up or the region was recovered.
 func (d *LossDetector) currentMissingCertificate() *missingCertificate {
 	for {
 		missing := d.missing.Load()
-		if missing == nil || d.cfg.Disabled() {
+		if missing == nil || d.cfg.Disabled() { // disabled only to simulate a Byzantine region
 			return nil
 		}
 
@@ -247,8 +250,9 @@ func (d *LossDetector) currentMissingCertificate() *missingCertificate {
 	}
 }
 
-// isStillMissing reports whether the ledger still lacks a certificate, and the certificate is still valid under the
-// keys of the node's latest federation document.
+// isStillMissing reports whether the ledger still lacks the entries that a certificate covers, and the certificate is
+// still valid under the keys of the node's latest federation document. It is not once the region has been recovered and
+// has new keys.
 func (d *LossDetector) isStillMissing(m *missingCertificate) (bool, error) {
 	lacks, err := d.ledgerLacks(m.head)
 	if err != nil || !lacks {
@@ -263,10 +267,10 @@ func (d *LossDetector) isStillMissing(m *missingCertificate) (bool, error) {
 }
 
 // ledgerLacks reports whether a tree head is beyond this voter's ledger, or contradicts it. It returns false for a head
-// whose hashes are pruned, and while the region awaits readmission.
+// whose hashes are pruned, and while the region, after a disaster recovery, waits for the others to readmit it.
 func (d *LossDetector) ledgerLacks(head checkpoint.TreeHead) (bool, error) {
 	return fsm.Query(d.cfg.State, func(v *fsm.View) (bool, error) {
-		// The operators of a recovered region have accepted its loss, and it signs nothing until it has new keys.
+		// By recovering the region, its operators have accepted the loss, and it signs nothing until it has new keys.
 		if recovered, err := d.awaitsReadmission(v); err != nil || recovered {
 			return false, err
 		}
@@ -282,19 +286,22 @@ func (d *LossDetector) ledgerLacks(head checkpoint.TreeHead) (bool, error) {
 	})
 }
 
-// awaitsReadmission reports whether the region is between its recovery and its next generation.
+// awaitsReadmission reports whether the region was recovered from one disk, and the other regions have not yet
+// readmitted it with a federation document that lists its new keys.
 func (d *LossDetector) awaitsReadmission(v *fsm.View) (bool, error) {
 	if recovered, err := v.Documents().AwaitsReadmission(); err != nil || !recovered {
 		return false, err
 	}
 
-	// After a restart, the state may be older than the node's document, which may already have the next generation.
+	// After a restart, the state may be older than the node's federation document. If that no longer has the same
+	// ledger for this region, the readmission has already happened.
 	applied, err := v.Document()
 	return err == nil && applied.SameLedger(d.cfg.Document(), d.cfg.Region), err
 }
 
-// confirmLoss distinguishes a lagging voter from lost entries: it catches up with the region, and declares a loss if
-// the certificate is still missing. It then updates the file, and returns the delay until the next call.
+// confirmLoss decides why the ledger lacks the entries of a certificate: this voter is lagging, or the region has lost
+// them. It catches up with the region, and declares a loss if they are still missing. It then updates the file that
+// remembers a loss across restarts, and returns the delay until the next call.
 func (d *LossDetector) confirmLoss() time.Duration {
 	if missing := d.currentMissingCertificate(); missing != nil && !missing.lost {
 		// A checkpoint is committed before it is signed. So after catching up, the ledger of a region that has lost
@@ -322,7 +329,8 @@ func (d *LossDetector) confirmLoss() time.Duration {
 	return confirmIdleInterval
 }
 
-// declareLost marks a missing certificate as a confirmed loss, logs it, and has it sent to the other voters.
+// declareLost records that the region has lost the entries that certificate m covers, logs that, and has m sent to the
+// other voters, so that they stop too.
 func (d *LossDetector) declareLost(m missingCertificate) {
 	m.lost = true
 	d.missingMu.Lock()
@@ -333,12 +341,12 @@ func (d *LossDetector) declareLost(m missingCertificate) {
 	d.queryTask.RunWithin(0) // the queries now carry the certificate
 }
 
-// persistLoss writes the certificate of a confirmed loss to the file, or removes the file if there is none. It does
-// nothing if the file is up to date.
+// persistLoss writes the certificate that proves a confirmed loss of entries to a file, so that the voter stays blocked
+// after a restart. It removes the file if there is no such loss, and does nothing if the file is up to date.
 func (d *LossDetector) persistLoss() (err error) {
 	lost := d.currentMissingCertificate()
 	if lost != nil && !lost.lost {
-		lost = nil
+		lost = nil // not confirmed: this voter may only be lagging
 	}
 
 	switch lost {

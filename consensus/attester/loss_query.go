@@ -46,7 +46,8 @@ type peerQuery struct {
 	reportsLoss bool   // the request carries the certificate of lost entries
 }
 
-// startQuerying runs [LossDetector.queryPeers] now, periodically, and after each new connection.
+// startQuerying starts to ask peers for this region's latest certificate, which shows whether the region has lost
+// entries. It runs [LossDetector.queryPeers] now, periodically, and after each new connection.
 func (d *LossDetector) startQuerying() {
 	d.notify = &network.NotifyBundle{
 		ConnectedF: func(network.Network, network.Conn) { d.queryTask.RunWithin(queryDelay) },
@@ -55,8 +56,9 @@ func (d *LossDetector) startQuerying() {
 	d.queryTask.Start(0, d.queryPeers)
 }
 
-// CaughtUp must be called when the voter has caught up for the first time. [startupWaitMax] counts from then, because
-// only then is a majority of the voters running, and one of them may know of a loss.
+// CaughtUp must be called when the voter has caught up with its region for the first time. [startupWaitMax], the time
+// that it waits for its peers' certificates, counts from then: only then is a majority of the voters running, and one
+// of them may know that the region has lost entries.
 func (d *LossDetector) CaughtUp() {
 	d.caughtUpAt.Store(new(time.Now()))
 	d.queryTask.RunWithin(0)
@@ -65,10 +67,13 @@ func (d *LossDetector) CaughtUp() {
 // DocumentChanged must be called when the node has a new federation document.
 func (d *LossDetector) DocumentChanged() { d.queryTask.RunWithin(0) }
 
-// queryPeers starts the queries that are due, and returns the delay until the next call. After the start, it also
-// closes startupDone once the voter has caught up, and its peers have responded or [startupWaitMax] has passed.
+// queryPeers starts the due queries for this region's latest certificate, and returns the delay until the next call. A
+// starting voter accepts and signs nothing until it knows whether its region has lost entries. queryPeers ends that
+// wait, by closing startupDone, once the voter has caught up, and its peers have responded or [startupWaitMax] has
+// passed.
 func (d *LossDetector) queryPeers() time.Duration {
-	// Read this before listing the peers, so that a peer that connects meanwhile is either queried or waited for.
+	// Check for pending dials before listing the peers, so that one that connects meanwhile is either queried or waited
+	// for.
 	connecting := d.cfg.Connecting()
 	next, awaitingResponse := d.startRequests(d.peersToQuery())
 
@@ -90,7 +95,9 @@ func (d *LossDetector) queryPeers() time.Duration {
 	return next
 }
 
-// peersToQuery returns the current query for each connected voter of any region, and for a few read replicas.
+// peersToQuery returns the peers to ask for this region's latest certificate: each connected voter of any region, and a
+// few read replicas. A peer is asked again when its [peerQuery] changes: on a new connection, under a new federation
+// document, or to tell a voter of this region that entries are lost.
 func (d *LossDetector) peersToQuery() map[peer.ID]peerQuery {
 	document := d.cfg.Document().Version
 	lost := d.Lost() != nil
@@ -105,20 +112,24 @@ func (d *LossDetector) peersToQuery() map[peer.ID]peerQuery {
 			readReplicas++
 		}
 
+		// Foreign peers are the voters of other regions. In a federation of one region, only a read replica may
+		// remember a certificate.
 		shouldQuery := role == p2p.Voter || role == p2p.Foreign ||
 			(role == p2p.ReadReplica && readReplicas <= queriedReadReplicasMax)
 		if !shouldQuery {
 			continue
 		}
 		if conns := d.cfg.Host.Network().ConnsToPeer(id); len(conns) > 0 {
-			queries[id] = peerQuery{conns[len(conns)-1].ID(), document, lost && role == p2p.Voter}
+			reportsLoss := lost && role == p2p.Voter
+			queries[id] = peerQuery{conns[len(conns)-1].ID(), document, reportsLoss}
 		}
 	}
 	return queries
 }
 
-// startRequests sends each query that has no response yet, unless it is in flight or backing off. It returns the delay
-// until the next retry, and whether any peer's response is still worth waiting for.
+// startRequests asks each of these peers for this region's latest certificate, unless it has responded, or its request
+// is in flight or backing off. It returns the delay until the next retry, and whether a starting voter should still
+// wait for any response.
 func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.Duration, awaitingResponse bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -150,15 +161,15 @@ func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.D
 	return next, awaitingResponse
 }
 
-// queryPeer requests this region's latest certificates from a connected peer, and passes them to
-// [LossDetector.Observe], which verifies them.
+// queryPeer requests this region's latest certificates from a connected peer. It passes them to [LossDetector.Observe],
+// which verifies them and checks whether the ledger has lost their entries.
 func (d *LossDetector) queryPeer(to peer.ID, query peerQuery) error {
 	ctx, cancel := progress.WithTimeout(network.WithNoDial(d.ctx, "only connected peers"), fetchTimeout)
 	defer cancel()
 
 	req := &certificatesRequest{Version: certificatesVersion, Of: d.cfg.Region}
 	if query.reportsLoss {
-		req.Lost = d.Missing()
+		req.Lost = d.Missing() // the certificate that proves the loss, so that the other voter stops too
 	}
 
 	var res certificatesResponse

@@ -59,6 +59,8 @@ type gauge[S any] struct {
 	value func(*S) int64
 }
 
+// newStatusMetrics defines the metrics for this region, and those for each other region, whose name is in the label
+// "of".
 func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)

@@ -17,20 +17,23 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// NewSigner returns the signer of a region. It uses the keys of the node's latest federation document, and returns
-// [attest.ErrUnsigned] while the region must not sign.
+// NewSigner returns the signer of a region's checkpoints and cosignatures. It uses the keys of the node's latest
+// federation document, and returns [attest.ErrUnsigned] while the region must not sign.
 func NewSigner(
 	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),
 ) *attest.Keys {
+	// The signer's name is the first line of the region's checkpoints without the federation: "eu" for "acme/eu".
 	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
 	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
-		// After a restart, the state may be older than the node's document for a while.
+		// Only the keys of the latest version are available. After a restart, the state may name an older one for a
+		// while.
 		if version != document().Version {
 			return nil, nil, attest.ErrUnsigned
 		}
 
-		// A recovered region must not sign with its old keys. The surviving voter's Raft log can have seals and votes
-		// that the lost voters never committed, and they may have signed different ones.
+		// A region that was recovered from one voter's disk must not sign with its old keys. That voter's Raft log can
+		// have checkpoints and votes to cosign that the lost voters never committed, and they may have signed different
+		// ones.
 		needsKeys, err := fsm.Query(state, func(v *fsm.View) (bool, error) { return v.Documents().NeedsKeys() })
 		if err != nil || needsKeys {
 			return nil, nil, errors.Join(attest.ErrUnsigned, err)
@@ -75,8 +78,8 @@ func (s *asyncSigner) Refuse(r attest.Refusal) ([]byte, error) {
 }
 
 // sign returns the signature that the function sign makes, or [attest.ErrUnsigned] if that fails or is not done yet.
-// With slow keys, the first call starts it in the background, and a later call with the same key collects the
-// signature.
+// key identifies what is signed. If the private keys are outside this process, such as in an SSH agent, signing can be
+// slow. The first call then starts it in the background, and a later call with the same key collects the signature.
 func (s *asyncSigner) sign(key string, sign func() ([]byte, error)) ([]byte, error) {
 	if !s.driver.cfg.SlowKeys() {
 		signature, err := sign()
@@ -106,9 +109,9 @@ func (s *asyncSigner) sign(key string, sign func() ([]byte, error)) ([]byte, err
 		return nil, attest.ErrUnsigned
 	}
 
-	s.signatures[key] = nil
+	s.signatures[key] = nil // marks it as in progress
 	s.driver.tasks.Go(func() {
-		s.signMu.Lock()
+		s.signMu.Lock() // a hardware token makes one signature at a time
 		defer s.signMu.Unlock()
 		if s.driver.ctx.Err() == nil {
 			signature, err := sign()
@@ -145,7 +148,8 @@ func (s *asyncSigner) recordHealth(err error) {
 		return
 	}
 
-	// The region must not sign at the moment, which is no failure of the keys; see [NewSigner].
+	// The region must not sign at the moment, for example after a recovery. That is no failure of the keys; see
+	// [NewSigner].
 	if errors.Is(err, attest.ErrUnsigned) {
 		return
 	}
