@@ -56,9 +56,10 @@ type analysisTask struct {
 	bytes  int // of result
 }
 
-// screenBatch creates an analysis task for each verified tool call in batch. It assigns a policy and a payer to the
-// tasks that must run. The others keep an empty analysis, which saves the work for calls that the state machine will
-// not evaluate.
+// screenBatch decides which verified tool calls in batch the leader must analyze, to derive their effects from their
+// input. Each call gets a task with an empty analysis. If the state machine will evaluate the call, its task also gets
+// the policy, which makes it run, and a payer, whose CPU share it uses. That saves the work for the other calls, such
+// as those of unknown senders.
 func (q *Queue) screenBatch(batch []proofRef) {
 	var calls []proofRef
 	var envelopes []*pci.Envelope
@@ -77,14 +78,15 @@ func (q *Queue) screenBatch(batch []proofRef) {
 
 	screening, err := q.cfg.Screen(envelopes)
 	if err != nil {
-		return // the state machine denies the calls as stale, and reanalyzeStale screens them again
+		return // the state machine denies an empty analysis as stale, and reanalyzeStale tries again
 	}
 
 	for i, p := range calls {
 		account := screening.Accounts[i]
 
-		// Screening expects the call not to be evaluated, but an earlier attempt got as far as the analysis gate. The
-		// state machine knows this sender, such as an operator, or disagrees about the time, so analyze it anyway.
+		// Without an account, the call is not expected to be evaluated. But if an earlier attempt was denied only for
+		// its analysis, the state machine knows this sender, such as an operator, or disagrees about the time. Analyze
+		// it anyway, at the cost of the account that all repeated proofs share.
 		if account == "" && hasStaleAnalysis(&p.sub.outcomes[p.index]) {
 			account = replaysAccount
 		}
@@ -95,8 +97,8 @@ func (q *Queue) screenBatch(batch []proofRef) {
 	}
 }
 
-// rescreenAndQueue screens a submission that was verified in an earlier attempt against the current state, and queues
-// it for analysis.
+// rescreenAndQueue retries a submission whose signatures an earlier attempt has verified. It decides again, from the
+// current state, which of its tool calls need analysis, and queues it for that.
 func (q *Queue) rescreenAndQueue(sub *submission) {
 	sub.tasks = make([]analysisTask, len(sub.raw))
 	batch := make([]proofRef, len(sub.raw))
@@ -110,9 +112,10 @@ func (q *Queue) rescreenAndQueue(sub *submission) {
 	q.queueForAnalysis(sub)
 }
 
-// queueForAnalysis analyzes a screened submission in the background, and then queues it for a Raft entry. A submission
-// that needs no analysis, and builds on no proof that is waiting for one, is queued immediately. It fails as overloaded
-// if the backlog is full or the analysis takes too long. The caller must hold mu.
+// queueForAnalysis analyzes the tool calls of a verified submission in the background, and then queues it for a Raft
+// entry. A submission that needs no analysis, and builds on no proof that is waiting for one, is queued immediately. It
+// fails as overloaded if its senders have too much in the backlog of waiting analyses, or the analysis takes too long.
+// The caller must hold mu.
 func (q *Queue) queueForAnalysis(sub *submission) {
 	item := q.backlog.planItem(sub)
 	if item == nil {
@@ -125,7 +128,8 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 	}
 
 	q.wg.Go(func() {
-		// A forwarded submission must not hold up the other clients in its request; see parts.go.
+		// Another node may have forwarded this submission together with those of other clients. If it is slow, their
+		// response is sent without it; see parts.go.
 		slowTimer := time.AfterFunc(partWaitMax, sub.forwardedPart.markSlow)
 
 		// Run analyze on a goroutine of its own, because it may call runtime.Goexit.
@@ -150,8 +154,8 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 	})
 }
 
-// rejectAsOverloaded finishes a verified submission with an overload error, and charges its client for the wasted work.
-// The caller must hold mu.
+// rejectAsOverloaded finishes a verified submission with an overload error, and counts the wasted work against its
+// client's rate limit. The caller must hold mu.
 func (q *Queue) rejectAsOverloaded(sub *submission, cause error) {
 	q.cfg.Overloaded(len(sub.raw))
 	q.chargeAbandoned(sub)
@@ -159,17 +163,18 @@ func (q *Queue) rejectAsOverloaded(sub *submission, cause error) {
 	close(sub.done)
 }
 
-// analyze waits for dependencies to leave the backlog, and then runs the submission's analysis tasks on a core from the
-// scheduler. It returns false if the deadline passes or the submission is abandoned first. If that happens in the
-// middle of a task, it ends the goroutine with [runtime.Goexit] instead.
+// analyze derives the effects of the submission's tool calls, on a CPU core from the scheduler. It first waits for
+// dependencies, the submissions with earlier steps of the same sessions, so that it does not overtake them. It returns
+// false if the deadline passes or the caller stops waiting first. If that happens in the middle of a task, it ends the
+// goroutine with [runtime.Goexit] instead.
 func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished bool) {
 	deadline := time.Now().Add(analysisTimeMax)
 	for _, earlier := range dependencies {
 		<-earlier.done
 	}
 
-	// Consecutive tasks of one payer share a turn. Otherwise, a chain of cheap calls would wait for a whole time slice
-	// of others after each call.
+	// A turn is the right to use a core. Consecutive tasks of one payer, the account that is charged for the time,
+	// share one. Otherwise, a chain of cheap calls would wait for a whole time slice of others after each call.
 	var current *turn
 	defer func() {
 		if current != nil {
@@ -191,7 +196,7 @@ func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished 
 		task := &sub.tasks[i]
 		switch {
 		case task.policy == nil:
-			continue
+			continue // this proof needs no analysis
 		case current == nil:
 			current = q.scheduler.beginTurn(task.payer)
 		case current.payer != task.payer:
@@ -220,8 +225,8 @@ func (q *Queue) isAbandoned(sub *submission) bool {
 	return sub.abandoned || q.closed
 }
 
-// setResult stores the analyzer's result and its size. It keeps the empty analysis if result is nil or malformed,
-// because a Raft command that does not decode would stop every replica.
+// setResult stores the analysis of a tool call and its encoded size. If result is nil or malformed, it keeps the task's
+// empty analysis, which the state machine denies, because a Raft command that does not decode would stop every replica.
 func (t *analysisTask) setResult(result *outcome.Analysis) {
 	if result == nil {
 		return
@@ -234,12 +239,13 @@ func (t *analysisTask) setResult(result *outcome.Analysis) {
 	}
 }
 
-// hasStaleAnalysis reports whether the state machine denied a proof because its analysis was empty or made under
-// another policy.
+// hasStaleAnalysis reports whether the state machine denied a tool call because the leader's analysis of its effects
+// was empty or made under another policy.
 func hasStaleAnalysis(result *Result) bool { return result.Receipt.Reason == fsm.ReasonAnalysisStale }
 
-// reanalyzeStale analyzes and commits again the calls of a committed submission that were denied for a stale analysis,
-// for example because the same submission registered their sender. It includes the later proofs without an entry, which
+// reanalyzeStale analyzes and commits again the tool calls of a committed submission that were denied as stale: the
+// leader had not analyzed their effects under the policy that was active when they were applied. That happens, for
+// example, if the same submission registered their sender. It includes the later proofs that got no ledger entry, which
 // may build on them. It updates sub.outcomes, and tries at most [reanalysesMax] times.
 func (q *Queue) reanalyzeStale(ctx context.Context, sub *submission) error {
 	for range reanalysesMax {
@@ -252,7 +258,7 @@ func (q *Queue) reanalyzeStale(ctx context.Context, sub *submission) error {
 		retry.envelopes = slices.Clone(sub.envelopes)
 		for i := range retry.envelopes {
 			if i < first || sub.outcomes[i].Receipt.HasEntry {
-				retry.envelopes[i] = nil
+				retry.envelopes[i] = nil // not proposed again; it keeps its result
 			}
 		}
 

@@ -40,8 +40,10 @@ func newBacklog() backlog {
 	return backlog{byAccount: map[string]int{}, byPayer: map[payer]int{}, proofs: map[[32]byte]waitingProof{}}
 }
 
-// planItem returns the backlog item for a submission, with its payers and the items that it must not overtake. It also
-// updates the payer of each task. It returns nil if no proof needs analysis or builds on a waiting one.
+// planItem returns the item with which a submission waits for the analysis of its tool calls. The item has its payers,
+// the accounts whose CPU share and backlog capacity it uses, and the waiting items that it must not overtake, because
+// they have the parent steps of its proofs. planItem also updates the payer of each task. It returns nil if no proof
+// needs analysis or builds on a waiting one.
 func (b *backlog) planItem(sub *submission) *backlogItem {
 	var item *backlogItem
 	for i, env := range sub.envelopes {
@@ -71,7 +73,7 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 		}
 
 		// Anybody can replay a proof. A replay must neither use its signer's CPU share, nor delay the signer's next
-		// step.
+		// step, so a shared account pays for it, and no later step waits for it.
 		if b.recentlyQueued.add(env.Digest()) {
 			item.proofs[env.Digest()] = waitingProof{item: item, signer: env.Sender.PublicKey, payer: task.payer}
 		} else {
@@ -82,13 +84,16 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 
 	// All proofs of the submission use capacity while it waits, even those that need no analysis.
 	if item != nil {
+		// All proofs of the submission use capacity while it waits, even those that need no analysis. The payers share
+		// that load equally.
 		item.load = (len(sub.raw) + sub.bytes/bytesPerCostUnit) / len(item.payers)
 	}
 	return item
 }
 
-// parentOf returns the waiting proof that env names as its session tip, if it has the same signer, and otherwise the
-// zero value. It also searches current, the item being planned, which may be nil.
+// parentOf returns the previous step of env's session, if that proof is still waiting for analysis and has the same
+// signer. Otherwise it returns the zero value. A step names its parent, the session's tip, by digest in StateHash.
+// parentOf also searches current, the submission that is being added, which may be nil.
 func (b *backlog) parentOf(env *pci.Envelope, current *backlogItem) waitingProof {
 	var tip [32]byte
 	if !pci.DecodeHex(tip[:], env.Payload.StateHash) {
@@ -105,9 +110,9 @@ func (b *backlog) parentOf(env *pci.Envelope, current *backlogItem) waitingProof
 	return parent
 }
 
-// tryAdd adds an item and returns true, unless one of its payers already has too much waiting. An account may use as
-// much capacity as is still free, and one of its subaccounts half of that. So busy accounts always leave some for the
-// next one.
+// tryAdd adds a submission to the backlog of waiting analyses and returns true, unless one of its payers, the senders'
+// accounts and subaccounts, already has too much waiting. An account may use as much capacity as is still free, and one
+// of its subaccounts half of that. So busy accounts always leave some for the next one.
 func (b *backlog) tryAdd(item *backlogItem) bool {
 	free := max(backlogMax-b.total, 0)
 	for p := range item.payers {
@@ -121,7 +126,8 @@ func (b *backlog) tryAdd(item *backlogItem) bool {
 	return true
 }
 
-// remove frees an item's capacity, and wakes the items that depend on it.
+// remove takes a submission out of the backlog of waiting analyses. It frees its capacity, and wakes the submissions
+// with later steps that had to stay behind it.
 func (b *backlog) remove(item *backlogItem) {
 	b.addLoad(item, -item.load)
 	for digest := range item.proofs {
@@ -130,7 +136,8 @@ func (b *backlog) remove(item *backlogItem) {
 	close(item.done)
 }
 
-// addLoad adds load, which may be negative, to each payer of an item, to its account and to the total.
+// addLoad adds load, the backlog capacity that a waiting submission uses, to each subaccount (payer) that shares it, to
+// that payer's account and to the total. A negative load frees it.
 func (b *backlog) addLoad(item *backlogItem, load int) {
 	for p := range item.payers {
 		b.total += load

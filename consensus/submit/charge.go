@@ -21,32 +21,38 @@ const (
 	invalidAdoptionCost = 64       // each replica checks a signature, and may parse two documents
 )
 
-// minCharge returns the debt for a resubmitted proof of this size, which is the lowest nonzero charge. It grows with
-// the size, because the bytes are decoded and replicated again.
+// minCharge returns the debt for a resubmitted proof of this size, which is the lowest nonzero charge. Debt counts a
+// sender's wasted work, in units of one bad signature. It grows with the size, because the bytes are decoded and
+// replicated again.
 func minCharge(bytes int) float64 {
 	return resubmittedCost * max(1, float64(bytes)/bytesPerCostUnit)
 }
 
-// receiptCost returns the debt for a proof of this size that got receipt r. A new ledger entry costs nothing, because
-// it counts against the agent's quota instead.
+// receiptCost returns how much a proof of this size that got receipt r adds to its sender's debt, which counts wasted
+// work in units of one bad signature. A client with too much debt is rejected. A new ledger entry costs nothing,
+// because it counts against the agent's quota instead.
 func receiptCost(r *fsm.Receipt, bytes int) float64 {
 	switch {
 	case r.Repeated, r.MissedTip():
-		// One denied or lost step makes the rest of its chain miss the tip, which must not lock the client out.
+		// A step misses the tip if its session cannot continue from the step that it names as its parent. One denied or
+		// lost step does that to all that were signed in advance after it, which must not lock the client out.
 		return minCharge(bytes)
 	case r.HasEntry:
 		return 0
 	case r.Reason == children.ReasonAdoption:
-		return invalidAdoptionCost
-	case r.Reason == documents.ReasonRecovered: // its sender may be unknown, and no throttle limits it
+		return invalidAdoptionCost // each replica had to check a child federation's invalid document
+	case r.Reason == documents.ReasonRecovered:
+		// After a disaster recovery, the region serves only operators until they reopen it. The sender may be
+		// unknown, and no limit on agents applies.
 		return max(rejectedCost, minCharge(bytes))
 	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
-		return 0 // the throttle limits that agent by its key, and others may share its address
+		return 0 // an agent over its own quota is throttled by its key, and others may share its address
 	}
 	return max(rejectedCost, minCharge(bytes))
 }
 
-// chargeOutcome adds the debt for a proof's result to its source. A forwarding node is charged only for bad signatures.
+// chargeOutcome adds the work that a proof has wasted, judging by its result, to the debt of its source, or sender. A
+// client with too much debt is rejected. A node that forwards its clients' proofs is charged only for bad signatures.
 // The caller must hold mu.
 func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	from := p.sub.source.name
@@ -56,7 +62,7 @@ func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	case outcome.Reject != nil && outcome.Reject.Code == pci.RejectSignature:
 		q.chargeSource(from, rejectedCost)
 	case !from.isClient:
-		// Such a source is never rejected. Its debt only keeps its bad signatures out of the batches of others.
+		// A forwarding node is never rejected. Its debt only keeps its bad signatures out of the batches of others.
 	case outcome.Reject != nil:
 		q.chargeSource(from, minCharge(bytes))
 	default:
@@ -64,10 +70,12 @@ func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	}
 }
 
-// chargeAbandoned charges a client for the proofs of a submission that the leader drops without proposing them. They
-// may have been verified, but will never have a result to be charged by. The caller must hold mu.
+// chargeAbandoned counts the proofs of a submission that the leader drops without proposing them against its client's
+// limit on wasted work. They may have been verified, but will never have a result to be charged by. The caller must
+// hold mu.
 func (q *Queue) chargeAbandoned(s *submission) {
-	// A submission that this node has forwarded is charged when its response arrives.
+	// envelopes is set only on the leader. A submission that this node has forwarded is charged when its response
+	// arrives. A node that forwards proofs here is not responsible for them.
 	forwarded := s.envelopes == nil
 	if forwarded || !s.source.name.isClient {
 		return
@@ -78,8 +86,8 @@ func (q *Queue) chargeAbandoned(s *submission) {
 	}
 }
 
-// chargeSource adds to the debt of a source. It takes a name, because the source is removed from the table when its
-// last caller leaves, which can be before the result arrives. The caller must hold mu.
+// chargeSource adds to a sender's debt, the leaky bucket of its wasted work. It takes a name, because the source is
+// removed from the table when its last caller leaves, which can be before the result arrives. The caller must hold mu.
 func (q *Queue) chargeSource(name sourceName, cost float64) {
 	if cost > 0 {
 		now := time.Now()

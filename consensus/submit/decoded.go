@@ -24,6 +24,8 @@ type decodedProof struct {
 	attachments []attachment.Attachment
 }
 
+// sliceIDOf identifies an encoded proof by the address and length of its bytes, as a cache key that needs no hashing of
+// the content.
 func sliceIDOf(submission []byte) sliceID {
 	if len(submission) == 0 {
 		return sliceID{}
@@ -44,12 +46,14 @@ func DecodedFrom(ctx context.Context) DecodedProofs {
 	return proofs
 }
 
-// Add decodes a proof with its attachments, and caches it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if
-// the envelope is malformed.
+// Add decodes a proof with its attachments, the texts that are stored outside the ledger, and caches it for
+// [DecodedProofs.Open]. The role check calls it, so that the queue need not decode the proof again. It fails with a
+// [*pci.Reject] if the envelope is malformed.
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	envelope, attachments, err := attachment.Open(submission)
 	if err != nil {
-		// If only the attachments are invalid, leave the rejection to the queue, which charges the sender for it.
+		// If only the attachments are invalid, leave the rejection to the queue, which counts it against the sender's
+		// rate limit.
 		return attachment.Envelope(submission, pci.Decode)
 	}
 

@@ -50,7 +50,8 @@ func (q *Queue) queueForCall(s *submission, to peer.ID) {
 
 	fq.waiting = append(fq.waiting, s)
 
-	// A submission with a ticket stays queued even if its caller leaves, because its source is charged by its results.
+	// waitQueue lets a caller that stops waiting remove the submission. One with a ticket was already delivered, and
+	// only polls for its results. It stays queued, because those results count against its sender's rate limit.
 	if s.ticket == "" {
 		s.waitQueue = &fq.waiting
 	}
@@ -90,14 +91,16 @@ func (q *Queue) drainForwardQueue(to peer.ID, fq *forwardQueue) {
 	}
 }
 
-// newForwardRequest returns a request with one part for each submission in batch. A part has the submission's ticket if
-// it has one, and otherwise its proofs.
+// newForwardRequest returns a request with one part for each submission in batch. A part has the submission's proofs
+// or, if an earlier request has delivered them, the ticket with which to poll for their results.
 func newForwardRequest(batch []*submission, traces []tracedProofs) *submitRequest {
 	request := &submitRequest{Traces: traces}
 	for _, s := range batch {
 		listed := requestPart{Ticket: s.ticket}
 		if s.ticket == "" {
 			listed.Proofs = uint16(len(s.raw)) //nolint:gosec // at most ProofsMax
+
+			// These apply to the whole request, so a submission that has either is alone in its batch.
 			request.Document = s.document
 			request.Token = s.token
 			request.Proofs = append(request.Proofs, s.raw...)
@@ -107,8 +110,9 @@ func newForwardRequest(batch []*submission, traces []tracedProofs) *submitReques
 	return request
 }
 
-// takeBatch removes the submissions for the next call from the queue: all that fit, in order. One with a document or a
-// token gets a call of its own. The caller must hold Queue.mu.
+// takeBatch removes the submissions for the next call from the queue: all that fit, in order. One with a federation
+// document or an access token gets a call of its own, because those apply to a whole request. The caller must hold
+// Queue.mu.
 func (fq *forwardQueue) takeBatch() (batch []*submission) {
 	proofs := 0
 	size := 0
@@ -140,14 +144,15 @@ func (fq *forwardQueue) takeBatch() (batch []*submission) {
 	return batch
 }
 
-// needsOwnCall reports whether the submission cannot share a request. A request's document and token apply to all its
-// proofs.
+// needsOwnCall reports whether the submission cannot share a request, because a request's federation document and
+// access token apply to all its proofs. One with a ticket only polls for its results, and sends neither.
 func (s *submission) needsOwnCall() bool {
 	return s.ticket == "" && (s.document != nil || s.token != "")
 }
 
-// handleForwardResponse finishes the submissions of a call with their results, or with the call's error. outcomes has
-// the results of the completed parts, in order. A submission that got a ticket stays open, and is polled later.
+// handleForwardResponse finishes the submissions of a call with their results, or with the call's error. The response
+// has one part for each submission, and outcomes has the results of the completed ones, in order. A submission that is
+// not finished yet gets a ticket instead, stays open, and polls with that ticket later.
 func (q *Queue) handleForwardResponse(
 	to peer.ID, batch []*submission, response *submitResponse, outcomes []Result, err error,
 ) {
@@ -171,7 +176,7 @@ func (q *Queue) handleForwardResponse(
 			sub.outcomes = outcomes[:n:n]
 			outcomes = outcomes[n:]
 			for index := range sub.outcomes {
-				q.chargeOutcome(proofRef{sub, index}, &sub.outcomes[index])
+				q.chargeOutcome(proofRef{sub, index}, &sub.outcomes[index]) // for the sender's limit on bad proofs
 			}
 		}
 		close(sub.done)
@@ -180,8 +185,8 @@ func (q *Queue) handleForwardResponse(
 
 type sendFunc func(to peer.ID, request *submitRequest) (*submitResponse, error)
 
-// callNode sends a request to another node and returns its response. The call is canceled when the queue closes, after
-// Config.attemptTimeout, or when this node's Raft no longer considers that node the leader.
+// callNode forwards a request with proofs to another node and returns its response. The call is canceled when the queue
+// closes, after Config.attemptTimeout, or when this node's Raft no longer considers that node the leader.
 func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, error) {
 	timeoutCtx, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
@@ -196,11 +201,12 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, e
 	request.TimeoutMillis = max(1, q.cfg.attemptTimeout.Milliseconds())
 	request.Hops = 1
 
-	// The unresponsive voter may be the leader, which this node could then reach only through another voter.
+	// If a voter has recently not responded, it may be the leader, which this node could then reach only through
+	// another voter. Ask the receiver to relay the proofs, however many there are.
 	request.Relay = q.unresponsiveVoter() != ""
 
-	// The supposed leader must not forward the proofs again. Otherwise, two nodes that each consider the other the
-	// leader would pass them back and forth.
+	// Use up the hops, so that the supposed leader does not forward the proofs again. Otherwise, two nodes that each
+	// consider the other the leader would pass them back and forth.
 	cached := q.cachedLeader.Load()
 	isCachedLeader := cached != nil && *cached == to
 	if isCachedLeader || q.RaftLeader() == to {

@@ -18,8 +18,9 @@ const (
 
 var errPaced = errors.New("the region is throttling proofs while it replays other regions' ledgers")
 
-// currentPace returns the total [proofCost] that this node may commit per second, or 0 if there is no limit. Only the
-// leader has one.
+// currentPace returns the pace: the total [proofCost], roughly the number of proofs, that this node may commit per
+// second, or 0 if there is no limit. Only the leader has one, as backpressure while replaying other regions' ledgers
+// takes too much of its CPU.
 func (q *Queue) currentPace() float64 {
 	if q.cfg.Pace == nil || !q.isLeader() {
 		return 0
@@ -27,9 +28,9 @@ func (q *Queue) currentPace() float64 {
 	return q.cfg.Pace()
 }
 
-// checkPace returns an overload error if the admitted proofs, or source s's share of them, already take too long at
-// this pace. The size of the new submission does not count, or a large one would never be admitted. The caller must
-// hold mu.
+// checkPace returns an overload error if the admitted proofs already take too long to commit at pace, the leader's
+// limit in proofs per second, or if the sender s has used its fraction of that time. A pace of 0 is no limit. The size
+// of the new submission does not count, or a large one would never be admitted. The caller must hold mu.
 func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	if pace == 0 {
 		return nil
@@ -49,9 +50,10 @@ func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	return &region.OverloadedError{Cause: errPaced, RetryAfter: overloadedRetryAfter}
 }
 
-// chargePace delays the next Raft entry by the time that p takes at this pace. It is called only for a proof that
-// became a new ledger entry. Other proofs are free, because no other region replays them, and anybody could use up the
-// pace by sending them. The caller must hold mu.
+// chargePace enforces pace, the leader's limit in proofs per second, or 0 for none: it delays the next Raft entry by
+// the time that p takes at that rate. The limit lets regions keep up with replaying each other's ledgers, so it is
+// called only for a proof that became a new ledger entry. Other proofs are free, because no other region replays them,
+// and anybody could use up the pace by sending them. The caller must hold mu.
 func (q *Queue) chargePace(p proofRef, pace float64) {
 	if pace == 0 {
 		return
@@ -64,7 +66,7 @@ func (q *Queue) chargePace(p proofRef, pace float64) {
 	q.pausedUntil = now.Add(min(pause, pacedPauseMax))
 }
 
-// awaitPace waits until the next Raft entry may be proposed, or the queue is closed.
+// awaitPace waits until the leader's commit rate limit allows the next Raft entry, or the queue is closed.
 func (q *Queue) awaitPace() {
 	q.mu.Lock()
 	pause := time.Until(q.pausedUntil)

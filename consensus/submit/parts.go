@@ -41,14 +41,16 @@ type onceEvent struct {
 
 func (e *onceEvent) fire() { e.once.Do(func() { close(e.fired) }) }
 
-// markQueued lets the next part of the request start. It does nothing for a nil part, which a local submission has.
+// markQueued signals that this part, one of the submissions in a forwarded request, has its place in the queue, so that
+// the next one can start without overtaking it. It does nothing for a nil part, which a local submission has.
 func (p *part) markQueued() {
 	if p != nil {
 		p.queued.fire()
 	}
 }
 
-// markSlow lets the response be sent without this part's result. It does nothing for a nil part.
+// markSlow lets the response to a forwarded request be sent without the result of this part, one of its submissions.
+// The sender gets a ticket to poll with instead. It does nothing for a nil part.
 func (p *part) markSlow() {
 	if p != nil {
 		p.slow.fire()
@@ -66,8 +68,10 @@ type ticket struct {
 // submitFunc submits the proofs of a request and returns their results.
 type submitFunc func(context.Context, *submitRequest) ([]Result, error)
 
-// handleParts starts the new parts of a request in order, and waits until each is done or slow. For every part,
-// including those that only present a ticket, the response has its results, a failure, or a ticket.
+// handleParts serves a request in which a node has forwarded the submissions, or parts, of several clients. It starts
+// them in order, and waits until each is done or slow. So that one client cannot delay the others, a slow part gets a
+// ticket instead of results, with which the node polls in a later request. For every part, including such polls, the
+// response has its results, a failure, or a ticket.
 func (q *Queue) handleParts(
 	ctx context.Context, from peer.ID, request *submitRequest, submit submitFunc,
 ) *submitResponse {
@@ -98,8 +102,9 @@ func (q *Queue) handleParts(
 	return response
 }
 
-// splitParts returns a separate request for each part, or nil for a part with a ticket. It returns [ErrTooLarge] if the
-// request exceeds a limit, or its parts do not add up to its proofs.
+// splitParts returns a separate request for each part, or submission, that a node has forwarded in r. It is nil for a
+// part with a ticket, which only polls for the result of an earlier request. It returns [ErrTooLarge] if r exceeds a
+// limit, or its parts do not add up to its proofs.
 func (r *submitRequest) splitParts() ([]*submitRequest, error) {
 	if err := checkSubmissionSize(r.Proofs); err != nil {
 		return nil, err
@@ -107,6 +112,8 @@ func (r *submitRequest) splitParts() ([]*submitRequest, error) {
 
 	errMismatch := fmt.Errorf("%w: the parts of the request do not match its proofs", ErrTooLarge)
 	tooMany := len(r.Parts) > ProofsMax || len(r.Traces) > ProofsMax
+
+	// A forwarded request has made at least one hop, and a federation document belongs to a single submission.
 	if tooMany || r.Hops == 0 || (r.Document != nil && len(r.Parts) > 1) {
 		return nil, errMismatch
 	}
@@ -146,14 +153,14 @@ func (r *submitRequest) sliceProofs(first, end int) *submitRequest {
 	return &sliced
 }
 
-// startPart submits one part on a new goroutine. It returns once the part is queued or done, so that the next part
-// cannot overtake it.
+// startPart submits one part, a client's submission within a forwarded request, on a new goroutine. It returns once the
+// part is queued or done, so that the next part cannot overtake it.
 func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit submitFunc) *part {
 	started := &part{done: make(chan struct{})}
 	started.queued.fired = make(chan struct{})
 	started.slow.fired = make(chan struct{})
 
-	// A part that gets a ticket outlives its request.
+	// A slow part outlives its request: the sender polls for its result later.
 	ctx = context.WithValue(context.WithoutCancel(ctx), partKey{}, started)
 	ctx, started.cancel = context.WithCancel(ctx)
 	q.wg.Go(func() {
@@ -175,8 +182,8 @@ func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit su
 	return started
 }
 
-// awaitDoneOrSlow waits until the part is done or marked as slow. If ctx ends first, it cancels the part and waits
-// until it is done.
+// awaitDoneOrSlow waits until the part, one submission of a forwarded request, is done, or is so slow that the response
+// should not wait for it. If ctx ends first, it cancels the part and waits until it is done.
 func (p *part) awaitDoneOrSlow(ctx context.Context) {
 	select {
 	case <-p.done:
@@ -187,8 +194,9 @@ func (p *part) awaitDoneOrSlow(ctx context.Context) {
 	}
 }
 
-// resultOrTicket returns the results or the failure of a part that is done, and otherwise a ticket with which to poll
-// for them. started is a new part, or nil to look the part up by key. A new ticket expires after [handleTimeout].
+// resultOrTicket returns the results or the failure of a part, one submission of a forwarded request, if it is done.
+// Otherwise it returns a ticket, a random ID with which the sender polls for them. started is a new part, or nil for a
+// poll, whose ticket is key. A new ticket expires after [handleTimeout].
 func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult) {
 	if started == nil {
 		stored, _ := q.tickets.Load(key)
@@ -216,9 +224,9 @@ func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult)
 	return started.outcomes, partResult{}
 }
 
-// scheduleTicketPoll stores the ticket that a node returned for a forwarded submission, and queues a poll for the
-// result after a growing delay. Once the ticket must have expired, it finishes the submission with an unknown outcome
-// instead. The caller must hold mu.
+// scheduleTicketPoll is called when a node has not finished a forwarded submission, and has returned a ticket, id, with
+// which to poll for the result. It queues that poll after a growing delay. Once the ticket must have expired, it
+// finishes the submission with an unknown outcome instead. The caller must hold mu.
 func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
 	if sub.totalPollDelay > handleTimeout {
 		sub.err = region.UnknownOutcome(errResponseTimeout)
@@ -229,7 +237,7 @@ func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
 	pause := min(max(sub.totalPollDelay/4, partWaitMax), ticketPollIntervalMax)
 	sub.totalPollDelay += pause
 	sub.ticket = id
-	sub.waitQueue = nil
+	sub.waitQueue = nil          // keep polling even if the caller leaves, because the results count against its limits
 	sub.forwardedPart.markSlow() // if this node is relaying, its own response gets a ticket too
 
 	q.wg.Go(func() {

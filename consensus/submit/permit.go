@@ -17,8 +17,8 @@ type Sender struct {
 
 type tokenKey struct{}
 
-// WithToken returns a context with the token of a submission's sender. The token is forwarded with the submission,
-// which therefore does not share its call with others.
+// WithToken returns a context with the access token of a submission's sender. The token is forwarded with the
+// submission. It applies to a whole request, so that submission is forwarded in a call of its own.
 func WithToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx
@@ -26,8 +26,8 @@ func WithToken(ctx context.Context, token string) context.Context {
 	return context.WithValue(ctx, tokenKey{}, token)
 }
 
-// submitPermitted checks each forwarded proof with [Config.Permit], and submits those that pass. It returns the results
-// of all proofs in their original order.
+// submitPermitted checks with [Config.Permit] that the sender of each forwarded proof has the role that it requires,
+// and submits those that pass. It returns the results of all proofs in their original order.
 func (q *Queue) submitPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
 ) ([]Result, error) {

@@ -27,6 +27,7 @@ func (q *Queue) queueForEntry(s *submission) {
 		s.traces.verifyEnd = time.Now()
 	}
 
+	// A proof without an envelope already has its result, such as a rejection.
 	s.remainingProofs = 0
 	for _, e := range s.envelopes {
 		if e != nil {
@@ -40,7 +41,7 @@ func (q *Queue) queueForEntry(s *submission) {
 	}
 
 	q.readyToPropose = append(q.readyToPropose, s)
-	s.waitQueue = &q.readyToPropose
+	s.waitQueue = &q.readyToPropose // so that it is removed if its caller stops waiting
 	q.maybeStartProposing()
 }
 
@@ -77,8 +78,8 @@ func (q *Queue) isEntryDue(unverified int) bool {
 func (q *Queue) proposeEntries() {
 	replica := q.cfg.Region()
 	for {
-		q.awaitPace()
-		stamp, err := replica.Stamp(q.ctx)
+		q.awaitPace()                      // the commit rate limit, if this leader is applying backpressure
+		stamp, err := replica.Stamp(q.ctx) // the leader's timestamp for the entry
 
 		q.mu.Lock()
 		if err != nil {
@@ -89,7 +90,7 @@ func (q *Queue) proposeEntries() {
 		batch := q.takeEntryBatch()
 		if len(batch) == 0 {
 			q.proposing = false
-			q.startWorkers() // isBatchDue held them back while proposing was set
+			q.startWorkers() // signature verification waits while proposing is set; see isBatchDue
 			q.mu.Unlock()
 			return
 		}
@@ -109,6 +110,8 @@ func (q *Queue) proposeEntries() {
 			}
 		})
 
+		// If a client waits for other regions to certify its proof, propose a checkpoint (a seal) right behind it,
+		// which saves a Raft round trip.
 		awaitsCertificate := func(p proofRef) bool { return p.sub.awaitsCertificate }
 		if q.cfg.SealAfterProposal != nil && slices.ContainsFunc(batch, awaitsCertificate) {
 			q.cfg.SealAfterProposal()
@@ -116,8 +119,8 @@ func (q *Queue) proposeEntries() {
 	}
 }
 
-// reportAppended passes the proofs that became new ledger entries to Config.Appended. It runs after their senders have
-// been given the results.
+// reportAppended passes the proofs that became new ledger entries to Config.Appended, for metrics. It skips resubmitted
+// proofs, and those that were denied without an entry. It runs after their senders have been given the results.
 func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analysis, receipts []fsm.Receipt) {
 	if q.cfg.Appended == nil || len(proofs) != len(receipts) {
 		return
@@ -129,8 +132,9 @@ func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analy
 	}
 }
 
-// encodeCommand returns the Raft command for a batch: an adoption if its only proof has a federation document, and
-// otherwise a command of proofs. It also returns the decoded proofs and their analyses, in the same order.
+// encodeCommand returns the Raft command for a batch of proofs. If the batch is one proof that adopts a new federation
+// document, the command carries that document too. It also returns the decoded proofs and the leader's analyses of
+// their tool calls, in the same order.
 func encodeCommand(
 	stampMillis int64, batch []proofRef,
 ) (command []byte, decoded []*pci.Envelope, analyses []*outcome.Analysis) {
@@ -173,8 +177,8 @@ func (q *Queue) failUnproposed(err error) {
 }
 
 // takeEntryBatch removes the proofs of the next Raft entry from readyToPropose: as many as fit, in order. A submission
-// can span several entries. A proof that adopts a document gets an entry of its own. It returns nil if no entry is due.
-// The caller must hold mu.
+// can span several entries. A proof that adopts a federation document is a different command, and gets an entry of its
+// own. It returns nil if it is better to wait for more proofs. The caller must hold mu.
 func (q *Queue) takeEntryBatch() (batch []proofRef) {
 	if !q.shouldPropose() {
 		return nil
@@ -190,8 +194,10 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 		for ; s.nextToPropose < len(s.envelopes); s.nextToPropose++ {
 			e := s.envelopes[s.nextToPropose]
 			if e == nil {
-				continue
+				continue // it already has its result, such as a rejection
 			}
+
+			// The Raft entry has the proof, its attachments, and the leader's analysis of its tool call.
 			size += len(e.Canonical()) + attachmentstore.ExtensionBytes(s.attachments[s.nextToPropose]) +
 				s.tasks[s.nextToPropose].bytes
 			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
@@ -210,7 +216,7 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 }
 
 // completeBatch handles the result of a Raft entry. It passes each receipt, or the error, to the proof's submission,
-// updates the source's debt, the throttle and the pace, and starts any work that was waiting for this entry.
+// updates the rate limits, and starts any work that was waiting for this entry.
 func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, took time.Duration) {
 	if err == nil && len(result.Receipts) != len(batch) {
 		err = region.UnknownOutcome(fmt.Errorf("%d receipts for %d proofs", len(result.Receipts), len(batch)))
@@ -218,6 +224,7 @@ func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, t
 	if err == nil {
 		q.cfg.Committed(len(batch), took)
 
+		// A new federation document may have raised the agents' quotas, so stop throttling those that exceeded them.
 		first := &result.Receipts[0]
 		adopted := batch[0].sub.document != nil && first.Code == pci.Success && !first.Repeated
 		if adopted {
@@ -230,7 +237,8 @@ func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, t
 	defer q.mu.Unlock()
 
 	for i, p := range batch {
-		// Charge the source even if its caller has disconnected. Otherwise, disconnecting would evade the limits.
+		// Update the limits on the sender's wasted work, on an agent over its quota, and on the region's commit rate.
+		// Do so even if the caller has disconnected, which would otherwise evade them.
 		if err == nil {
 			q.chargeOutcome(p, &Result{Receipt: result.Receipts[i]})
 			q.throttle.observeReceipt(p.sub.envelopes[p.index], &result.Receipts[i])

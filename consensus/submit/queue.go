@@ -168,7 +168,7 @@ func newQueue(cfg Config) *Queue {
 		forwardQueues: make(map[peer.ID]*forwardQueue),
 		backlog:       newBacklog(),
 	}
-	q.scheduler.freeCores = max(q.cfg.workers/2, 1)
+	q.scheduler.freeCores = max(q.cfg.workers/2, 1) // the analysis of tool calls may use half of the cores
 	q.sendRequest = q.callNode
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
@@ -178,7 +178,7 @@ func newQueue(cfg Config) *Queue {
 func (q *Queue) Close() error {
 	q.mu.Lock()
 	q.closed = true
-	q.startWorkers()
+	q.startWorkers() // drain the unverified proofs, which no longer wait for a larger batch
 	q.mu.Unlock()
 
 	q.cancel(region.ErrClosed)
@@ -195,8 +195,9 @@ func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Result, error) {
 	return q.submit(ctx, sourceNameFrom(ctx), raw, nil)
 }
 
-// Adopt submits a proof with which an operator of the region adopts a federation document, together with the document
-// in canonical form. If the sender is not an operator, only the proof is committed, and the state machine denies it.
+// Adopt submits a proof with which an operator of the region adopts a new federation document, which lists the regions,
+// their keys and their policy. document must be in canonical form. If the sender is not an operator, only the proof is
+// committed, and the state machine denies it.
 func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error) {
 	outcomes, err := q.submit(ctx, sourceNameFrom(ctx), [][]byte{raw}, document)
 	if err != nil {
@@ -205,8 +206,9 @@ func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error)
 	return outcomes[0], nil
 }
 
-// submit implements [Queue.Submit] and [Queue.Adopt]: it admits the proofs of the named source, and retries them until
-// they have results. document is nil except for Adopt.
+// submit implements [Queue.Submit] and [Queue.Adopt]: it reserves capacity for the proofs of the named source, the
+// client that sent them, and retries them until they have results. document is the federation document for Adopt, and
+// otherwise nil.
 func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Result, error) {
 	if len(raw) == 0 {
 		return nil, nil
@@ -218,6 +220,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	}
 	defer q.release(s)
 
+	// The caller passes its options in ctx; see [WithDecoded], [WithToken] and [WithWaitingClient].
 	s.decodeCache = DecodedFrom(ctx)
 	s.traces = q.tracesFromContext(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
@@ -227,8 +230,9 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 
 type waitingClientKey struct{}
 
-// WithWaitingClient marks a submission whose sender will wait for its certificate. If this node is the leader, it
-// proposes a seal right after the proofs, which saves a Raft round trip. The sender must still request the certificate.
+// WithWaitingClient marks a submission whose sender will wait until other regions have certified it. If this node is
+// the leader, it proposes a seal, the command that creates a checkpoint, right after the proofs, which saves a Raft
+// round trip. The sender must still request the certificate.
 func WithWaitingClient(ctx context.Context) context.Context {
 	return context.WithValue(ctx, waitingClientKey{}, true)
 }
@@ -334,6 +338,7 @@ func (s *submission) finishProofs(proofs int, err error) {
 // first, it abandons the submission. The error is then [region.ErrUnknownOutcome] if a proof was already proposed or
 // forwarded, and otherwise [region.ErrNotCommitted].
 func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.Duration) error {
+	// If another node forwarded this submission together with others, the next of them may start now.
 	sub.forwardedPart.markQueued()
 
 	timer := time.NewTimer(timeout)
@@ -363,7 +368,8 @@ func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.D
 
 	sub.abandoned = true
 	if ctx.Err() != nil {
-		// Otherwise, a client could have proofs verified for free by disconnecting early.
+		// Count the wasted work against the client's rate limit. Otherwise, it could have proofs verified for free by
+		// disconnecting early.
 		q.chargeAbandoned(sub)
 	}
 	if sub.waitQueue != nil {

@@ -125,7 +125,8 @@ func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState)
 	return err
 }
 
-// commitAsLeader verifies, analyzes and commits a submission on this node, and waits for its results.
+// commitAsLeader verifies the signatures of a submission, analyzes its tool calls, commits it, and waits for its
+// results. It then retries the calls that were denied because the policy or the agents changed after their analysis.
 func (q *Queue) commitAsLeader(ctx context.Context, s *submission) error {
 	if s.traces != nil {
 		s.traces.verifyStart = time.Now()
@@ -159,8 +160,9 @@ func (q *Queue) isLeader() bool {
 }
 
 // pickTarget returns the node to forward a submission to, or "", and whether that node is believed to be the leader. It
-// prefers the last leader hint, which it consumes, and then the leader that this node's Raft knows. A node outside the
-// Raft configuration falls back to the cached leader, then to a connected voter, and then to all voters in turn.
+// prefers the hint, the leader that the last contacted node reported, which it uses only once. Next is the leader that
+// this node's Raft knows. A node outside the Raft configuration, such as a read replica, falls back to the last hint
+// that worked, then to a connected voter, and then to all voters in turn.
 func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) {
 	if hint := retry.leaderHint; hint != "" {
 		retry.leaderHint = ""

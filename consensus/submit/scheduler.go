@@ -52,14 +52,15 @@ type turn struct {
 	sliceStart          time.Time     // when it last got a core
 }
 
-// beginTurn blocks until the payer gets a core. The caller must call [turn.end].
+// beginTurn blocks until the payer, the account and subaccount that are charged for analyzing a tool call, gets a CPU
+// core. The returned turn is the right to use that core. The caller must call [turn.end].
 func (s *scheduler) beginTurn(p payer) *turn {
 	next := &turn{scheduler: s, payer: p, granted: make(chan struct{}, 1)}
 
 	s.mu.Lock()
 	next.account = s.accounts.joinChild(p.account)
 	next.subaccount = next.account.joinChild(p.subaccount)
-	next.enqueue(false)
+	next.enqueue(false) // not paused, so it goes to the back
 	s.grantCores()
 	s.mu.Unlock()
 
@@ -73,8 +74,9 @@ func (t *turn) awaitCore() {
 	t.sliceStart = time.Now()
 }
 
-// yield does nothing until the turn's time slice is over. It then releases the core, and blocks until the turn gets one
-// again, which is immediately if nobody else is waiting. It reports whether the slice was over.
+// yield lets other analyses use the CPU core that this turn holds. It does nothing until the turn's time slice is over.
+// It then releases the core, and blocks until the turn gets one again, which is immediately if nobody else is waiting.
+// It reports whether the slice was over.
 func (t *turn) yield() (sliceEnded bool) {
 	if time.Since(t.sliceStart) < timeSlice {
 		return false
@@ -82,7 +84,7 @@ func (t *turn) yield() (sliceEnded bool) {
 
 	t.scheduler.mu.Lock()
 	t.releaseCore()
-	t.enqueue(true)
+	t.enqueue(true) // paused, so it goes to the front, and continues if it has credit left
 	t.account.paused = append(t.account.paused, t)
 	t.scheduler.grantCores()
 	t.scheduler.mu.Unlock()
@@ -91,7 +93,8 @@ func (t *turn) yield() (sliceEnded bool) {
 	return true
 }
 
-// end releases the turn's core to the next turn, and removes its lanes if they have no other turns.
+// end passes the CPU core that this turn holds to the next waiting turn. The scheduler forgets the turn's subaccount
+// and account if they have no other turns.
 func (t *turn) end() {
 	t.scheduler.mu.Lock()
 	defer t.scheduler.mu.Unlock()
@@ -102,17 +105,20 @@ func (t *turn) end() {
 	t.scheduler.grantCores()
 }
 
-// releaseCore frees the core, and deducts the time used from the credit of the turn's lanes. The caller must hold
-// scheduler.mu.
+// releaseCore frees the CPU core that this turn holds. It deducts the time used from the credit of the turn's account
+// and subaccount, their deficit counters in the round robin. The caller must hold scheduler.mu.
 func (t *turn) releaseCore() {
+	// Without a minimum charge, turns would not rotate under a simulated clock.
 	used := max(time.Since(t.sliceStart), turnCostMin)
 	t.account.credit -= used
 	t.subaccount.credit -= used
 	t.scheduler.freeCores++
 }
 
-// enqueue adds the turn to the waiting turns of its subaccount, and puts its lanes into their rings if necessary. A
-// paused turn returns to the front, where its lanes were being served. The caller must hold scheduler.mu.
+// enqueue makes the turn wait for a CPU core. The scheduler serves a ring of accounts, each with a ring of subaccounts,
+// each with a list of waiting turns; enqueue adds the account and subaccount to their rings if they had nothing
+// waiting. A turn that paused after its time slice returns to the front, where it was being served. The caller must
+// hold scheduler.mu.
 func (t *turn) enqueue(paused bool) {
 	if len(t.account.ring) == 0 {
 		t.scheduler.accounts.ring = pushElement(t.scheduler.accounts.ring, t.account, paused)
@@ -123,8 +129,9 @@ func (t *turn) enqueue(paused bool) {
 	t.subaccount.waiting = pushElement(t.subaccount.waiting, t, paused)
 }
 
-// grantCores gives each free core to the next waiting turn, and removes lanes without waiting turns from their rings.
-// The caller must hold mu.
+// grantCores gives each free CPU core to the next waiting turn, by deficit round robin: first among accounts, and then
+// among the subaccounts of that account. Those with no more waiting turns leave their round-robin rings. The caller
+// must hold mu.
 func (s *scheduler) grantCores() {
 	for s.freeCores > 0 && len(s.accounts.ring) > 0 {
 		account := s.accounts.nextLane()
@@ -144,7 +151,8 @@ func (s *scheduler) grantCores() {
 	}
 }
 
-// nextTurn returns the waiting turn of account l that should run next. The caller must hold scheduler.mu.
+// nextTurn returns the waiting turn of account l that should get the next CPU core: normally the first one of the
+// subaccount that is next in the round robin. The caller must hold scheduler.mu.
 func (l *lane) nextTurn() *turn {
 	// Each paused analysis holds memory, so resume the oldest instead of starting another.
 	if len(l.paused) >= pausedMax {
@@ -153,8 +161,9 @@ func (l *lane) nextTurn() *turn {
 	return l.nextLane().waiting[0]
 }
 
-// nextLane returns the first child in the ring that has credit. Each child before it gains one time slice of credit and
-// moves to the back. The ring must not be empty. The caller must hold scheduler.mu.
+// nextLane does one step of deficit round robin among the children of l, which are accounts or subaccounts. It returns
+// the first child in the ring that has credit, or CPU time, left. Each child before it gains one time slice of credit
+// and moves to the back. The ring must not be empty. The caller must hold scheduler.mu.
 func (l *lane) nextLane() *lane {
 	for l.ring[0].credit <= 0 {
 		l.ring[0].credit += timeSlice
@@ -163,8 +172,9 @@ func (l *lane) nextLane() *lane {
 	return l.ring[0]
 }
 
-// joinChild counts one more turn in the named child lane and returns that lane. A new lane starts with one time slice
-// of credit. The caller must hold scheduler.mu.
+// joinChild counts one more waiting or running turn in the named child of l, and returns that lane: the scheduler's
+// state for an account or subaccount. A new lane starts with credit for one time slice of CPU. The caller must hold
+// scheduler.mu.
 func (l *lane) joinChild(name string) *lane {
 	if l.children == nil {
 		l.children = make(map[string]*lane)
@@ -177,7 +187,8 @@ func (l *lane) joinChild(name string) *lane {
 	return l.children[name]
 }
 
-// leaveChild undoes [lane.joinChild], and deletes the child lane with its last turn. The caller must hold scheduler.mu.
+// leaveChild counts one turn less in the named child of l, an account or subaccount, and forgets that child after its
+// last turn. The caller must hold scheduler.mu.
 func (l *lane) leaveChild(name string) {
 	l.children[name].turnCount--
 	if l.children[name].turnCount == 0 {

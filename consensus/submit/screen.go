@@ -26,8 +26,10 @@ type Screening struct {
 	Accounts []string
 }
 
-// Screen implements [Config.Screen] with a view of the state. It returns the active policy, and for each tool call the
-// account that is charged for its analysis, or "" if the call is not worth analyzing.
+// Screen implements [Config.Screen] with a view of the state. It tells the leader which tool calls are worth analyzing
+// for their effects. It returns the active policy, and for each call the account whose CPU share its analysis uses.
+// That is "" if the state machine will not evaluate the call: it is already in the ledger, its timestamp is not
+// current, or its sender is unknown.
 func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, error) {
 	doc, err := view.Document()
 	if err != nil {
@@ -59,7 +61,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 
 		switch {
 		case agent == nil && doc.Constitution.Limits.OpenRegistration:
-			screening.Accounts[i] = selfRegisteredAccount
+			screening.Accounts[i] = selfRegisteredAccount // the agent registers itself with this proof
 		case agent != nil && agent.ActsWith(call.Sender.PublicKey, now.UnixMilli()):
 			screening.Accounts[i] = accountOf(agent)
 		}
@@ -67,8 +69,9 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 	return screening, nil
 }
 
-// accountOf returns the account that is charged for an agent's analyses. Agents that can get new keys in the same way
-// share one, so that more keys do not give a sender more CPU time.
+// accountOf returns the account whose CPU share the analysis of an agent's tool calls uses. All agents that registered
+// themselves share one, as do all that joined with the same invitation. Otherwise, a sender could get more CPU time by
+// creating more agents.
 func accountOf(agent *registry.Agent) string {
 	switch {
 	case agent.SelfRegistered:
@@ -87,8 +90,8 @@ const recentProofsMin = 64 << 10
 // lacks those that are still in flight or were denied without an entry. It keeps two generations of truncated digests.
 type recentProofs struct{ newer, older map[[8]byte]bool }
 
-// add records a proof's digest, and reports whether it is new. When the newer generation is full, it discards the older
-// one.
+// add records a proof's digest, and reports whether it was not seen recently. To bound memory, the digests are kept in
+// two sets: when the newer one is full, it replaces the older one.
 func (r *recentProofs) add(digest [32]byte) bool {
 	if r.newer == nil || len(r.newer) == recentProofsMin {
 		r.older = r.newer

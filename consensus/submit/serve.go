@@ -38,14 +38,16 @@ func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submit
 		defer cancel()
 	}
 
-	// Only nodes may use this protocol. They forward what their clients have sent, so bad proofs do not get them
-	// rejected as a client would be.
+	// Only nodes may use this protocol. They forward what their clients have sent, so the name is not marked as a
+	// client's, and bad proofs do not get them rejected.
 	name := sourceName{name: "peer " + from.String()}
 	role := q.cfg.Access.Role(from)
 
 	submit := func(ctx context.Context, request *submitRequest) ([]Result, error) {
 		return q.submitPermitted(ctx, from, role, name, request)
 	}
+
+	// The request combines the submissions of several clients, which succeed or fail separately.
 	if len(request.Parts) > 0 {
 		return q.handleParts(ctx, from, request, submit), nil
 	}
@@ -62,6 +64,9 @@ func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submit
 // [relayedMax] proofs in flight, or has set Relay. Otherwise it returns [region.ErrNotLeader].
 func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
 	leading := q.isLeader()
+
+	// A sender that knows the leader uses up the hops. One that cannot reach the leader sets Relay, and only then is a
+	// large federation document relayed.
 	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
 	switch {
 	case request.Hops == 0 || request.Hops > hopsMax:

@@ -23,11 +23,11 @@ const (
 
 type sourceKey struct{}
 
-// WithSource returns a context that names the sender of a submission, for example by the address of an HTTP client.
-// Sources take turns when proofs are verified. A named source that sends too many bad signatures is rejected for a
-// while. All submissions without a name share one source.
+// WithSource returns a context that names the source of a submission, its sender, for example by the address of an HTTP
+// client. Sources take turns when proofs are verified. A named source that sends too many bad signatures is rejected
+// for a while. All submissions without a name share one source.
 func WithSource(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, sourceKey{}, sourceName{name, true})
+	return context.WithValue(ctx, sourceKey{}, sourceName{name: name, isClient: true})
 }
 
 type sourceName struct {
@@ -54,8 +54,8 @@ type source struct {
 	servedCost float64    // total cost of its verified proofs; the lowest is served next
 }
 
-// currentDebt returns the source's debt, after reducing it by [badSignaturesPerSec] for the time since the last update.
-// The caller must hold Queue.mu.
+// currentDebt returns the source's debt: a leaky bucket of the work that this sender has wasted, in units of one bad
+// signature. It first drains [badSignaturesPerSec] for the time since the last update. The caller must hold Queue.mu.
 func (s *source) currentDebt(now time.Time) float64 {
 	if s.debt > 0 {
 		s.debt = max(0, s.debt-now.Sub(s.debtAt).Seconds()*badSignaturesPerSec)
@@ -64,14 +64,15 @@ func (s *source) currentDebt(now time.Time) float64 {
 	return s.debt
 }
 
-// addDebt adds to the source's debt, in units of one bad signature. The caller must hold Queue.mu.
+// addDebt adds to the leaky bucket of the work that this sender has wasted, in units of one bad signature. The caller
+// must hold Queue.mu.
 func (s *source) addDebt(amount float64, now time.Time) {
 	s.debt = s.currentDebt(now) + amount
 	s.debtAt = now
 }
 
-// getOrCreateSource returns the source with a name, and creates it if necessary. If the table is full, new names share
-// the unnamed source. The caller must hold mu.
+// getOrCreateSource returns the accounting state of the named sender of proofs, and creates it if necessary. If the
+// table is full, new names share the unnamed source. The caller must hold mu.
 func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 	if s, ok := q.sources[name]; ok {
 		return s
@@ -88,8 +89,8 @@ func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 	return s
 }
 
-// sweepSources removes the sources without proofs and debt, and reports whether there were any. The caller must hold
-// mu.
+// sweepSources makes room in the table of senders. It removes those without proofs in flight and without recent bad
+// proofs, and reports whether there were any. The caller must hold mu.
 func (q *Queue) sweepSources(now time.Time) bool {
 	// The table may stay full, so do not scan it for every new name.
 	if now.Sub(q.sourcesSweptAt) < time.Second {
@@ -103,16 +104,17 @@ func (q *Queue) sweepSources(now time.Time) bool {
 	return len(q.sources) < before
 }
 
-// removeSourceIfIdle removes a source if it has no proofs in flight and no debt. The caller must hold mu.
+// removeSourceIfIdle forgets a sender if it has no proofs in flight and no debt, which bad proofs add and time drains.
+// The caller must hold mu.
 func (q *Queue) removeSourceIfIdle(s *source, now time.Time) {
 	if s.proofs == 0 && s.currentDebt(now) == 0 {
 		delete(q.sources, s.name)
 	}
 }
 
-// admit reserves capacity for proofs of the named source, and returns their submission. The caller must pass it to
-// [Queue.release]. It returns an error if the proofs are too large, the queue is closed, or the source or this node is
-// overloaded.
+// admit reserves capacity for proofs of the named source, the client or node that sent them, and returns their
+// submission. The caller must pass it to [Queue.release]. It returns an error if the proofs are too large, the queue is
+// closed, or the source or this node is overloaded.
 func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submission, error) {
 	if err := checkSubmissionSize(raw); err != nil {
 		return nil, err
@@ -128,7 +130,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 
 	now := time.Now()
-	pace := q.currentPace()
+	pace := q.currentPace() // the leader's commit rate limit, if it is applying backpressure
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -149,7 +151,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 
 	q.addAdmitted(s, len(raw), size)
-	q.wg.Add(1)
+	q.wg.Add(1) // Close waits for release
 	return &submission{raw: raw, document: document, source: s, bytes: size, done: make(chan struct{})}, nil
 }
 
@@ -162,8 +164,9 @@ func checkSubmissionSize(raw [][]byte) error {
 	return nil
 }
 
-// checkAdmission returns an overload error if s is a client with too much debt, or if the additional proofs and bytes
-// would exceed the in-flight limits of s or of this node. The caller must hold mu.
+// checkAdmission returns an overload error if the sender s is a client with too much debt, which bad proofs add and
+// time drains. It also does if the additional proofs and bytes would exceed the in-flight limits of this node, or the
+// fraction of them, 1/[sourceShare], that one sender may use. The caller must hold mu.
 func (q *Queue) checkAdmission(s *source, proofs, bytes int, now time.Time) error {
 	if debt := s.currentDebt(now); s.name.isClient && debt > badSignaturesBurst {
 		return &region.OverloadedError{

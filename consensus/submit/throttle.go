@@ -37,7 +37,8 @@ type throttledAgent struct {
 }
 
 // observeReceipt starts to throttle an agent whose receipt says that it is rate-limited, until the time in that
-// receipt. A receipt for a new ledger entry lifts the throttle early.
+// receipt. That keeps proofs which the state machine would deny anyway out of the Raft log. A receipt for a new ledger
+// entry lifts the throttle early.
 func (t *throttle) observeReceipt(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,8 +73,8 @@ func (t *throttle) observeReceipt(envelope *pci.Envelope, receipt *fsm.Receipt) 
 	agent.status = receipt.Agent
 }
 
-// liftAll stops throttling all agents and refills their bursts. It is called after the region has adopted a federation
-// document, whose constitution may have raised the limits.
+// liftAll stops throttling the agents that have exceeded their quotas, and refills their bursts. It is called after the
+// region has adopted a federation document, whose policy may have raised the quotas.
 func (t *throttle) liftAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,8 +88,8 @@ func (a *throttledAgent) isExpired(now time.Time) bool {
 	return !now.Before(a.until)
 }
 
-// allow reports whether a proof may be proposed: its agent is not throttled, or is within the rate limit. If not, limit
-// has the reason.
+// allow reports whether a proof may be proposed. An agent that has exceeded its quota is throttled to a few proofs,
+// which lets it notice if the quota is raised. If the proof may not be proposed, limit has the reason.
 func (t *throttle) allow(e *pci.Envelope) (limit throttledAgent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,8 +101,8 @@ func (t *throttle) allow(e *pci.Envelope) (limit throttledAgent, ok bool) {
 	return *a, false
 }
 
-// applyThrottle reports whether a verified proof must not be proposed because its agent is throttled. If so, it sets
-// receipt to the denial that the state machine would have returned.
+// applyThrottle reports whether a verified proof must not be proposed, because its agent has exceeded its quota and is
+// throttled. If so, it sets receipt to the denial that the state machine would have returned.
 func (q *Queue) applyThrottle(e *pci.Envelope, receipt *fsm.Receipt) bool {
 	limit, ok := q.throttle.allow(e)
 	if ok {

@@ -99,6 +99,7 @@ func (q *Queue) traceEntry(batch []proofRef, proposed, applied time.Time, err er
 			continue
 		}
 		for _, t := range p.sub.traces.proofs {
+			// A trace covers several consecutive proofs, and is recorded only with the first.
 			if t.First != p.index {
 				continue
 			}

@@ -24,10 +24,10 @@ const (
 // proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each [bytesPerCostUnit].
 func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/bytesPerCostUnit }
 
-// startVerification queues the proofs of a submission for decoding and signature verification, after which the
-// submission goes on to analysis. On an idle node, the caller verifies a few proofs itself. Otherwise, workers verify
-// the proofs of several submissions together. They use fair queuing: the source with the lowest servedCost goes first,
-// so that no source can starve another.
+// startVerification queues the proofs of a submission for decoding and signature verification, after which its tool
+// calls are analyzed. On an idle node, the caller verifies a few proofs itself. Otherwise, workers verify the proofs of
+// several submissions together. They use fair queuing among sources, the senders: the one that has received the least
+// work (servedCost) goes first, so that none can starve another.
 func (q *Queue) startVerification(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Result, len(s.raw))
@@ -39,7 +39,8 @@ func (q *Queue) startVerification(s *submission) {
 	idle := q.admittedProofs <= batchProofsMin && q.unverifiedProofs == 0 && q.busyWorkers < q.cfg.workers
 	src := s.source
 	if len(src.unverified) == 0 {
-		// A source must not accumulate credit while it is idle, or it could then starve the busy ones.
+		// Start level with the source that was served last. A source must not accumulate credit while it is idle, or it
+		// could then starve the busy ones.
 		src.servedCost = max(src.servedCost, q.lastServedCost)
 		q.activeSources = append(q.activeSources, src)
 	}
@@ -68,8 +69,9 @@ func (q *Queue) startVerification(s *submission) {
 	q.startWorkers()
 }
 
-// isBatchDue reports whether the unverified proofs should be verified now. While no Raft entry is due, verifying them
-// early gains nothing, and waiting makes the batch larger. The caller must hold mu.
+// isBatchDue reports whether the unverified proofs should be verified now. While they are too few to fill the next Raft
+// entry, verifying them early gains nothing, and waiting makes the batch larger and cheaper per signature. The caller
+// must hold mu.
 func (q *Queue) isBatchDue() bool {
 	if q.closed || q.unverifiedProofs >= batchProofsMax {
 		return q.unverifiedProofs > 0
@@ -80,7 +82,8 @@ func (q *Queue) isBatchDue() bool {
 	return q.unverifiedProofs > 0 && q.busyWorkers == 0 && !q.proposing && q.isEntryDue(q.unverifiedProofs)
 }
 
-// startWorkers divides the unverified proofs among the free workers, if a batch is due. The caller must hold mu.
+// startWorkers divides the unverified proofs among the free verification workers, unless it is better to wait for a
+// larger batch. The caller must hold mu.
 func (q *Queue) startWorkers() {
 	if q.busyWorkers == q.cfg.workers || !q.isBatchDue() {
 		return
@@ -100,8 +103,8 @@ func (q *Queue) batchSize() int {
 	return min(max((q.unverifiedProofs+q.cfg.workers-1)/q.cfg.workers, batchProofsMin), batchProofsMax)
 }
 
-// runWorker verifies a batch, and then more batches for as long as they are due. The caller must have counted it in
-// busyWorkers.
+// runWorker verifies the signatures of a batch of proofs, and then further batches until it is better to wait for more
+// proofs. The caller must have counted it in busyWorkers.
 func (q *Queue) runWorker(batch []proofRef) {
 	for due := true; due; {
 		q.verifyProofs(batch)
@@ -116,30 +119,32 @@ func (q *Queue) runWorker(batch []proofRef) {
 	}
 }
 
-// takeVerifyBatch removes up to size unverified proofs from the queue, each from the least served source. Sources share
-// a batch, except for those with debt. The caller must hold mu.
+// takeVerifyBatch removes up to size unverified proofs from the queue by fair queuing: each comes from the source, or
+// sender, that has received the least work so far. Sources share a batch, except for those with debt, which have
+// recently sent bad proofs. The caller must hold mu.
 func (q *Queue) takeVerifyBatch(size int) []proofRef {
 	now := time.Now()
 	batch := make([]proofRef, 0, size)
 	for len(batch) < size {
-		s := q.leastServedSource(now, len(batch) > 0)
+		skipDebtors := len(batch) > 0 // they must not join a batch that has proofs of others
+		s := q.leastServedSource(now, skipDebtors)
 		if s == nil {
 			return batch
 		}
 
+		// This is the virtual time of fair queuing, at which a source starts after it was idle.
 		q.lastServedCost = max(q.lastServedCost, s.servedCost)
 		if s.currentDebt(now) == 0 {
 			batch = q.takeProof(s, batch)
 			continue
 		}
 
-		// This source has recently sent bad proofs. Give it a small batch of its own, because one bad signature slows
-		// down the whole batch.
+		// Give a source with debt a small batch of its own, because one bad signature slows down the whole batch.
 		for len(s.unverified) > 0 && len(batch) < min(size, suspectProofsMax) {
 			batch = q.takeProof(s, batch)
 		}
 
-		// The batch is still empty if all those proofs were abandoned.
+		// The batch is still empty if nobody waits for those proofs anymore, so that takeProof has dropped them.
 		if len(batch) > 0 {
 			return batch
 		}
@@ -148,8 +153,9 @@ func (q *Queue) takeVerifyBatch(size int) []proofRef {
 	return batch
 }
 
-// leastServedSource returns the source with the lowest servedCost among those with unverified proofs, or nil. If
-// skipDebtors is set, it ignores sources with debt. The caller must hold mu.
+// leastServedSource returns the sender whose turn it is in fair queuing: among those with unverified proofs, the one
+// that has received the least verification work. It returns nil if there is none. If skipDebtors is set, it ignores
+// those with debt, which have recently sent bad proofs. The caller must hold mu.
 func (q *Queue) leastServedSource(now time.Time, skipDebtors bool) (best *source) {
 	for _, s := range q.activeSources {
 		if (best == nil || s.servedCost < best.servedCost) && (!skipDebtors || s.currentDebt(now) == 0) {
@@ -159,8 +165,9 @@ func (q *Queue) leastServedSource(now time.Time, skipDebtors bool) (best *source
 	return best
 }
 
-// takeProof removes a source's oldest unverified proof, appends it to batch, and adds its cost to the source. It drops
-// the proof instead if its submission was abandoned. The caller must hold mu.
+// takeProof removes the oldest unverified proof of a source, or sender, and appends it to batch. It adds the cost to
+// the work that the source has received, for fair queuing. It drops the proof instead if its caller no longer waits.
+// The caller must hold mu.
 func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
 	p := s.unverified[0]
 	s.unverified[0] = proofRef{}
@@ -177,9 +184,9 @@ func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
 	return batch
 }
 
-// verifyProofs decodes a batch, verifies its signatures, and screens its tool calls for analysis. For each proof, it
-// stores either the envelope, which will be proposed, or a final result in the proof's submission. The caller must not
-// hold mu.
+// verifyProofs decodes a batch, verifies its signatures, and decides which of its tool calls need analysis. For each
+// proof, it stores either the envelope, which will be proposed, or a final result in the proof's submission: a
+// rejection, or a receipt if its agent is throttled for exceeding its quota. The caller must not hold mu.
 //
 // This is the region's only check of these signatures: the other voters trust the leader (decision 0008).
 func (q *Queue) verifyProofs(batch []proofRef) {
@@ -209,6 +216,8 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 			} else if throttled := q.applyThrottle(e, &p.sub.outcomes[p.index].Receipt); !throttled {
 				p.sub.envelopes[p.index] = e
 			}
+
+			// Keep a large federation document out of the Raft log unless its sender may adopt it.
 			if p.sub.document != nil && !q.mayAdopt(e) {
 				p.sub.document = nil // the state machine denies the proof anyway
 			}
@@ -219,8 +228,8 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 	q.finishVerifying(batch)
 }
 
-// mayAdopt reports whether a proof may take a federation document with it into the Raft log. Documents are large, so
-// that is limited to adoptions and approvals by this region's operators or its recovery key.
+// mayAdopt reports whether a proof may take a new federation document with it into the Raft log. Such documents are
+// large, so that is limited to adoptions and approvals by this region's operators, or by its key for disaster recovery.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	doc := q.cfg.Access.Document()
 	bringsDocument := e.Payload.Action == action.FederationAdopt || e.Payload.Action == action.FederationApprove
@@ -239,8 +248,8 @@ func toReject(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be verified; submit it again"}
 }
 
-// finishVerifying charges the sources of a verified batch for the proofs that will not be proposed. It queues a
-// submission for analysis once all its proofs are verified.
+// finishVerifying counts the proofs of a verified batch that will not be proposed against their senders' rate limits.
+// Once all proofs of a submission are verified, it queues it for the analysis of its tool calls.
 func (q *Queue) finishVerifying(batch []proofRef) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -250,6 +259,8 @@ func (q *Queue) finishVerifying(batch []proofRef) {
 		if s.envelopes[p.index] == nil {
 			q.chargeOutcome(p, &s.outcomes[p.index])
 		}
+
+		// A bad signature makes the whole batch be verified again, so its sender moves back in the fair queue.
 		if r := s.outcomes[p.index].Reject; r != nil && r.Code == pci.RejectSignature {
 			s.source.servedCost += badSignatureCost
 		}

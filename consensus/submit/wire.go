@@ -143,8 +143,9 @@ func (r *submitResponse) decodeOutcomes(proofs int) ([]Result, error) {
 	return outcomes, nil
 }
 
-// decodePartOutcomes returns the concatenated results of those submissions in batch that have completed. It skips those
-// for which the response has a failure or a ticket.
+// decodePartOutcomes returns the concatenated results of those forwarded submissions in batch that have completed. The
+// response has one part for each. It is empty for a completed one, and otherwise has a failure, or a ticket with which
+// to poll later.
 func (r *submitResponse) decodePartOutcomes(batch []*submission) ([]Result, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.toError()
