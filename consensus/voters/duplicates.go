@@ -44,8 +44,8 @@ type processInfo struct {
 	FirstKey federation.Key `cbor:"5,keyasint"`
 }
 
-// isSameGeneration reports whether two processes belong to the same generation of their region. Each recovery starts a
-// new one.
+// isSameGeneration reports whether two processes belong to the same generation of their region. Each disaster recovery
+// starts a new one, with a new key for its checkpoints. Two restores of one backup differ only in that key.
 func (p *processInfo) isSameGeneration(other *processInfo) bool {
 	return p.Recoveries == other.Recoveries && p.FirstKey == other.FirstKey
 }
@@ -91,7 +91,7 @@ type DuplicateDetector struct {
 	found map[peer.ID]Duplicate
 }
 
-// Start watches the host's connections until Close.
+// Start checks the host's connections for two processes that share a node key, and for split brain, until Close.
 func (d *DuplicateDetector) Start(ctx context.Context) {
 	d.notify = &network.NotifyBundle{ConnectedF: func(network.Network, network.Conn) { d.Check() }}
 	d.Host.Network().Notify(d.notify)
@@ -108,7 +108,8 @@ func (d *DuplicateDetector) Close() error {
 	return nil
 }
 
-// Found returns the duplicates that were seen in the last ten minutes, sorted by peer. d may be nil.
+// Found returns the duplicates that were seen in the last ten minutes, sorted by peer: second processes with a node's
+// key, and second running copies of this region. d may be nil.
 func (d *DuplicateDetector) Found() []Duplicate {
 	if d == nil {
 		return nil
@@ -119,8 +120,8 @@ func (d *DuplicateDetector) Found() []Duplicate {
 	return slices.SortedFunc(maps.Values(d.found), func(a, b Duplicate) int { return cmp.Compare(a.Peer, b.Peer) })
 }
 
-// recordDuplicate stores a duplicate with the current time, and logs it if it is new. It drops a new one if
-// [duplicatesMax] are already stored.
+// recordDuplicate stores a detected second copy of a node or of this region with the current time, and logs it if it is
+// new. It drops a new one if [duplicatesMax] are already stored.
 func (d *DuplicateDetector) recordDuplicate(dup Duplicate) {
 	known := slices.ContainsFunc(d.Found(), func(other Duplicate) bool { return other.Peer == dup.Peer })
 	d.mu.Lock()
@@ -141,7 +142,9 @@ func (d *DuplicateDetector) recordDuplicate(dup Duplicate) {
 	d.found[dup.Peer] = dup
 }
 
-// ownProcessInfo describes this process and the generation of its region.
+// ownProcessInfo describes this process to a peer that checks for duplicates. The start time distinguishes processes
+// that share a node key. Recoveries and FirstKey identify the region's generation, which each disaster recovery starts
+// anew.
 func (d *DuplicateDetector) ownProcessInfo() *processInfo {
 	self := &processInfo{
 		StartedNanos: d.Started.UnixNano(),
@@ -155,9 +158,10 @@ func (d *DuplicateDetector) ownProcessInfo() *processInfo {
 	return self
 }
 
-// checkPeers runs one round of checks, and returns the time until the next. It queries a node of this region only if it
-// has connections from several addresses, or if this node is a voter of a recovered region and must look for the other
-// generation. So most nodes send no queries.
+// checkPeers runs one round of checks for duplicates, and returns the time until the next. It queries a node of this
+// region only if that has connections from several addresses, which may be two processes with one key. A voter of a
+// region that was recovered from one disk queries all, because the previous voters may still be running as a second
+// copy of the region. So most nodes send no queries.
 func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 	next := duplicateCheckIdle
 	checked := map[string]bool{}
@@ -174,7 +178,8 @@ func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 		conns := d.Host.Network().ConnsToPeer(p)
 		isSuspect := isRecoveredVoter || p2p.HasMultipleRemoteAddrs(conns)
 
-		// Removed voters are checked too, because a recovery removes the voters of the previous generation.
+		// Check only this region's nodes, whose role is at least ReadReplica, and its removed voters, because a
+		// recovery removes the previous ones.
 		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.IsRemoved(p)) {
 			continue
 		}
@@ -200,7 +205,8 @@ func (d *DuplicateDetector) checkPeers(ctx context.Context) time.Duration {
 }
 
 // checkConnections queries each connection to a peer, and reports whether all lead to one process of this node's
-// generation. If two processes respond, it records the duplicate and tells the newer one to stop.
+// generation, that is, since the same disaster recovery. If two processes with the peer's key respond, it records the
+// duplicate and tells the newer one to stop.
 func (d *DuplicateDetector) checkConnections(
 	ctx context.Context, id peer.ID, conns []network.Conn,
 ) (isSingleProcess bool) {
@@ -239,8 +245,9 @@ func (d *DuplicateDetector) checkConnections(
 	return false
 }
 
-// checkGeneration records split brain if this node and peer p both accept proofs, but in different generations of the
-// region, and p is not one of this generation's voters. address is the address of p.
+// checkGeneration records split brain if this node and peer p both have a leader, and so accept proofs, but in
+// different generations of the region, and p is not one of this generation's voters. A disaster recovery starts a new
+// generation, and the previous one may still be running. address is the address of p.
 func (d *DuplicateDetector) checkGeneration(p peer.ID, self, other *processInfo, address string) {
 	if self.HasLeader && other.HasLeader && !self.isSameGeneration(other) && d.Access.Role(p) != p2p.Voter {
 		own := "this node"
@@ -251,8 +258,8 @@ func (d *DuplicateDetector) checkGeneration(p peer.ID, self, other *processInfo,
 	}
 }
 
-// queryProcess sends a status request over one specific connection. It returns the process at the other end, or nil if
-// it does not respond.
+// queryProcess sends a status request over one specific connection, because two processes with the same key have the
+// same peer ID. It returns the process at the other end, or nil if it does not respond.
 func (d *DuplicateDetector) queryProcess(ctx context.Context, c network.Conn, request *statusRequest) *processInfo {
 	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
@@ -263,8 +270,9 @@ func (d *DuplicateDetector) queryProcess(ctx context.Context, c network.Conn, re
 	return s.Process
 }
 
-// handleQuery responds to another node's duplicate check with this process's information. It stops this node if a voter
-// requests that, and checks whether the sender belongs to another generation.
+// handleQuery responds to another node's check for duplicates, two processes with one node key, with this process's
+// information. It stops this node if a voter has found it to be the newer duplicate. It also checks for split brain:
+// the sender may still run a copy of the region from before or after a disaster recovery.
 func (d *DuplicateDetector) handleQuery(from peer.ID, request *statusRequest) *processInfo {
 	self := d.ownProcessInfo()
 	stop := request.Stop

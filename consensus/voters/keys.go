@@ -44,7 +44,8 @@ type RegionKeys struct {
 	Cosign pci.Signer // signs cosignatures
 }
 
-// checkAgainst returns an error unless doc lists the public halves of these keys for the region.
+// checkAgainst returns an error unless the federation document lists the public halves of these keys for the region:
+// the log key, which signs its own checkpoints, and the cosign key, which signs those of other regions.
 func (k RegionKeys) checkAgainst(doc *federation.Document, region string) error {
 	r, ok := doc.Region(region)
 	if !ok {
@@ -98,13 +99,15 @@ type keysRequest struct {
 	Signature []byte `cbor:"7,keyasint,omitempty"`
 }
 
-// signedBytes returns the message that Signature covers. It binds the request to its receiver, node.
+// signedBytes returns the message that Signature covers in a request that cannot carry the region's private keys. It
+// binds the request to its receiver, node.
 func (r *keysRequest) signedBytes(node federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-keys/v1\n%s\n%x\nentry %d\nto %v\nfrom %s\n",
 		r.Region, r.Document, r.Entry, node, strings.Join(r.Senders, " "))
 }
 
-// sign sets Signature for a request to node, using the region's log key.
+// sign signs a request to node with the region's log key, the key of its checkpoints. A request that cannot carry the
+// private keys needs that to prove that its sender has them.
 func (r *keysRequest) sign(node federation.Key, log pci.Signer) error {
 	signature, err := log.Sign(r.signedBytes(node))
 	r.Signature = signature[:]
@@ -125,13 +128,13 @@ type keysResponse struct {
 }
 
 // verifyVoterEntry checks that the ledger entry at index is an accepted proof that adds node as a voter of the region,
-// and that the region's operators signed it. It returns [ErrKeysRefused] if not, and another error if the state cannot
-// be read.
-func verifyVoterEntry(v StateView, regionName string, node federation.Key, index int64) error {
+// and that the region's operators signed it. Only such a node may get the region's private keys. It returns
+// [ErrKeysRefused] if not, and another error if the state cannot be read.
+func verifyVoterEntry(view StateView, regionName string, node federation.Key, index int64) error {
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
-	change, err := v.Entry(index)
+	change, err := view.Entry(index)
 	if err != nil {
 		return fmt.Errorf("read ledger entry %d: %w", index, err)
 	}
@@ -150,8 +153,9 @@ func verifyVoterEntry(v StateView, regionName string, node federation.Key, index
 		return refused("it specifies a different node")
 	}
 
-	// Use the document that was active at the entry, because the operators may have changed since.
-	doc, err := v.DocumentAt(index)
+	// The federation document lists the operators. Use the one that was active at the entry, because they may have
+	// changed since.
+	doc, err := view.DocumentAt(index)
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
 	}
@@ -175,9 +179,9 @@ type KeySender struct {
 	Configuration func() raft.Configuration
 }
 
-// SendKeys sends the region's keys to a node, which then starts Raft as an added node. The node must be a voter in the
-// current state, by a ledger entry that an operator signed. The connection authenticates the node's key. It is safe to
-// call SendKeys again.
+// SendKeys sends the private keys with which the region signs checkpoints to a new voter, which then starts Raft and
+// waits to be added. The node must be a voter in the current state, by a ledger entry that an operator signed. The
+// connection authenticates the node's key. It is safe to call SendKeys again.
 func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
@@ -195,11 +199,12 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 		return fmt.Errorf("send the region's keys to %v: %w", to, err)
 	}
 
+	// The new voter has no Raft configuration yet, so tell it which voters may replicate to it.
 	for _, id := range RaftVoters(k.Configuration()) {
 		request.Senders = append(request.Senders, id.String())
 	}
 
-	// Without the keys, only a signature proves to the receiver that this node has them.
+	// Keys in an SSH agent cannot be sent. Only a signature then proves to the receiver that this node has them.
 	if !request.hasKeys() {
 		if err := request.sign(node, keys.Log); err != nil {
 			return fmt.Errorf("%w: %w", ErrKeysRefused, err)
@@ -213,8 +218,9 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	return nil
 }
 
-// authorizeReceiver returns an error unless node is a current voter by a valid ledger entry, and keys are those in the
-// active federation document. It sets the request's Document and Entry.
+// authorizeReceiver returns an error unless node may receive the region's private keys: it must be a current voter by a
+// valid ledger entry, and keys must be those in the active federation document. It sets the request's Document and
+// Entry, so that the receiver can check both too.
 func (k *KeySender) authorizeReceiver(v StateView, node federation.Key, keys RegionKeys, request *keysRequest) error {
 	voters, err := v.Voters()
 	if err != nil {
@@ -277,7 +283,8 @@ type keyReceiver struct {
 	mu     sync.Mutex // held while a request is processed
 }
 
-// ServeKeys accepts the region's keys from a voter when this node becomes one. It never sends keys.
+// ServeKeys accepts the region's private signing keys from a voter when this node becomes one, and then starts Raft. It
+// never sends keys.
 func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) {
 	self, err := p2p.NodeKey(h.ID())
 	if err != nil {
@@ -296,8 +303,8 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 	return p2p.Serve(h, a, p2p.ProtocolKeys, limits, receiver.handleRequest), nil
 }
 
-// handleRequest runs [keyReceiver.acceptKeys] for one request at a time, logs a rejection, and wipes the request's
-// secrets afterward.
+// handleRequest receives the region's private keys from a voter. It runs [keyReceiver.acceptKeys] for one request at a
+// time, logs a rejection, and wipes the request's secrets afterward.
 func (kr *keyReceiver) handleRequest(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	defer request.wipe()
 	kr.mu.Lock()
@@ -310,8 +317,9 @@ func (kr *keyReceiver) handleRequest(ctx context.Context, from peer.ID, request 
 	return response, nil
 }
 
-// acceptKeys checks the sender, the keys and the ledger entry of a request. It then stores the keys, and starts Raft
-// unless an earlier request has done so. The caller must hold mu.
+// acceptKeys makes this node a new voter. It checks the sender of a request, the region's private keys in it, and the
+// ledger entry that adds this node. It then stores the keys, and starts Raft unless an earlier request has done so. The
+// caller must hold mu.
 func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	senders, err := kr.checkSender(from, request)
 	if err != nil {
@@ -334,7 +342,7 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 		return nil, fmt.Errorf("read this node's data directory: %w", err)
 	}
 
-	// A former voter must rejoin under a new ID (decision 0007).
+	// This node has voted in Raft before, or may have. A former voter must rejoin under a new ID (decision 0007).
 	if history != RaftNone && history != RaftAdded {
 		return nil, errors.New("this node's data directory contains a Raft store that voted under this ID; " +
 			"add the node under a new ID")
@@ -353,8 +361,9 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 	return &keysResponse{Started: true}, nil
 }
 
-// resolveKeys returns the region's keys. It uses those in the request, and opens any that could not be sent from this
-// node's data directory. In that case, the request must be signed.
+// resolveKeys returns the region's private keys for a new voter. It uses those in the request. A key that the sender
+// holds in an SSH agent cannot be sent, so it opens that from this node's data directory. In that case, the request
+// must be signed.
 func (kr *keyReceiver) resolveKeys(request *keysRequest) (keys RegionKeys, err error) {
 	if !request.hasKeys() {
 		if err := kr.checkSignature(request); err != nil {
@@ -380,9 +389,10 @@ func (kr *keyReceiver) resolveKeys(request *keysRequest) (keys RegionKeys, err e
 	return keys, nil
 }
 
-// checkSignature returns an error unless the region's log key has signed the request for this node. A request without
-// keys needs that, because the sender's identity is not enough: a new node knows the voters from the federation
-// document, and one of those may since have been removed because its key was stolen.
+// checkSignature returns an error unless the request is signed, for this node, with the key of the region's checkpoints
+// (its log key). A request that does not carry the region's private keys needs that, because the sender's identity is
+// not enough: a new node knows the voters from the federation document, and one of those may since have been removed
+// because its key was stolen.
 func (kr *keyReceiver) checkSignature(request *keysRequest) error {
 	if doc := kr.access.Document(); doc != nil {
 		r, ok := doc.Region(kr.cfg.Region)
@@ -393,8 +403,9 @@ func (kr *keyReceiver) checkSignature(request *keysRequest) error {
 	return errors.New("the request contains no keys and is not signed by the region")
 }
 
-// checkSender returns an error unless the request is for this region and comes from a known voter, which must list
-// itself in Senders. It returns the Raft IDs of Senders.
+// checkSender returns an error unless a request with the region's keys is for this region and comes from a known voter,
+// which must list itself in Senders. It returns the Raft IDs of Senders: the current voters, which may replicate to
+// this node until it has a Raft configuration.
 func (kr *keyReceiver) checkSender(from peer.ID, request *keysRequest) ([]raft.ServerID, error) {
 	switch {
 	case request.Region != kr.cfg.Region:
@@ -432,8 +443,8 @@ func (kr *keyReceiver) checkKeys(keys RegionKeys, request *keysRequest) error {
 	return keys.checkAgainst(doc, kr.cfg.Region)
 }
 
-// checkVoterEntry verifies the ledger entry that makes this node a voter. It accepts an index that this node's ledger
-// has not reached yet.
+// checkVoterEntry verifies the ledger entry that makes this node a voter, before the node accepts the region's keys. It
+// accepts an index that this node's ledger has not reached yet.
 func (kr *keyReceiver) checkVoterEntry(ctx context.Context, index int64) error {
 	if index < 0 {
 		return fmt.Errorf("invalid entry index %d", index)

@@ -34,6 +34,7 @@ type desiredVoter struct {
 	id   raft.ServerID
 }
 
+// toDesiredVoters adds the libp2p and Raft IDs, which derive from the node key, to the voters that the ledger lists.
 func toDesiredVoters(voters []registry.Voter) []desiredVoter {
 	desired := make([]desiredVoter, len(voters))
 	for i, v := range voters {
@@ -95,8 +96,8 @@ func votersAfter(config []raft.Server, removed, promoted raft.ServerID) []raft.S
 	return ids
 }
 
-// leaderCandidates returns the desired voters, other than self, that already vote in Raft and so can take over
-// leadership.
+// leaderCandidates returns the voters that can take over leadership from self: those that the ledger lists as desired,
+// and that already vote in Raft.
 func leaderCandidates(desired []desiredVoter, config []raft.Server, self raft.ServerID) []raft.ServerID {
 	var ids []raft.ServerID
 	for _, voter := range desired {

@@ -43,8 +43,9 @@ func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 	return p2p.RaftPeers{}, false
 }
 
-// Refresh recomputes the result of [Roster.RaftPeers] from Raft's configuration, the ledger and the voter history. It
-// keeps the previous result if they name no voter. It returns the voters that the ledger lists.
+// Refresh recomputes the peers that may use Raft with this node, [Roster.RaftPeers]. It combines Raft's configuration,
+// the ledger, and the voter history, the signed list of the operators' changes to the voters. It keeps the previous
+// result if they name no voter. It returns the voters that the ledger lists.
 func (ro *Roster) Refresh() []registry.Voter {
 	var voters, nonVoters []peer.ID
 	if r := ro.Raft(); r != nil {
@@ -59,7 +60,8 @@ func (ro *Roster) Refresh() []registry.Voter {
 				nonVoters = append(nonVoters, id)
 			}
 		}
-		// After a restart, Raft may not have a configuration yet, and the document may not list the current voters.
+		// After a restart, a newly added voter may not have a Raft configuration yet, and the federation document may
+		// not list the current voters. Senders are the voters that it was told about when it was added.
 		for _, s := range r.Senders() {
 			if id, err := peer.Decode(string(s)); err == nil {
 				voters = append(voters, id)
@@ -72,8 +74,8 @@ func (ro *Roster) Refresh() []registry.Voter {
 	desired := ro.desiredVoterIDs(listed)
 	voters = append(voters, desired...)
 
-	// A read replica that is about to become a voter may get the region's keys from the very voter that it replaces, so
-	// it keeps the previous voters.
+	// A read replica that is about to become a voter may get the region's signing keys from the very voter that it
+	// replaces, so it keeps the previous voters.
 	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(desired, ro.Self) {
 		voters = slices.AppendSeq(voters, maps.Keys(last.Voters))
 	}
@@ -84,8 +86,9 @@ func (ro *Roster) Refresh() []registry.Voter {
 	return listed
 }
 
-// desiredVoterIDs returns the voters that the operators have chosen: those in the voter history, and those in listed
-// that the history has not retired. The result may contain duplicates.
+// desiredVoterIDs returns the voters that the operators have chosen: those in the voter history, the signed list of
+// their changes that peers pass on, and those in listed, from the ledger, that the history has not removed. The result
+// may contain duplicates.
 func (ro *Roster) desiredVoterIDs(listed []registry.Voter) []peer.ID {
 	changes := ro.Changes()
 	ids := slices.Collect(maps.Keys(changes.Voters))
@@ -106,8 +109,8 @@ func (ro *Roster) Listed() (ids []peer.ID) {
 	return ids
 }
 
-// KnownVoter reports whether the ledger or the voter history shows a server to be a voter, whatever Raft's
-// configuration says. It implements [region.Config.KnownVoter].
+// KnownVoter reports whether the operators have made a server a voter, according to the ledger or the signed history of
+// their changes, whatever Raft's configuration says. It implements [region.Config.KnownVoter].
 func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 	p, err := peer.Decode(string(id))
 	return err == nil && slices.Contains(ro.desiredVoterIDs(ro.listedVoters()), p)
@@ -117,7 +120,7 @@ func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 // are none yet.
 func (ro *Roster) OtherVoters() (ids []peer.ID) {
 	if p, ok := ro.RaftPeers(); ok {
-		// A read replica calls this for every frame, so the list is allocated only once.
+		// A read replica calls this for every frame of ledger entries, so the list is allocated only once.
 		ids = slices.AppendSeq(make([]peer.ID, 0, len(p.Voters)), maps.Keys(p.Voters))
 	} else if own, ok := ro.Document().Region(ro.Region); ok {
 		for _, v := range own.Voters {
@@ -133,8 +136,9 @@ func (ro *Roster) withoutSelf(ids []peer.ID) []peer.ID {
 	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == ro.Self })
 }
 
-// IsClient reports whether a peer may submit proofs and use the HTTP API over libp2p: a registered agent, a login, or
-// anyone if registration is open. An operator's or an approver's key is none of these.
+// IsClient reports whether a peer may submit proofs and use the HTTP API over libp2p: a registered agent, a login,
+// which is a person's key for connecting to the region, or anyone if registration is open. A key that only signs for an
+// operator or an approver is none of these.
 func (ro *Roster) IsClient(p peer.ID) bool {
 	doc := ro.Document()
 	key, err := p2p.NodeKey(p)
@@ -151,6 +155,7 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 			return true, nil
 		}
 
+		// A grant is the ledger's record of a key's role, which can expire or be revoked.
 		keyGrant, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return false, err
@@ -161,7 +166,7 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 }
 
 // Ended returns [p2p.ErrAccessRevoked] or [p2p.ErrAccessExpired] if the peer's key once had access to the region, and
-// otherwise nil. It implements [p2p.AccessConfig.Ended].
+// otherwise nil, so that a refused peer can be told why. It implements [p2p.AccessConfig.Ended].
 func (ro *Roster) Ended(p peer.ID) error {
 	// After an error, the state is "", and the peer is refused without a reason.
 	state, _ := fsm.Query(ro.State, func(v *fsm.View) (grant.State, error) {
@@ -173,6 +178,7 @@ func (ro *Roster) Ended(p peer.ID) error {
 			return grant.Revoked, nil
 		}
 
+		// A grant is the ledger's record of a key's access. It lapses if its lease is not renewed.
 		keyGrant, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return "", err
@@ -193,12 +199,14 @@ func (ro *Roster) Ended(p peer.ID) error {
 // OtherListed returns the other voters that the ledger lists. It is available before Raft starts.
 func (ro *Roster) OtherListed() []peer.ID { return ro.withoutSelf(ro.Listed()) }
 
-// OtherUnretired is [Roster.OtherListed] without the voters that the voter history shows to be removed. After a
-// restart, the ledger may still list one whose keys were stolen.
+// OtherUnretired returns the other voters that the ledger lists, without those that the voter history, the signed list
+// of the operators' changes, shows to be removed. After a restart, the ledger may be behind, and still list a voter
+// that was removed because its keys were stolen.
 func (ro *Roster) OtherUnretired() []peer.ID {
 	listed := ro.Listed()
 
-	// The store is not synced, so a crash in a region's first seconds can leave it empty until a leader commits again.
+	// The store is not synced to disk, so a crash in a region's first seconds can leave the ledger empty until a leader
+	// commits again. Use the region's initial voters then.
 	if len(listed) == 0 {
 		listed = ro.bootstrapVoters()
 	}
@@ -207,8 +215,8 @@ func (ro *Roster) OtherUnretired() []peer.ID {
 	return slices.DeleteFunc(ro.withoutSelf(listed), func(id peer.ID) bool { return slices.Contains(retired, id) })
 }
 
-// bootstrapVoters returns the region's voters in the federation document, if this node is one of them and the region
-// was never recovered. Otherwise it returns nil.
+// bootstrapVoters returns the voters that started the region, from the federation document, if this node is one of them
+// and the region was never recovered from a disaster (its generation is 0). Otherwise it returns nil.
 func (ro *Roster) bootstrapVoters() (ids []peer.ID) {
 	own, ok := ro.Document().Region(ro.Region)
 
@@ -232,7 +240,8 @@ func (ro *Roster) listedVoters() []registry.Voter {
 	return voters
 }
 
-// ByID returns the voters of all regions in the document, and those in the ledger, by peer ID.
+// ByID returns the voters of all regions in the federation document, by peer ID. The document has only a region's
+// initial voters, so it adds the current ones of this region from the ledger.
 func (ro *Roster) ByID() map[string]federation.Voter {
 	byID := map[string]federation.Voter{}
 	for _, r := range ro.Document().Regions {
@@ -271,14 +280,16 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 var ErrRemoved = errors.New("this node was removed from its region's voters: stop it and destroy its disk, " +
 	"which contains the region's keys")
 
-// Removed reports whether this node was removed from the voters: it knows no leader, and the ledger or the voter
-// history excludes it. A voter that was just added is not removed even if its ledger does not list it yet; it has
-// [region.Region.Senders] until then.
+// Removed reports whether this node was removed from the voters: it knows no leader, and the ledger or the signed
+// history of voter changes excludes it. A voter that was just added is not removed even if its ledger does not list it
+// yet. It is recognized by [region.Region.Senders], the voters that may replicate to it until its Raft configuration
+// lists it.
 func (ro *Roster) Removed(r *region.Region) bool {
 	return r.LeaderID() == "" && len(r.Senders()) == 0 && ro.isUnlisted()
 }
 
-// isUnlisted reports whether the ledger lists voters but not this node, or the voter history has retired it.
+// isUnlisted reports whether the ledger lists voters but not this node, or the signed history of voter changes shows
+// that it was removed.
 func (ro *Roster) isUnlisted() bool {
 	voters := ro.Listed()
 	return (len(voters) > 0 && !slices.Contains(voters, ro.Self)) || slices.Contains(ro.Changes().Retired, ro.Self)
@@ -288,7 +299,7 @@ func (ro *Roster) isUnlisted() bool {
 // bootstrapped, or has removed it.
 func (ro *Roster) CanCatchUp() error {
 	switch r := ro.Raft(); {
-	case r == nil:
+	case r == nil: // Raft is not running
 	case r.Phase() == region.PhaseBootstrap:
 		return region.ErrNotBootstrapped
 	case ro.Removed(r):
@@ -309,8 +320,9 @@ func (ro *Roster) Staleness(r *region.Region) time.Duration {
 	return time.Since(r.Status().LastContact)
 }
 
-// History returns whether this node has been added to Raft, and whether it has ever been a voter. isBootstrapVoter is
-// true if its data directory was created for a voter, and not for a read replica. dir is the directory of its Raft log.
+// History returns whether this node has been added to Raft, and whether it has ever been a voter, in which case it must
+// not be added again under the same ID. isBootstrapVoter is true if its data directory was created for a voter, and not
+// for a read replica. dir is the directory of its Raft log.
 func (ro *Roster) History(isBootstrapVoter bool, dir string) (RaftHistory, error) {
 	if isBootstrapVoter {
 		return RaftVoted, nil

@@ -103,7 +103,8 @@ type sealResponse struct {
 	err     error
 }
 
-// NewSeals starts comparing seals. Close ends it.
+// NewSeals starts comparing this replica's seals, its unsigned checkpoints of the ledger, with those of the other
+// voters, to detect a diverged state machine. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
 	s := &Seals{
 		cfg:            cfg,
@@ -129,18 +130,21 @@ func (s *Seals) Close() error {
 	return nil
 }
 
-// Sealed must be called when this replica has applied a seal, or has become the leader. It does not block.
+// Sealed must be called when this replica has applied a seal, or unsigned checkpoint, or has become the leader. It
+// wakes the comparison with the other voters, and does not block.
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
-// Agreed returns the latest seal for which a majority of the voters, including this one, computed the same body since
-// this node started. This node may sign checkpoints only up to that seal. ok is false if there is none.
+// Agreed returns the latest seal, or unsigned checkpoint, that a majority of the voters, including this one, has
+// computed identically since this node started. This node may sign checkpoints only up to that seal. ok is false if
+// there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
 	n := s.agreedSeal.Load()
 	return n, n >= 0
 }
 
-// run compares seals and sends the due requests after every wakeup, response and timer. It returns on Close, or after
-// it has reported a divergence.
+// run compares this replica's seals, its unsigned checkpoints, with those of the other voters, and requests the missing
+// ones, after every wakeup, response and timer. It returns on Close, or after it has reported that this replica differs
+// from the majority.
 func (s *Seals) run() {
 	defer s.requests.Wait()
 
@@ -174,8 +178,9 @@ func (s *Seals) run() {
 	}
 }
 
-// loadOwnSeals reads the digests of the seals that this replica has applied since the last call. It keeps only the last
-// [sealsKept], and drops the other voters' reports for older ones.
+// loadOwnSeals reads the digests of the seals, or unsigned checkpoints, that this replica has computed since the last
+// call, to compare them with the other voters'. It keeps only the last [sealsKept], and drops the other voters' digests
+// for older ones.
 func (s *Seals) loadOwnSeals() error {
 	return s.cfg.Read(s.ctx, func(v StateView) error {
 		latest := v.Seals() - 1
@@ -202,8 +207,8 @@ func (s *Seals) loadOwnSeals() error {
 	})
 }
 
-// handleResponse records a voter's digests for the seals that this replica has too. If the requested seal is not among
-// them, it backs off before the next request.
+// handleResponse records another voter's digests of those seals, or unsigned checkpoints, that this replica has
+// computed too. If the requested seal is not among them, it backs off before the next request.
 func (s *Seals) handleResponse(r sealResponse) {
 	voter, known := s.peers[r.from]
 	if !known {
@@ -237,8 +242,8 @@ func (s *Seals) handleResponse(r sealResponse) {
 	voter.retryAt = time.Now().Add(voter.backoff)
 }
 
-// sendDueRequests sends a request to each voter that has not reported the latest seal, unless one is in flight or the
-// voter is backing off. It returns the time until the next call.
+// sendDueRequests asks each voter for its digest of the latest seal, or unsigned checkpoint, unless it has reported
+// that, a request is in flight, or it is backing off. It returns the time until the next call.
 func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	if s.latestSeal < 0 {
 		return time.Minute // there is no seal yet, and Sealed wakes run
@@ -264,6 +269,8 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 		}
 
 		delay := p.retryAt.Sub(now)
+
+		// A follower asks less often, because only the leader's comparison delays the signing of a checkpoint.
 		if following {
 			delay = max(delay, p.requestedAt.Add(followerInterval).Sub(now))
 		}
@@ -284,8 +291,8 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	return wait
 }
 
-// requestSeals requests a voter's digests in the background: those of the latest seal and of earlier ones that are not
-// agreed yet, as many as fit. The response goes to run.
+// requestSeals requests a voter's digests of seals, or unsigned checkpoints, in the background: the latest, and as many
+// earlier ones as fit on which no majority is known yet. The response goes to run.
 func (s *Seals) requestSeals(id peer.ID) {
 	numbers := []int64{s.latestSeal}
 	for n := s.latestSeal - 1; n > s.agreedSeal.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
@@ -300,9 +307,10 @@ func (s *Seals) requestSeals(id peer.ID) {
 	})
 }
 
-// compareWithMajority compares this replica's seals with the voters' reports, from the latest back to the last agreed
-// one. It advances agreed to the latest seal that a majority including this node shares. It returns a Divergence if a
-// majority has a different digest, so that this replica must stop.
+// compareWithMajority compares this replica's seals, its unsigned checkpoints, with the digests that the other voters
+// have reported, from the latest back to the last agreed one. It advances agreedSeal, up to which this node may sign,
+// to the latest seal that a majority including this node shares. It returns a Divergence if a majority has a different
+// digest, so that this replica must stop.
 func (s *Seals) compareWithMajority() *Divergence {
 	voters := s.cfg.Voters()
 	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.ownDigests))) {
@@ -320,7 +328,9 @@ func (s *Seals) compareWithMajority() *Divergence {
 					"seal", n)
 			}
 		case majority != s.ownDigests[n]:
-			return &Divergence{Number: n, Own: s.ownDigests[n], Majority: majority, With: supporters, OfVoters: len(voters)}
+			return &Divergence{
+				Number: n, Own: s.ownDigests[n], Majority: majority, With: supporters, OfVoters: len(voters),
+			}
 		case slices.Contains(supporters, s.cfg.Self):
 			// A non-voter is never among the supporters: it compares its seals, but must not sign them.
 			s.agreedSeal.Store(n)
@@ -331,8 +341,8 @@ func (s *Seals) compareWithMajority() *Divergence {
 	return nil
 }
 
-// mostCommonDigest returns the digest of seal n that the most voters have, and those voters. disagree is true if any
-// voter has reported a different one.
+// mostCommonDigest returns the digest of seal n, an unsigned checkpoint, that the most voters have computed, and those
+// voters. disagree is true if any voter has reported a different one.
 func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, supporters []peer.ID, disagree bool) {
 	votersByDigest := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
@@ -353,7 +363,8 @@ func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, su
 	return best, supporters, len(votersByDigest) > 1
 }
 
-// Withheld requests the digests of withheld seals from a node; see [WithheldReader].
+// Withheld requests a node's digests of withheld seals: unsigned checkpoints that were not published, because too many
+// others were waiting for certificates. See [WithheldReader].
 func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.sendRequest(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
@@ -362,7 +373,8 @@ func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64)
 	return s.Withheld, nil
 }
 
-// Seals requests the digests of seals from a node. The result also has its latest ones.
+// Seals requests a node's digests of the seals, or unsigned checkpoints, with these numbers. The result also has its
+// latest ones.
 func (c *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.Status(ctx, p, numbers...)
 	if err != nil {

@@ -125,8 +125,8 @@ func TruncateOptions(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), statusOptionsBytesMax)], "")
 }
 
-// ServeStatus serves this node's status on [p2p.ProtocolStatus]. It must run before Raft starts, because bootstrap
-// voters query each other first.
+// ServeStatus serves this node's status on [p2p.ProtocolStatus]. It must run before Raft starts, because the first
+// voters of a new region query each other before they bootstrap.
 func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes (limit %d)", len(cfg.Version), statusTextBytesMax)
@@ -139,12 +139,16 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 			return nil, err
 		}
 
+		// Tell the caller which Raft entries it has acknowledged, so that it notices if its disk was rolled back.
 		status.Acknowledged = cfg.Acknowledged(from)
 		removed := access.IsRemoved(from)
 		if removed {
-			// A removed voter gets only what it needs to learn that the region was recovered without it.
+			// A removed voter gets only what it needs to learn that the region was recovered from another voter's disk,
+			// and that it must stop.
 			status = &NodeStatus{Region: status.Region, Recoveries: status.Recoveries}
 		}
+
+		// The caller checks whether two processes run with the same node key.
 		if request.Process != nil && cfg.Duplicates != nil {
 			status.Process = cfg.Duplicates.handleQuery(from, request)
 		}
@@ -179,8 +183,9 @@ func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.L
 	return result
 }
 
-// buildStatus returns this node's status, with the digests of the requested and the latest seals. [ServeStatus] adds
-// the fields that depend on the requesting peer.
+// buildStatus returns this node's status, with the digests of the requested and the latest seals: the unsigned
+// checkpoints that voters compare to detect a diverged replica. Withheld seals are those that were not published,
+// because too many others were uncertified. [ServeStatus] adds the fields that depend on the requesting peer.
 func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (*NodeStatus, error) {
 	if n := max(len(request.Seals), len(request.Withheld)); n > SealsPerRequestMax {
 		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
@@ -214,7 +219,8 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 		status.CommitLatencyBuckets = c.CommitLatencyBuckets()
 	}
 
-	// A read error is ignored, because bootstrap voters need each other's clock and phase before they have a state.
+	// A read error is ignored, because the first voters of a new region need each other's clock and bootstrap phase
+	// before they have a state.
 	err := c.Read(ctx, func(v StateView) (err error) {
 		status.Seals, err = readSealDigests(v, request.Seals)
 		if err == nil {
@@ -231,8 +237,9 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 	return status, nil
 }
 
-// awaitSeal waits up to [sealWaitMax] until this node has applied a seal. The leader requests a seal as soon as it is
-// committed, which this node learns at about the same time.
+// awaitSeal waits up to [sealWaitMax] until this node has applied a seal, the Raft command that records an unsigned
+// checkpoint. The leader asks for this node's result as soon as the seal is committed, which this node learns at about
+// the same time.
 func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	ctx, cancel := context.WithTimeout(ctx, sealWaitMax)
 	defer cancel()
@@ -258,8 +265,9 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	}
 }
 
-// readSealDigests returns the digests of the requested seals and of the latest [statusLatestSeals], sorted by number.
-// It omits seals that this node does not have or has pruned.
+// readSealDigests returns the digests of the requested seals, or unsigned checkpoints, and of the latest
+// [statusLatestSeals], sorted by number. Another voter compares them with its own. It omits seals that this node does
+// not have or has pruned.
 func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
 	count := v.Seals()
 	numbers := slices.Clone(requested)
@@ -291,12 +299,14 @@ type StatusClient struct {
 	OnStatus func(from peer.ID, s *NodeStatus) // called with every status received
 }
 
-// Status requests a node's status with the given seals, at most [SealsPerRequestMax].
+// Status requests a node's status. seals are the numbers of unsigned checkpoints whose digests it should include, at
+// most [SealsPerRequestMax].
 func (c *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
 	return c.sendRequest(ctx, p, &statusRequest{Seals: seals})
 }
 
-// Probe asks a node to open a test connection to this one, and returns the result.
+// Probe asks a node to open a test connection to this one, and returns the result, which shows whether this node is
+// reachable.
 func (c *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error) {
 	s, err := c.sendRequest(ctx, p, &statusRequest{Probe: true})
 	if err == nil && s.Probe == nil {
@@ -340,7 +350,8 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusLatestSeals+SealsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
-	if tooManySeals || textTooLong || probeTooLong || s.Phase > region.PhaseHasCommands {
+	unknownPhase := s.Phase > region.PhaseHasCommands
+	if tooManySeals || textTooLong || probeTooLong || unknownPhase {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil

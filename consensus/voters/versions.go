@@ -52,13 +52,14 @@ type Versions struct {
 	waitLog          periodic.WaitLog // owned by the caller of Poll
 }
 
-// Observe records the state version in another node's status; see [StatusClient.OnStatus].
+// Observe records the latest state version, or version of the state machine's behavior, that another node supports; see
+// [StatusClient.OnStatus].
 func (v *Versions) Observe(from peer.ID, s *NodeStatus) {
 	v.reportedVersions.Store(from, s.StateVersion)
 }
 
-// peerVersions returns the latest state version that each other node in Raft's configuration supports, or 0 if it has
-// not reported one.
+// peerVersions returns the latest state version, or version of the state machine's behavior, that each other node in
+// Raft's configuration supports. It is 0 for one that has not reported any.
 func (v *Versions) peerVersions() map[peer.ID]int64 {
 	versions := map[peer.ID]int64{}
 	if r := v.Raft(); r != nil {
@@ -72,7 +73,8 @@ func (v *Versions) peerVersions() map[peer.ID]int64 {
 	return versions
 }
 
-// RegionVersion returns the latest state version that every node in the region's Raft configuration supports.
+// RegionVersion returns the latest state version, or version of the state machine's behavior, that this binary and
+// every other node in the region's Raft configuration support.
 func (v *Versions) RegionVersion() int64 {
 	common := v.Known
 	for _, known := range v.peerVersions() {
@@ -81,8 +83,9 @@ func (v *Versions) RegionVersion() int64 {
 	return common
 }
 
-// Status returns the active state version, and any newer one that other nodes of the region support but this binary
-// does not. On a leader that could activate the next version, it also lists the nodes and regions that block it.
+// Status returns the active state version, which selects the state machine's behavior, and any newer one that other
+// nodes of the region support but this binary does not. On a leader that could activate the next version, it also lists
+// the nodes and regions that block it.
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	s := outcome.StateVersionStatus{Known: v.Known}
 	err := fsm.WithView(v.State, func(view *fsm.View) error {
@@ -93,6 +96,7 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 		return s, err
 	}
 
+	// Gossip reports a version for each region, including this one. A read replica has no Raft peers to learn it from.
 	regions := v.Regions()
 	latest := regions[v.Region]
 	for _, known := range v.peerVersions() {
@@ -114,9 +118,9 @@ func (v *Versions) canLeadUpgrade(s outcome.StateVersionStatus) bool {
 	return s.Active > 0 && s.Known > s.Active && r != nil && r.IsLeader()
 }
 
-// upgradeBlockers lists the nodes of the region that do not support a state version. It also lists the regions that do
-// not, if the others are too few to certify this region's checkpoints. regions has each region's latest supported
-// version.
+// upgradeBlockers lists the nodes of the region that do not support a state version, a version of the state machine's
+// behavior. Other regions replay this one's ledger before they cosign its checkpoints, so it also lists the regions
+// that lack support, if the rest are too few for a quorum. regions has each region's latest supported version.
 func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blockers []string) {
 	for id, known := range v.peerVersions() {
 		if known < version {
@@ -142,8 +146,9 @@ func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blo
 	return blockers
 }
 
-// Poll activates the next state version if this node is the leader and nothing blocks it. Otherwise, it periodically
-// logs what must be upgraded. It returns the delay before the next call.
+// Poll activates the next state version, or version of the state machine's behavior, if this node is the leader and
+// enough nodes and regions support it. Otherwise, it periodically logs what must be upgraded. It returns the delay
+// before the next call.
 func (v *Versions) Poll() time.Duration {
 	status, err := v.Status()
 	if err != nil {

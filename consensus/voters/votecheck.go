@@ -42,9 +42,12 @@ type VoteCheck struct {
 }
 
 // MayVote implements [region.Config.MayVote]. It queries the other voters before Raft starts, and returns an error if
-// one of them shows that this voter must not vote again; see [VoteCheck.checkClaims]. last is the index of this voter's
-// last Raft entry. Otherwise, it returns the end of the longest log among the responses. It waits for them at most
-// [voteCheckTimeout], because other voters may be down or starting as well.
+// one of them shows that this voter must not vote again: its disk is an old copy, or the region was recovered without
+// it. last is the index of this voter's last Raft entry.
+//
+// Otherwise, it returns the end of the longest log among the responses, so that this voter at first supports no
+// candidate with a shorter log. It waits for them at most [voteCheckTimeout], because other voters may be down or
+// starting as well.
 func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.LogPosition, err error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -90,8 +93,8 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 }
 
 // AwaitRemoval polls isRemoved for up to [removalWait], and reports whether it became true. A node that has just
-// started calls it before it trusts a [region.ClaimError], so that the other voters have time to send the voter
-// history, which may show that the claimant was removed.
+// started calls it before it believes another voter's claim that it must stop ([region.ClaimError]). That gives the
+// other voters time to send the signed history of voter changes, which may show that the claimant was removed.
 func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
 	defer cancel()
@@ -105,9 +108,10 @@ func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 }
 
 // checkClaims returns an error if another voter's status says that this voter, whose Raft log ends at last, must not
-// vote again: its disk is an old copy, or the region was recovered without it.
+// vote again: its disk is an old copy, or the region was recovered from another voter's disk without it.
 func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error {
-	// A disk that lacks entries which it has acknowledged is an old copy, and has forgotten its votes too.
+	// Acknowledged is the last entry that this voter has acknowledged to the other. A disk that lacks it is an old
+	// copy, and has forgotten its votes too.
 	if s.Acknowledged > last {
 		return region.NewOlderCopyError(last, s.Acknowledged, raft.ServerID(from.String()), c.Name(from))
 	}
@@ -129,8 +133,8 @@ func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *No
 	}
 }
 
-// checkRecoveries returns [ErrAbandoned] if another voter knows of more recoveries than this voter's ledger, which
-// means that the region was recovered from another voter's disk.
+// checkRecoveries returns [ErrAbandoned] if another voter knows of more disaster recoveries than this voter's ledger.
+// The region then continues from another voter's disk, without this one.
 func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	// Ignore a read error: while a snapshot replaces the state, there is nothing to compare.
 	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
@@ -142,12 +146,13 @@ func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	return nil
 }
 
-// CheckStatus returns an error if a status shows that the region was recovered without this voter. Such a voter must
-// stop immediately, even if enough of the old voters are running to form a majority. Only a status from another voter
-// counts, because a region is recovered from one of them.
+// CheckStatus returns an error if a status shows that the region was recovered from another voter's disk, without this
+// voter. Such a voter must stop immediately, even if enough of the old voters are running to form a majority. Only a
+// status from another voter counts, because a region is recovered from one of them.
 func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
-	// Read the voters before the number of recoveries. A new voter's ledger has neither until a snapshot brings both.
-	// In the other order, a snapshot between the two reads would stop the voter by mistake.
+	// Read the voters before checkRecoveries reads the number of recoveries. A new voter's ledger has neither until a
+	// snapshot brings both. In the other order, it could see no recoveries and then a voter that knows of one, and stop
+	// by mistake.
 	if !slices.Contains(c.Others(), from) {
 		return nil
 	}

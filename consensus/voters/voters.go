@@ -95,7 +95,8 @@ type transferRequest struct {
 	retryAt time.Time
 }
 
-// New starts the reconciliation loop. Close ends it.
+// New starts the loop that reconciles Raft's configuration with the voters that the operators have listed in the
+// ledger. Close ends it.
 func New(cfg Config) *Voters {
 	cfg.interval = cmp.Or(cfg.interval, time.Second)
 	cfg.retryMin = cmp.Or(cfg.retryMin, time.Second)
@@ -138,7 +139,8 @@ func (v *Voters) LastFailure(id raft.ServerID) string {
 	return v.attempts[id].lastError
 }
 
-// run reconciles Raft's configuration with the desired voters after each wakeup and each interval, until Close.
+// run reconciles Raft's configuration with the desired voters, which the operators have listed in the ledger, after
+// each wakeup and each interval, until Close.
 func (v *Voters) run() {
 	tick := time.NewTicker(v.cfg.interval)
 	defer tick.Stop()
@@ -160,8 +162,9 @@ func (v *Voters) run() {
 	}
 }
 
-// reconcileOnce makes at most one membership change toward the desired voters, and reports whether it did. Only the
-// leader makes changes, and a requested leadership transfer comes first.
+// reconcileOnce makes at most one membership change toward the desired voters, which the operators have listed in the
+// ledger, and reports whether it did. Only the leader makes changes, and a leadership transfer that an operator has
+// requested comes first.
 func (v *Voters) reconcileOnce() bool {
 	desired, err := v.readDesiredVoters(v.ctx, v.cfg.ReadStale)
 	if err != nil {
@@ -277,6 +280,7 @@ func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVot
 		}
 		return v.cfg.Region.RemoveServer(ctx, c.id)
 	case opTransfer:
+		// The leader itself is to be removed, which its successor will do.
 		return v.stepDown(ctx, leaderCandidates(desired, config, v.self))
 	case opPromote:
 		if err := v.checkCaughtUp(ctx, c.voter); err != nil {
@@ -287,7 +291,7 @@ func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVot
 		}
 		return v.cfg.Region.AddVoter(ctx, c.id)
 	default: // opAdd
-		// The node starts its Raft only when it receives the region's keys.
+		// The node starts its Raft only when it receives the keys with which the region signs checkpoints.
 		if err := v.cfg.SendKeys(ctx, c.voter.NodeKey); err != nil {
 			return err
 		}
@@ -334,7 +338,8 @@ func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
 		return err
 	}
 
-	// Its Raft is not running. Send the keys again, because it may have lost them or failed to start.
+	// Its Raft is not running. A new voter starts Raft when it receives the region's signing keys, so send them again:
+	// it may have lost them or failed to start.
 	if status.Role == "" {
 		if err := v.cfg.SendKeys(ctx, voter.NodeKey); err != nil {
 			return err
