@@ -196,7 +196,7 @@ func (m *Machine) endApproval(eval *evaluation) error {
 // applySessionStep is the handler of all session.* actions. It completes the step with the entry's log time and the
 // proof's digest, by which later steps reference it, and applies it.
 func (m *Machine) applySessionStep(eval *evaluation) error {
-	eval.act.step.TimeMillis = eval.now.Log
+	eval.act.step.TimeMillis = eval.now.LogMillis
 	eval.act.step.Digest = eval.env.Digest()
 	return m.openOrExtendSession(eval)
 }

@@ -105,9 +105,9 @@ func (m *Machine) settleMarket() error {
 	}
 
 	m.actionTxn.Merge()
-	index := uint64(ex.Index) //nolint:gosec // an index is never negative
+	index := uint64(ex.EntryIndex) //nolint:gosec // an index is never negative
 	m.txn.Set(epochKey(settled.Number), binary.BigEndian.AppendUint64(nil, index))
-	return m.appendSystemEntry(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})
+	return m.appendSystemEntry(entry.KindEpoch, ex.Now.LogMillis, entry.Outcome{Epoch: settled})
 }
 
 // replayEpoch replays a ledger entry that settled an epoch (accounting period) of the compute market. It returns

@@ -111,8 +111,8 @@ func (m *Machine) updateLocksForDocument(next *federation.Document) (err error) 
 	// After the change, the region reports its locks and its own latest checkpoint to the others. Only its voters do
 	// that, so a replica that replays the ledger needs no checkpoint.
 	var latest *entry.Seal
-	if !m.replaying && m.meta.Seals > 0 {
-		if latest, err = m.sealAt(m.meta.Seals - 1); err != nil {
+	if !m.replaying && m.meta.SealCount > 0 {
+		if latest, err = m.sealAt(m.meta.SealCount - 1); err != nil {
 			return err
 		}
 	}
@@ -131,10 +131,10 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 
 // attestationView returns a view of the attestation records in state, which is the store or a transaction.
 func (m *Machine) attestationView(state store.Reader) attestation.View {
-	return attestation.NewView(state, m.cfg.Region, m.head.Document)
+	return attestation.NewView(state, m.cfg.Region, m.head.DocumentVersion)
 }
 
 // Attestation returns the view of the region's locks, votes and evidence.
 func (v *View) Attestation() attestation.View {
-	return attestation.NewView(v.snap, v.region, v.head.Document)
+	return attestation.NewView(v.snap, v.region, v.head.DocumentVersion)
 }

@@ -91,7 +91,7 @@ func (m *Machine) applyDocumentStep(payload []byte) error {
 	if err != nil || !taken {
 		return err
 	}
-	return m.appendDocumentStep(&cmd.Step, next, m.head.nextTime(m.leaderClock).Log)
+	return m.appendDocumentStep(&cmd.Step, next, m.head.nextTime(m.leaderClock).LogMillis)
 }
 
 // appendDocumentStep appends the entry for a valid step (such as prepare, commit or adopt) in the regions' agreement on
@@ -120,7 +120,7 @@ func (m *Machine) activateDocument(logTime int64) error {
 		return err
 	}
 
-	m.head.Document = next.Version
+	m.head.DocumentVersion = next.Version
 	m.head.DocumentDigest = next.Digest()
 	if err := documents.Activate(m.exec(), next); err != nil {
 		return err

@@ -103,7 +103,7 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 		return err
 	}
 
-	for number := first; number < disk.meta.Seals; number++ {
+	for number := first; number < disk.meta.SealCount; number++ {
 		s, err := disk.NextSeal(number)
 		if err != nil {
 			return err

@@ -263,7 +263,7 @@ func (*Machine) checkDocuments(ctx context.Context, v *View) error {
 // checkSeals verifies that the first retained seal (unsigned checkpoint) can be read, and that the root in the latest
 // one matches the ledger.
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
-	if v.meta.Seals == 0 {
+	if v.meta.SealCount == 0 {
 		return nil
 	}
 
@@ -275,7 +275,7 @@ func (m *Machine) checkSeals(_ context.Context, v *View) error {
 		return err
 	}
 
-	s, err := v.SealAt(v.meta.Seals - 1)
+	s, err := v.SealAt(v.meta.SealCount - 1)
 	if err != nil {
 		return err
 	}

@@ -30,8 +30,8 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 
 	until, reason := eval.agentState.ExhaustedUntil(m.exec())
 	child := eval.sender.child
-	if until == 0 && child != nil && child.UntilMillis() > eval.now.Log {
-		until = child.UntilMillis()
+	if until == 0 && child != nil && child.ThrottledUntil() > eval.now.LogMillis {
+		until = child.ThrottledUntil()
 		reason = children.ReasonQuota
 	}
 	if until == 0 {

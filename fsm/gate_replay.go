@@ -109,12 +109,12 @@ func (m *Machine) isCertainlyNew(env *pci.Envelope, now module.Time) bool {
 	// acceptable now and was accepted before, at most the current window plus the longest one ever active has passed.
 	// Its nonce is then in memory, unless memory does not go back that far, as after very many entries or after the
 	// nonce window was shortened.
-	earliest := now.Clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
+	earliest := now.ClockMillis - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
 	if earliest <= m.nonces.old.startMillis {
 		return false
 	}
 	_, known := m.nonces.find(hashedFingerprint(env.Nonce[:]))
-	return !known && env.CheckTime(now.Clock, m.thresholds) == nil
+	return !known && env.CheckTime(now.ClockMillis, m.thresholds) == nil
 }
 
 // checkReplay denies a proof whose nonce another proof used within the policy's nonce window.
@@ -137,7 +137,7 @@ func (m *Machine) checkReplay(eval *evaluation) error {
 	}
 
 	window := m.constitution.Thresholds.NonceWindowMillis
-	if eval.now.Log-r.timeMillis < window {
+	if eval.now.LogMillis-r.timeMillis < window {
 		return pci.Rejectf(pci.RejectNonceReplay,
 			"another proof used this nonce within the last %d s of log time; sign again with a new nonce",
 			window/1000)

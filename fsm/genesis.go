@@ -60,7 +60,7 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 	}
 
 	m.head = headRecord{
-		StateVersion: version, TimeMillis: m.leaderClock, Document: doc.Version, DocumentDigest: doc.Digest(),
+		StateVersion: version, TimeMillis: m.leaderClock, DocumentVersion: doc.Version, DocumentDigest: doc.Digest(),
 		TimestampWindowMillis: m.constitution.Thresholds.TimestampWindowMillis,
 	}
 	documents.Bootstrap(m.txn, doc)

@@ -40,28 +40,28 @@ const FloorAdvice = "fix the clocks; if they were ahead, adopt a constitution th
 // horizonState is the part of the head record that tracks the horizon. Days with proofs are numbered by consecutive
 // ordinals.
 type horizonState struct {
-	_             struct{} `cbor:",toarray"`
-	Horizon       int64    // index of the first entry that execution may read
-	HorizonMillis int64    // its log time
-	FloorMillis   int64    // of the active constitution; 0 if none of its proofs has expired
-	WaitsMillis   int64    // see [HorizonStatus.WaitsUntilMillis]
-	HashHorizon   int64    // see [View.HashHorizon]
-	HashDay       int64    // ordinal of the day that begins at HashHorizon
-	Sweeping      bool     // see [Machine.sweepObsoleteRecords]
+	_                  struct{} `cbor:",toarray"`
+	Horizon            int64    // index of the first entry that execution may read
+	HorizonMillis      int64    // its log time
+	FloorMillis        int64    // of the active constitution; 0 if none of its proofs has expired
+	StalledUntilMillis int64    // see [HorizonStatus.WaitsUntilMillis]
+	HashHorizon        int64    // see [View.HashHorizon]
+	HashDay            int64    // ordinal of the day that begins at HashHorizon
+	Sweeping           bool     // see [Machine.sweepObsoleteRecords]
 
-	Oldest, Newest int64 // ordinals of the days with proofs since the horizon
-	Today          int64 // day of the latest proof, in days of log time since 1970; 0 before the first
-	SignedMillis   int64 // latest timestamp of the proofs that no [daySpan] covers yet
+	OldestDay, LatestDay int64 // ordinals of the days with proofs since the horizon
+	Today                int64 // day of the latest proof, in days of log time since 1970; 0 before the first
+	MaxTimestampMillis   int64 // latest timestamp of the proofs that no [daySpan] covers yet
 }
 
 // daySpan summarizes the proofs of one day under one constitution. When the day expires, its spans determine the new
 // horizon and the floors.
 type daySpan struct {
-	_            struct{} `cbor:",toarray"`
-	Policy       string   // the constitution's policy hash
-	SignedMillis int64    // latest timestamp of these proofs
-	End          int64    // index of an entry after them
-	EndMillis    int64    // its log time
+	_                  struct{} `cbor:",toarray"`
+	Policy             string   // the constitution's policy hash
+	MaxTimestampMillis int64    // latest timestamp of these proofs
+	End                int64    // index of an entry after them
+	EndMillis          int64    // its log time
 }
 
 // daySpanPrefix returns the key prefix of the [daySpan] records for the day with an ordinal.
@@ -92,7 +92,7 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 		if err := m.closeDaySpan(e.Index, e.TimeMillis); err != nil {
 			return err
 		}
-		h.Newest++
+		h.LatestDay++
 		if err := m.expireOldDays(); err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 	// Track the latest timestamp under the active policy. Once this day has expired, proofs up to that timestamp are
 	// rejected as possible replays.
 	if e.Envelope.Payload.PolicyHash == m.thresholds.PolicyHash {
-		h.SignedMillis = max(h.SignedMillis, e.Envelope.TimestampMicros()/1000)
+		h.MaxTimestampMillis = max(h.MaxTimestampMillis, e.Envelope.TimestampMicros()/1000)
 	}
 	return m.sweepObsoleteRecords()
 }
@@ -114,17 +114,17 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 func (m *Machine) closeDaySpan(index, logTime int64) error {
 	h := &m.head.History
 	closed := daySpan{Policy: m.thresholds.PolicyHash}
-	key := daySpanPrefix(h.Newest).Key(closed.Policy)
+	key := daySpanPrefix(h.LatestDay).Key(closed.Policy)
 
 	// The span may exist already, if the document was replaced earlier on this day.
 	if _, err := kv.Load(m.txn, key, &closed); err != nil {
 		return err
 	}
 
-	closed.SignedMillis = max(closed.SignedMillis, h.SignedMillis)
+	closed.MaxTimestampMillis = max(closed.MaxTimestampMillis, h.MaxTimestampMillis)
 	closed.End = index
 	closed.EndMillis = logTime
-	h.SignedMillis = 0
+	h.MaxTimestampMillis = 0
 	return kv.Save(m.txn, key, &closed)
 }
 
@@ -132,14 +132,14 @@ func (m *Machine) closeDaySpan(index, logTime int64) error {
 // drops the sessions that expire with them. The horizon never moves backward, even if history_days has grown.
 func (m *Machine) expireOldDays() error {
 	h := &m.head.History
-	h.WaitsMillis = 0
-	for range min(h.Newest-h.Oldest-m.constitution.Limits.HistoryDays, expiredDaysMax) {
+	h.StalledUntilMillis = 0
+	for range min(h.LatestDay-h.OldestDay-m.constitution.Limits.HistoryDays, expiredDaysMax) {
 		if err := m.expireOldestDay(); err != nil {
 			return err
 		}
 
 		// The clocks were ahead on that day, so it cannot expire yet.
-		if h.WaitsMillis != 0 {
+		if h.StalledUntilMillis != 0 {
 			break
 		}
 	}
@@ -158,7 +158,7 @@ func (m *Machine) advanceHashHorizon() error {
 	h := &m.head.History
 
 	// The oldest unexpired day is already history_days back, hence the factor minus one.
-	for range min(h.Oldest-h.HashDay-(hashRetentionFactor-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
+	for range min(h.OldestDay-h.HashDay-(hashRetentionFactor-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
 		// Each expired day has left a record with the index of the entry after it.
 		key := stateExpired.Indexed(h.HashDay)
 		if _, err := kv.Load(m.txn, key, &h.HashHorizon); err != nil {
@@ -177,20 +177,20 @@ func (m *Machine) advanceHashHorizon() error {
 func (m *Machine) expireOldestDay() error {
 	history := &m.head.History
 	var spans []daySpan
-	lower, upper := daySpanPrefix(history.Oldest).Range()
+	lower, upper := daySpanPrefix(history.OldestDay).Range()
 	err := m.txn.Scan(lower, upper, func(_, value []byte) error {
 		spans = append(spans, daySpan{})
 		return kv.Unmarshal(value, &spans[len(spans)-1])
 	})
 	if err != nil {
-		return fmt.Errorf("read day %d of the history: %w", history.Oldest, err)
+		return fmt.Errorf("read day %d of the history: %w", history.OldestDay, err)
 	}
 
 	// If the clocks were ahead on that day, its floor would reject proofs with correct timestamps. Stall the horizon
 	// until the floor is at least a day in the past.
 	for _, s := range spans {
-		if s.Policy == m.thresholds.PolicyHash && s.SignedMillis+module.DayMillis > m.leaderClock {
-			history.WaitsMillis = s.SignedMillis + module.DayMillis
+		if s.Policy == m.thresholds.PolicyHash && s.MaxTimestampMillis+module.DayMillis > m.leaderClock {
+			history.StalledUntilMillis = s.MaxTimestampMillis + module.DayMillis
 			return nil
 		}
 	}
@@ -200,19 +200,19 @@ func (m *Machine) expireOldestDay() error {
 		if err != nil {
 			return err
 		}
-		if err := kv.Save(m.txn, stateFloor.Key(s.Policy), max(floor, s.SignedMillis)); err != nil {
+		if err := kv.Save(m.txn, stateFloor.Key(s.Policy), max(floor, s.MaxTimestampMillis)); err != nil {
 			return err
 		}
 
-		m.txn.Delete(daySpanPrefix(history.Oldest).Key(s.Policy))
+		m.txn.Delete(daySpanPrefix(history.OldestDay).Key(s.Policy))
 		history.Horizon = max(history.Horizon, s.End)
 		history.HorizonMillis = max(history.HorizonMillis, s.EndMillis)
 	}
 
 	// Start deleting the records that are now obsolete, and save where the day ended for [Machine.advanceHashHorizon].
-	history.Oldest++
+	history.OldestDay++
 	history.Sweeping = true
-	return kv.Save(m.txn, stateExpired.Indexed(history.Oldest-1), history.Horizon)
+	return kv.Save(m.txn, stateExpired.Indexed(history.OldestDay-1), history.Horizon)
 }
 
 // timestampFloorOf returns the timestamp up to which proofs for a policy are rejected as possible replays. It is the
@@ -271,8 +271,8 @@ func (v *View) HorizonStatus() HorizonStatus {
 	h := &v.head.History
 	return HorizonStatus{
 		Entry:            h.Horizon,
-		Days:             h.Newest - h.Oldest,
-		WaitsUntilMillis: h.WaitsMillis,
+		Days:             h.LatestDay - h.OldestDay,
+		WaitsUntilMillis: h.StalledUntilMillis,
 		FloorMillis:      h.FloorMillis,
 	}
 }

@@ -321,12 +321,12 @@ func (m *Machine) loadDirtyKeys() error {
 // call exec again for each use.
 func (m *Machine) exec() *module.Exec {
 	m.execution = module.Exec{
-		Tx:     m.actionTxn,
-		Outer:  m.txn,
-		Now:    m.head.nextTime(m.leaderClock),
-		Index:  m.log.Size(),
-		Doc:    m.doc,
-		Region: m.region,
+		Tx:         m.actionTxn,
+		ParentTx:   m.txn,
+		Now:        m.head.nextTime(m.leaderClock),
+		EntryIndex: m.log.Size(),
+		Doc:        m.doc,
+		Region:     m.region,
 	}
 	if m.policy != nil {
 		m.execution.Policy = m.policy.effective

@@ -121,14 +121,14 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 		receipt.Reason = "too many rejected proofs from this agent in the current minute"
 		if eval.sender.IsAgent() {
 			// Tell the sender when the minute ends. The leader rejects further proofs from this agent until then.
-			nextMinute := (eval.now.Log/module.MinuteMillis + 1) * module.MinuteMillis
+			nextMinute := (eval.now.LogMillis/module.MinuteMillis + 1) * module.MinuteMillis
 			receipt.Agent = eval.agentState.Status(eval.now)
 			receipt.Agent.Until = outcome.Time(eval.now.ClockAt(nextMinute))
 		}
 		return receipt, nil
 	}
 
-	entry := m.nextEntry(entry.KindProof, eval.now.Log, entry.Outcome{Proof: eval.out})
+	entry := m.nextEntry(entry.KindProof, eval.now.LogMillis, entry.Outcome{Proof: eval.out})
 	entry.Envelope = env
 	entry.Analysis = analysis
 	receipt, err = m.appendEntry(&entry, eval.change)
@@ -212,7 +212,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	default:
 		// The proof is accepted, so keep its changes.
 		m.actionTxn.Merge()
-		if err := m.activateDocument(eval.now.Log); err != nil {
+		if err := m.activateDocument(eval.now.LogMillis); err != nil {
 			return false, err
 		}
 		m.reportVoterChanges(eval.act, res)
@@ -333,7 +333,7 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 
 	// The timestamp is compared with the leader's clock, not with the ledger's monotonic log time, which stays ahead
 	// after wrong clocks are corrected (decision 0021).
-	if err := env.CheckTime(eval.now.Clock, m.thresholds); err != nil {
+	if err := env.CheckTime(eval.now.ClockMillis, m.thresholds); err != nil {
 		return err
 	}
 	if err := m.checkTimestampFloor(env); err != nil {

@@ -66,7 +66,7 @@ func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 	// Log time, the ledger's monotonic clock, follows from the previous entry and the leader's clock. So check it
 	// instead of trusting the entry (decision 0021).
 	m.leaderClock = recorded.ClockMillis()
-	if t := m.head.nextTime(m.leaderClock).Log; t != recorded.TimeMillis {
+	if t := m.head.nextTime(m.leaderClock).LogMillis; t != recorded.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock (%d) implies %d",
 			ErrDiverged, index, recorded.TimeMillis, m.leaderClock, t)
 	}

@@ -22,7 +22,7 @@ func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) 
 // checkpoint, and sets res.Withheld. The region's voters still compare it, so they detect diverging states even while
 // no regular seals are created. It does nothing if the ledger has not grown since the last withheld seal.
 func (m *Machine) withholdSeal(res *Result) error {
-	number := m.meta.Withheld
+	number := m.meta.WithheldCount
 	switch last, err := loadSealByKey(m.txn, withheldKey(number-1)); {
 	case err == nil && last.Size == m.log.Size():
 		return nil
@@ -37,7 +37,7 @@ func (m *Machine) withholdSeal(res *Result) error {
 
 	s.Number = number
 	res.Withheld = s
-	m.meta.Withheld++
+	m.meta.WithheldCount++
 	if number >= WithheldKept {
 		m.txn.Delete(withheldKey(number - WithheldKept))
 	}
@@ -51,7 +51,7 @@ func (m *Machine) createSeal(res *Result) error {
 		return nil
 	}
 
-	switch last, err := loadSeal(m.txn, m.meta.Seals-1); {
+	switch last, err := loadSeal(m.txn, m.meta.SealCount-1); {
 	case err == nil:
 		res.Sealed = last.Size
 		if last.Size == m.log.Size() {
@@ -147,14 +147,14 @@ func (m *Machine) computeSeal() (*entry.Seal, error) {
 	}
 
 	return &entry.Seal{
-		Number: m.meta.Seals, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
-		TimeMillis: m.head.TimeMillis, Document: m.head.Document, DocumentDigest: m.head.DocumentDigest,
+		Number: m.meta.SealCount, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
+		TimeMillis: m.head.TimeMillis, Document: m.head.DocumentVersion, DocumentDigest: m.head.DocumentDigest,
 	}, nil
 }
 
 // putSeal stores a seal (unsigned checkpoint) as the latest one.
 func (m *Machine) putSeal(s *entry.Seal) error {
-	m.meta.Seals = s.Number + 1
+	m.meta.SealCount = s.Number + 1
 	return kv.Save(m.txn, sealKey(s.Number), s)
 }
 

@@ -33,7 +33,7 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	}
 
 	// Find the seal by its size, under any version of the federation document.
-	number, err := findSealNumber(m.txn, m.meta.Seals, 0, c.Size)
+	number, err := findSealNumber(m.txn, m.meta.SealCount, 0, c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
 	}
@@ -53,17 +53,17 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 // document are still awaiting their certificates, the signatures of a quorum of regions.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).CertifiedSealCount()
-	if err != nil || m.meta.Seals-certified < UncertifiedSealsMax {
+	if err != nil || m.meta.SealCount-certified < UncertifiedSealsMax {
 		return false, err
 	}
-	oldest, err := loadSeal(m.txn, m.meta.Seals-UncertifiedSealsMax)
+	oldest, err := loadSeal(m.txn, m.meta.SealCount-UncertifiedSealsMax)
 	if err != nil {
 		return false, err
 	}
 
 	// Seals under an earlier document do not count. They will never get their own certificate, and the next certificate
 	// covers them.
-	return oldest.Document == m.head.Document, nil
+	return oldest.Document == m.head.DocumentVersion, nil
 }
 
 // CertifiedSize returns the size of the ledger at the latest checkpoint that a quorum of regions has signed, or 0 if

@@ -166,7 +166,7 @@ func (m *Machine) restoreSealedState() error {
 	}
 
 	m.sealedStates.certifiedCount = certified
-	last, err := loadSeal(m.st, m.meta.Seals-1)
+	last, err := loadSeal(m.st, m.meta.SealCount-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}

@@ -54,15 +54,15 @@ func tempRecordKey(index int64) []byte {
 
 // importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
 type importPosition struct {
-	_           struct{} `cbor:",toarray"`
-	Seal        entry.Seal
-	Certificate []byte
-	Verified    bool  // all records of the snapshot are stored, and match the certified state
-	First       int64 // first entry to import; before it, only hashes are imported
-	Begun       bool  // the ledger was initialized from [Batch.Edge]
-	Leaves      int64 // index of the next leaf
-	Rows        int64 // index of the next entry whose row is missing
-	Finished    bool
+	_             struct{} `cbor:",toarray"`
+	Seal          entry.Seal
+	Certificate   []byte
+	Verified      bool  // all records of the snapshot are stored, and match the certified state
+	FirstEntry    int64 // first entry to import; before it, only hashes are imported
+	LedgerStarted bool  // the ledger was initialized from [Batch.Edge]
+	NextLeaf      int64 // index of the next leaf
+	NextRow       int64 // index of the next entry whose row is missing
+	Finished      bool
 }
 
 // Import fills a store from a snapshot and from the entries since its horizon. It executes nothing, and trusts only the
@@ -158,7 +158,7 @@ func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Sea
 // Progress returns how many entries the import has received, and how many it needs in all.
 func (imp *Import) Progress() (done, total int64) {
 	// Before its first entry, the import receives only leaf hashes, which do not count.
-	return max(imp.position.Leaves-imp.position.First, 0), imp.position.Seal.Size - imp.position.First
+	return max(imp.position.NextLeaf-imp.position.FirstEntry, 0), imp.position.Seal.Size - imp.position.FirstEntry
 }
 
 // commit atomically commits imp.txn together with next, the position at which the import would resume.
@@ -342,9 +342,9 @@ func (l *stateLoader) verify(cfg Config) error {
 	// hash horizon on, for consistency proofs.
 	next := l.position
 	next.Verified = true
-	next.First = roundDownToGroup(l.head.History.Horizon)
-	next.Rows = next.First
-	next.Leaves = roundDownToGroup(l.head.History.HashHorizon)
+	next.FirstEntry = roundDownToGroup(l.head.History.Horizon)
+	next.NextRow = next.FirstEntry
+	next.NextLeaf = roundDownToGroup(l.head.History.HashHorizon)
 	l.activity.save(l.txn)
 	return l.commit(next)
 }
@@ -352,8 +352,8 @@ func (l *stateLoader) verify(cfg Config) error {
 // Next returns the part of the ledger that the import needs next, or false if it is complete.
 func (imp *Import) Next() (want BatchRequest, more bool) {
 	pos := &imp.position
-	next := BatchRequest{From: pos.Leaves, First: pos.First, Size: pos.Seal.Size, Edge: !pos.Begun}
-	return next, pos.Leaves < pos.Seal.Size
+	next := BatchRequest{From: pos.NextLeaf, First: pos.FirstEntry, Size: pos.Seal.Size, Edge: !pos.LedgerStarted}
+	return next, pos.NextLeaf < pos.Seal.Size
 }
 
 // Add verifies an untrusted batch of ledger entries or leaf hashes against the root in the snapshot's checkpoint, and
@@ -382,8 +382,8 @@ func (imp *Import) Add(batch *Batch) error {
 	}
 
 	next := imp.position
-	next.Begun = true
-	next.Leaves = batch.endIndex()
+	next.LedgerStarted = true
+	next.NextLeaf = batch.endIndex()
 	return imp.commit(next)
 }
 
@@ -391,18 +391,18 @@ func (imp *Import) Add(batch *Batch) error {
 // of items: hashes before the first entry to import, and entries from there on.
 func (imp *Import) isNextBatch(batch *Batch) bool {
 	pos := &imp.position
-	follows := batch.From == pos.Leaves
+	follows := batch.From == pos.NextLeaf
 
 	// The source chooses where the first batch starts, because it may have pruned older hashes.
-	if !pos.Begun {
-		follows = batch.From >= 0 && batch.From <= pos.First && batch.From == roundDownToGroup(batch.From)
+	if !pos.LedgerStarted {
+		follows = batch.From >= 0 && batch.From <= pos.FirstEntry && batch.From == roundDownToGroup(batch.From)
 	}
 	if items := batch.endIndex() - batch.From; !follows || items == 0 || items > BatchItemsMax {
 		return false
 	}
 
-	if batch.From < pos.First {
-		return len(batch.Entries) == 0 && batch.endIndex() <= pos.First
+	if batch.From < pos.FirstEntry {
+		return len(batch.Entries) == 0 && batch.endIndex() <= pos.FirstEntry
 	}
 	return len(batch.Hashes) == 0
 }
@@ -431,16 +431,16 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 // openLog returns the ledger to which a batch is appended. For the first batch, it initializes the ledger in the
 // transaction from the batch's edge: the hashes on the Merkle tree's right edge, which stand for all earlier entries.
 func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
-	if imp.position.Begun {
+	if imp.position.LedgerStarted {
 		return ledger.Open(imp.st)
 	}
 
-	log, err := ledger.Begin(imp.txn.Txn, batch.From, batch.Edge, imp.position.First)
+	log, err := ledger.Begin(imp.txn.Txn, batch.From, batch.Edge, imp.position.FirstEntry)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
 	}
 
 	// The records that accompany each entry must start at the first imported entry too.
-	truncateRows(imp.txn, imp.position.First)
+	truncateRows(imp.txn, imp.position.FirstEntry)
 	return log, nil
 }

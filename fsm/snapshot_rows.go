@@ -113,11 +113,11 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 		return fmt.Errorf("finish import: entries %d to %d are missing", want.From, want.Size)
 	}
 
-	for imp.position.Rows < imp.position.Seal.Size {
+	for imp.position.NextRow < imp.position.Seal.Size {
 		if err := errors.Join(imp.deriveNextBatch(), ctx.Err()); err != nil {
 			return err
 		}
-		progress("index", imp.position.Rows-imp.position.First, imp.position.Seal.Size-imp.position.First)
+		progress("index", imp.position.NextRow-imp.position.FirstEntry, imp.position.Seal.Size-imp.position.FirstEntry)
 	}
 
 	if !imp.position.Finished {
@@ -135,15 +135,15 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 // them with the new position.
 func (imp *Import) deriveNextBatch() error {
 	next := imp.position
-	entries, err := ledger.View{Reader: imp.st}.Entries(next.Rows, next.Rows+groupEntries, importBytesMax)
+	entries, err := ledger.View{Reader: imp.st}.Entries(next.NextRow, next.NextRow+groupEntries, importBytesMax)
 	if err != nil {
 		return err
 	}
 	for _, data := range entries {
-		if err := imp.deriveRecords(next.Rows, data); err != nil {
-			return fmt.Errorf("import entry %d: %w", next.Rows, err)
+		if err := imp.deriveRecords(next.NextRow, data); err != nil {
+			return fmt.Errorf("import entry %d: %w", next.NextRow, err)
 		}
-		next.Rows++
+		next.NextRow++
 	}
 	return imp.commit(next)
 }
@@ -249,7 +249,7 @@ func (imp *Import) commitSeal() error {
 	saveFirstSealNumber(imp.txn, number)
 	if err := errors.Join(
 		kv.Save(imp.txn, sealKey(number), &next.Seal),
-		kv.Save(imp.txn, []byte{keyMeta}, &replicaMeta{Seals: number + 1}),
+		kv.Save(imp.txn, []byte{keyMeta}, &replicaMeta{SealCount: number + 1}),
 		attestation.PutCertificate(imp.txn, number, next.Certificate),
 	); err != nil {
 		return err

@@ -15,12 +15,12 @@ const LatestStateVersion = 4
 
 // headRecord is the state record with the region's global values, such as log time. Every entry changes it.
 type headRecord struct {
-	_              struct{} `cbor:",toarray"`
-	StateVersion   int64
-	TimeMillis     int64 // log time of the last entry
-	AheadMillis    int64 // how far log time was ahead of the leader's clock then
-	Document       int64 // version of the active federation document
-	DocumentDigest [32]byte
+	_               struct{} `cbor:",toarray"`
+	StateVersion    int64
+	TimeMillis      int64 // log time of the last entry
+	AheadMillis     int64 // how far log time was ahead of the leader's clock then
+	DocumentVersion int64 // version of the active federation document
+	DocumentDigest  [32]byte
 	// TimestampWindowMillis is the longest timestamp_window_ms that was ever active.
 	TimestampWindowMillis int64
 	SelfRegistered        accounting.Usage // quota that all self-registered agents share
@@ -32,9 +32,9 @@ type headRecord struct {
 // the horizon, the oldest entry that execution may read.
 func (h *headRecord) latestTime() module.Time {
 	return module.Time{
-		Log:           h.TimeMillis,
-		Clock:         h.TimeMillis - h.AheadMillis,
-		Horizon:       h.History.Horizon,
+		LogMillis:     h.TimeMillis,
+		ClockMillis:   h.TimeMillis - h.AheadMillis,
+		HorizonIndex:  h.History.Horizon,
 		HorizonMillis: h.History.HorizonMillis,
 	}
 }
@@ -44,11 +44,11 @@ func (h *headRecord) nextTime(clock int64) module.Time { return h.latestTime().N
 
 // replicaMeta holds what a replica stores outside the state commitment: its applied Raft index and its seal counters.
 type replicaMeta struct {
-	_        struct{} `cbor:",toarray"`
-	Index    uint64
-	Term     uint64
-	Seals    int64 // number of seals
-	Withheld int64 // number of withheld seals
+	_             struct{} `cbor:",toarray"`
+	Index         uint64
+	Term          uint64
+	SealCount     int64 // number of seals
+	WithheldCount int64 // number of withheld seals
 }
 
 // Errors of the machine.

@@ -101,7 +101,7 @@ func (m *Machine) applyRaiseVersion(payload []byte) error {
 	if m.doc == nil || c.Version != m.head.StateVersion+1 {
 		return nil
 	}
-	return m.raiseVersion(c.Version, action.Clip(c.Program), m.head.nextTime(m.leaderClock).Log)
+	return m.raiseVersion(c.Version, action.Clip(c.Program), m.head.nextTime(m.leaderClock).LogMillis)
 }
 
 // raiseVersion appends the entry that activates a version of the state machine's rules. program is a release that

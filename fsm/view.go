@@ -314,7 +314,7 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 }
 
 // Seals returns the number of seals.
-func (v *View) Seals() int64 { return v.meta.Seals }
+func (v *View) Seals() int64 { return v.meta.SealCount }
 
 // SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some seals before its
 // latest [RecentSealsKept], so use [View.NextSeal] to iterate.
@@ -324,7 +324,7 @@ func (v *View) SealAt(number int64) (*entry.Seal, error) { return loadSeal(v.sna
 func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
-func (v *View) Withheld() int64 { return v.meta.Withheld }
+func (v *View) Withheld() int64 { return v.meta.WithheldCount }
 
 // WithheldAt returns the withheld seal with a number. A seal (unsigned checkpoint) is withheld from signing if too many
 // others are awaiting certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare
@@ -341,14 +341,14 @@ func (v *View) SealFrom(size int64) (int64, error) {
 
 // SealFromDocument is like [View.SealFrom], but skips seals from before a version of the federation document.
 func (v *View) SealFromDocument(document, size int64) (int64, error) {
-	return findSealNumber(v.snap, v.meta.Seals, document, size)
+	return findSealNumber(v.snap, v.meta.SealCount, document, size)
 }
 
 // SealCovering returns the number of the first stored seal (unsigned checkpoint) that covers at least size entries, or
 // else the number of seals. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can
 // use a later seal instead of a deleted one.
 func (v *View) SealCovering(size int64) (int64, error) {
-	number, _, err := searchSeals(v.snap, v.meta.Seals, 0, size)
+	number, _, err := searchSeals(v.snap, v.meta.SealCount, 0, size)
 	return number, err
 }
 

@@ -35,7 +35,7 @@ func (l historyLedger) Voters() ([]federation.Voter, error) {
 func (l historyLedger) VoterChanges() ([]int64, error) { return l.Registry().VoterChanges() }
 
 func (l historyLedger) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
-	return l.Documents().Next(from)
+	return l.Documents().NextReference(from)
 }
 
 func (l historyLedger) DocumentText(digest [32]byte) ([]byte, error) {

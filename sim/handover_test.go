@@ -143,7 +143,7 @@ func (w *testbed) hasFinishedHandover(name string) (taken bool) {
 	var doc *federation.Document
 	err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) (err error) {
 		if doc, err = v.Document(); err == nil {
-			taken, err = v.Attestation().LocksTaken()
+			taken, err = v.Attestation().HandoverDone()
 		}
 		return err
 	})
@@ -166,7 +166,7 @@ func (w *testbed) logHandoverLater(t *testing.T, regions ...string) {
 		check.NoError(t, w.Nodes(name)[0].Read(func(v *fsm.View) error {
 			doc, err := v.Document()
 			check.NoError(t, err)
-			taken, err := v.Attestation().LocksTakenOn("a")
+			taken, err := v.Attestation().HandoverDoneFor("a")
 			t.Logf("%s has version %d; locks on a taken: %t", name, doc.Version, taken)
 			return err
 		}))

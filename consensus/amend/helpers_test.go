@@ -104,7 +104,7 @@ func (c *cluster) mustAdopt(next *fsmtest.Federation) {
 		if l.offline || !was.SameLedger(next.Document, name) {
 			continue
 		}
-		if taken, err := l.View().Attestation().LocksTaken(); err != nil || !taken || l.Machine.ActiveDocument().Version != next.Document.Version {
+		if taken, err := l.View().Attestation().HandoverDone(); err != nil || !taken || l.Machine.ActiveDocument().Version != next.Document.Version {
 			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v",
 				name, l.Machine.ActiveDocument().Version, next.Document.Version, taken, err)
 		}

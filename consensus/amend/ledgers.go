@@ -194,7 +194,9 @@ func (e *unprovenError) Unwrap() error { return e.cause }
 // it has cosigned of that ledger. Without the proof, the region cannot vote for the document. The error tells operators
 // why there is none.
 func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
-	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.Attestation().LocksTakenOn(origin) })
+	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) {
+		return v.Attestation().HandoverDoneFor(origin)
+	})
 	lock, err2 := l.lockOn(origin)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ func TestLedgers_IgnoreReportsInUnverifiedMirror(t *testing.T) {
 				c.settle()
 
 				a := c.regions["a"]
-				if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken != want || a.Machine.ActiveDocument().Version != 2 {
+				if taken, err := a.View().Attestation().HandoverDone(); err != nil || taken != want || a.Machine.ActiveDocument().Version != 2 {
 					t.Errorf("region a has version %d, and has taken over the locks: %t (%v); want 2 and %t",
 						a.Machine.ActiveDocument().Version, taken, err, want)
 				}
@@ -90,7 +90,7 @@ func TestLedgers_IgnoreReportsInForgedMirror(t *testing.T) {
 			for range 3 {
 				a.driver.Poll(t.Context(), a)
 			}
-			if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken || a.commands != 1 {
+			if taken, err := a.View().Attestation().HandoverDone(); err != nil || taken || a.commands != 1 {
 				t.Errorf("region a has taken over the locks: %t (%v), with %d commands; want only its report",
 					taken, err, a.commands)
 			}

@@ -39,7 +39,7 @@ func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
 		p.needsKeys, err1 = v.Documents().NeedsKeys()
-		p.hasTakenLocks, err2 = v.Attestation().LocksTaken()
+		p.hasTakenLocks, err2 = v.Attestation().HandoverDone()
 		p.pending, err3 = v.Attestation().PendingOrigins()
 		return errors.Join(err1, err2, err3)
 	})

@@ -299,7 +299,7 @@ func TestHandover_NeedsNoReportsIfOneRegionStays(t *testing.T) {
 	})
 	a.driver.Poll(t.Context(), a)
 
-	if taken, err := a.View().Attestation().LocksTakenOn("b"); err != nil || !taken || a.commands != 1 {
+	if taken, err := a.View().Attestation().HandoverDoneFor("b"); err != nil || !taken || a.commands != 1 {
 		t.Errorf("after %d commands, region a may vote for the new region b: %t (%v); want true after one",
 			a.commands, taken, err)
 	}

@@ -139,7 +139,7 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	// happen, so check the state instead of filling the Raft log with attempts.
 	if origin.awaitsHandover {
 		err := m.readOwnState(func(v *fsm.View) error {
-			taken, err := v.Attestation().LocksTakenOn(origin.name)
+			taken, err := v.Attestation().HandoverDoneFor(origin.name)
 			origin.awaitsHandover = !taken
 			return err
 		})

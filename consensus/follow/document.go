@@ -31,7 +31,7 @@ func (f *frame) checkDocument() error {
 // that they stop before any later entry that needs a document.
 func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *int64) (filled bool, err error) {
 	// Find the first entry from pos on that needs a document.
-	index, digest, found, err := v.Documents().Next(pos.nextEntry)
+	index, digest, found, err := v.Documents().NextReference(pos.nextEntry)
 	if err == nil && found && index == pos.nextEntry {
 		// data stays empty if the follower has this document already.
 		var data []byte
@@ -51,7 +51,7 @@ func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *in
 		}
 
 		// The follower has the whole document, so look for the next entry that needs one.
-		index, _, found, err = v.Documents().Next(pos.nextEntry + 1)
+		index, _, found, err = v.Documents().NextReference(pos.nextEntry + 1)
 	}
 
 	if err == nil && found {

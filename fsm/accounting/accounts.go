@@ -49,7 +49,7 @@ func New(selfRegistered *Usage) *Accounts {
 }
 
 // loadCachedConduct returns an agent's [conduct], its proof counts and quota usage, and loads it on a cache miss. It
-// reads [module.Exec.Outer], the parent transaction, to which the cache is flushed. Call [Accounts.markDirty] after
+// reads [module.Exec.ParentTx], the parent transaction, to which the cache is flushed. Call [Accounts.markDirty] after
 // changing the result.
 func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct, error) {
 	if cached := a.conductCache[id]; cached != nil {
@@ -58,7 +58,7 @@ func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct
 
 	// The ID may be a slice of an envelope. Copy it, or the cache would keep the whole envelope in memory.
 	loaded := &cachedConduct{agentID: strings.Clone(id)}
-	if err := loadConduct(ex.Outer, id, &loaded.conduct); err != nil {
+	if err := loadConduct(ex.ParentTx, id, &loaded.conduct); err != nil {
 		return nil, err
 	}
 	a.conductCache[loaded.agentID] = loaded
@@ -72,7 +72,7 @@ func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reput
 		return cached, nil
 	}
 
-	violations, err := loadReputation(ex.Outer, account)
+	violations, err := loadReputation(ex.ParentTx, account)
 	if err == nil {
 		a.reputationCache[account] = violations
 	}

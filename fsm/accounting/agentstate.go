@@ -62,7 +62,7 @@ func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentStat
 	state.status = state.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
 
 	// Usage is charged in the parent transaction, because denied proofs count too.
-	state.quota, err = loadQuota(ex.Outer, agent, &state.conduct.conduct, a.selfRegisteredUsage)
+	state.quota, err = loadQuota(ex.ParentTx, agent, &state.conduct.conduct, a.selfRegisteredUsage)
 	return state, err
 }
 
@@ -104,12 +104,12 @@ func (a *Accounts) CountProof(state *AgentState, accepted bool) {
 }
 
 // Penalize records a violation, which lowers the agent's reputation and may open its circuit breaker. It writes to
-// [module.Exec.Outer], which a denial of the proof does not roll back.
+// [module.Exec.ParentTx], which a denial of the proof does not roll back.
 func (s *AgentState) Penalize(ex *module.Exec) error {
 	breaker := ex.Doc.Constitution.Breaker
 	s.violations.Penalize(ex.Now.Minute(), breaker)
 	s.status = s.violations.At(ex.Now.Minute(), breaker)
-	return kv.Save(ex.Outer, stateReputation.Key(s.agent.Account()), s.violations)
+	return kv.Save(ex.ParentTx, stateReputation.Key(s.agent.Account()), s.violations)
 }
 
 // frequentDenialThresholds returns the thresholds at which an agent's denials start and stop counting as frequent. They
@@ -120,16 +120,16 @@ func frequentDenialThresholds() reputation.Breaker {
 
 // NoteRuleDenial records that a rule denied a call of an agent with many instances. That costs no reputation, or one
 // user could open the circuit breaker for all. The denials go into a separate history that only [View.FrequentlyDenied]
-// reads. It writes to [module.Exec.Outer], which the denial does not roll back.
+// reads. It writes to [module.Exec.ParentTx], which the denial does not roll back.
 func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 	key := stateRuleDenials.Key(s.agent.Account())
 	denied := reputation.Clean()
-	if _, err := kv.Load(ex.Outer, key, &denied); err != nil {
+	if _, err := kv.Load(ex.ParentTx, key, &denied); err != nil {
 		return err
 	}
 
 	denied.Penalize(ex.Now.Minute(), frequentDenialThresholds())
-	return kv.Save(ex.Outer, key, &denied)
+	return kv.Save(ex.ParentTx, key, &denied)
 }
 
 // Reset applies agent.reset, which restores the reputation of an agent and its instances, by deleting the histories

@@ -36,7 +36,7 @@ func CountCall(
 
 	// Start from zero in a new period of log time, the ledger's monotonic clock, or if the rule now measures something
 	// else.
-	start, end := limit.Per.Bounds(ex.Now.Log)
+	start, end := limit.Per.Bounds(ex.Now.LogMillis)
 	if usage.StartMillis != start || usage.Per != limit.Per || usage.Sum != limit.Sum {
 		usage = limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
@@ -62,11 +62,11 @@ type denialCounts struct {
 
 // CountDenial rate limits the denied proofs of a public key, because each takes a ledger entry. If this minute's limit
 // was already reached, it counts nothing and returns true. Benign denials, which honest agents also get, have a
-// separate limit. It writes to [module.Exec.Outer], which the denial does not roll back.
+// separate limit. It writes to [module.Exec.ParentTx], which the denial does not roll back.
 func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err error) {
 	var counts denialCounts
 	recordKey := stateDenialCounts.Key(string(key[:]))
-	if _, err := kv.Load(ex.Outer, recordKey, &counts); err != nil {
+	if _, err := kv.Load(ex.ParentTx, recordKey, &counts); err != nil {
 		return false, err
 	}
 	if minute := ex.Now.Minute(); counts.Minute != minute {
@@ -84,5 +84,5 @@ func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err 
 	}
 
 	*count++
-	return false, kv.Save(ex.Outer, recordKey, &counts)
+	return false, kv.Save(ex.ParentTx, recordKey, &counts)
 }

@@ -38,12 +38,12 @@ func gapKey(since outcome.Time, id string) []byte {
 
 // CountSerial records the sequence number that an agent's machine gave to a call, and updates that machine's gaps:
 // ranges of missing numbers, which reveal records that were deleted before they were sent. It writes to
-// [module.Exec.Outer], which a denial of the proof does not roll back.
+// [module.Exec.ParentTx], which a denial of the proof does not roll back.
 func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error {
 	id := numberingID(agentID, serial.Machine)
 	key := stateNumbering.Key(id)
 	numbering := outcome.Numbering{AgentID: agentID, Machine: serial.Machine, Series: serial.Series}
-	known, err := kv.Load(ex.Outer, key, &numbering)
+	known, err := kv.Load(ex.ParentTx, key, &numbering)
 	if err != nil {
 		return err
 	}
@@ -54,18 +54,18 @@ func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error 
 	}
 
 	indexedAt := latestGapTime(&numbering)
-	addSerial(&numbering, serial, outcome.Time(ex.Now.Clock))
+	addSerial(&numbering, serial, outcome.Time(ex.Now.ClockMillis))
 
 	// Update the index by time of the latest gap, which [View.ReportedGaps] scans.
 	if latest := latestGapTime(&numbering); latest != indexedAt {
 		if indexedAt != 0 {
-			ex.Outer.Delete(gapKey(indexedAt, id))
+			ex.ParentTx.Delete(gapKey(indexedAt, id))
 		}
 		if latest != 0 {
-			ex.Outer.Set(gapKey(latest, id), []byte(id))
+			ex.ParentTx.Set(gapKey(latest, id), []byte(id))
 		}
 	}
-	return kv.Save(ex.Outer, key, &numbering)
+	return kv.Save(ex.ParentTx, key, &numbering)
 }
 
 // numberingSummary is an [outcome.Numbering] whose gaps are not decoded.
@@ -79,12 +79,12 @@ type numberingSummary struct {
 
 // makeRoomForMachine reports whether the sequence numbers of another machine of the agent can be tracked. If the agent
 // already has [MachinesMax], it evicts the one that has been silent longest. If that machine returns, its earlier
-// records are reported as missing. It writes to [module.Exec.Outer], which a denial does not roll back.
+// records are reported as missing. It writes to [module.Exec.ParentTx], which a denial does not roll back.
 func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
 	lower, upper := stateNumbering.Sub(numberingID(agentID, "")).Range()
-	err = ex.Outer.Scan(lower, upper, func(_, value []byte) error {
+	err = ex.ParentTx.Scan(lower, upper, func(_, value []byte) error {
 		var machine numberingSummary
 		if err := kv.Unmarshal(value, &machine); err != nil {
 			return err
@@ -101,7 +101,7 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 	}
 
 	id := numberingID(oldest.AgentID, oldest.Machine)
-	numbering, err := kv.Get[outcome.Numbering](ex.Outer, stateNumbering.Key(id), "numbering")
+	numbering, err := kv.Get[outcome.Numbering](ex.ParentTx, stateNumbering.Key(id), "numbering")
 	if err != nil {
 		return false, err
 	}
@@ -109,12 +109,12 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 	// The agent chooses its machine IDs, so it could invent new ones to push out a gap, the evidence of missing
 	// records, that is still to be reported. Ignore new machines until the gap is old enough.
 	gapTime := latestGapTime(numbering)
-	if gapTime != 0 && ex.Now.Clock-int64(gapTime) <= GapReportedMillis {
+	if gapTime != 0 && ex.Now.ClockMillis-int64(gapTime) <= GapReportedMillis {
 		return false, nil
 	}
 
-	ex.Outer.Delete(stateNumbering.Key(id))
-	ex.Outer.Delete(gapKey(gapTime, id))
+	ex.ParentTx.Delete(stateNumbering.Key(id))
+	ex.ParentTx.Delete(gapKey(gapTime, id))
 	return true, nil
 }
 

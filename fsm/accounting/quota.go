@@ -125,7 +125,7 @@ func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegi
 // ExhaustedUntil returns when the agent's quota resets, in log time (the ledger's monotonic clock), and the reason with
 // which to deny its proofs until then. untilMillis is 0 if the quota is not exhausted.
 func (s *AgentState) ExhaustedUntil(ex *module.Exec) (untilMillis int64, reason string) {
-	return s.quota.used.exhaustedUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
+	return s.quota.used.exhaustedUntil(ex.Now.LogMillis, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
 // Charge counts an agent's ledger entry against its own usage, and against the quota that it shares with all
@@ -134,10 +134,10 @@ func (s *AgentState) ExhaustedUntil(ex *module.Exec) (untilMillis int64, reason 
 func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, registered bool) error {
 	agent := state.agent
 	if agent.SelfRegistered {
-		a.selfRegisteredUsage.add(ex.Now.Log, sizeBytes)
+		a.selfRegisteredUsage.add(ex.Now.LogMillis, sizeBytes)
 	}
 	if registered {
-		state.conduct.Used.add(ex.Now.Log, sizeBytes)
+		state.conduct.Used.add(ex.Now.LogMillis, sizeBytes)
 		a.markDirty(state.conduct)
 	}
 	if !sharesInvitationQuota(agent) {
@@ -145,8 +145,8 @@ func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, r
 	}
 
 	// The entry of a denied proof counts too, so write to the parent transaction, which a denial does not roll back.
-	state.quota.used.add(ex.Now.Log, sizeBytes)
-	return kv.Save(ex.Outer, invitationUsageKey(agent.Admitted), &state.quota.used)
+	state.quota.used.add(ex.Now.LogMillis, sizeBytes)
+	return kv.Save(ex.ParentTx, invitationUsageKey(agent.Admitted), &state.quota.used)
 }
 
 // IsQuotaReason reports whether a reason is that of [AgentState.ExhaustedUntil].

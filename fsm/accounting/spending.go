@@ -58,7 +58,7 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 		return nil
 	}
 
-	today := DaySpending{StartMillis: ex.Now.Log - ex.Now.Log%module.DayMillis}
+	today := DaySpending{StartMillis: ex.Now.LogMillis - ex.Now.LogMillis%module.DayMillis}
 	ofOwner := OwnerSpending{Owner: agent.Payer()}
 	ofAgent := AgentSpending{}
 	ownerKey := stateOwnerSpending.Key(ofOwner.Owner)

@@ -58,8 +58,8 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	result := &outcome.Conduct{AgentStatus: *status, Accepted: own.Accepted, Refused: own.Refused}
 
 	limits := &v.doc.Constitution.Limits
-	result.Until = outcome.Time(q.used.exhaustedUntil(v.latest.Log, limits))
-	result.Quotas = q.used.toQuotas(v.latest.Log, limits)
+	result.Until = outcome.Time(q.used.exhaustedUntil(v.latest.LogMillis, limits))
+	result.Quotas = q.used.toQuotas(v.latest.LogMillis, limits)
 	result.Quotas.Shared = q.reason != reasonQuota // only the agent's own quota has this reason
 	return result, nil
 }
@@ -67,7 +67,7 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 // timeAt returns the time that an entry would get if the leader's clock showed nowMillis, but never a time before the
 // latest entry.
 func (v View) timeAt(nowMillis int64) module.Time {
-	return v.latest.Next(max(nowMillis, v.latest.Clock))
+	return v.latest.Next(max(nowMillis, v.latest.ClockMillis))
 }
 
 // OpenBreakers returns a name for each open circuit breaker: an agent_id, or the name of the instances that share it.

@@ -110,7 +110,7 @@ func (a *approval) isActiveStanding() bool { return a.isStanding() && a.Spent ==
 func (a *approval) isExpired(now module.Time) bool {
 	// Checking log time too keeps an operator from extending an approval by setting the clock back. AheadMillis is how
 	// far log time was ahead of the clock when the approval was granted.
-	return !a.isStanding() && (a.UntilMillis <= now.Clock || a.UntilMillis+a.AheadMillis <= now.Log)
+	return !a.isStanding() && (a.UntilMillis <= now.ClockMillis || a.UntilMillis+a.AheadMillis <= now.LogMillis)
 }
 
 // isRetryOf reports whether a is the same approval as old, signed again by a client that got no response. The caller

@@ -132,14 +132,14 @@ func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, erro
 		}
 		granted.Effects = constitution.RuleDigest(&rules[i])
 		granted.Rules = []string{name}
-	} else if granted.UntilMillis <= ex.Now.Clock || granted.UntilMillis > ex.Now.Clock+MillisMax {
+	} else if granted.UntilMillis <= ex.Now.ClockMillis || granted.UntilMillis > ex.Now.ClockMillis+MillisMax {
 		return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}
 
 	// Store how far log time, the ledger's monotonic clock, is ahead, so that the approval expires on time even if the
 	// leader's clock is set back.
-	granted.AheadMillis = ex.Now.Log - ex.Now.Clock
-	granted.Granted = ex.Index
+	granted.AheadMillis = ex.Now.LogMillis - ex.Now.ClockMillis
+	granted.Granted = ex.EntryIndex
 	return &granted, nil
 }
 
@@ -209,8 +209,8 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 		return nil
 	}
 
-	call.Rejected = ex.Index
-	call.DeadlineMillis = ex.Now.Log // the day starts now
+	call.Rejected = ex.EntryIndex
+	call.DeadlineMillis = ex.Now.LogMillis // the day starts now
 	call.ApprovedMillis = 0
 	return kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request)
 }
@@ -227,6 +227,6 @@ func markSpent(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
 	if granted == nil || granted.Spent != 0 {
 		return nil
 	}
-	granted.Spent = ex.Index
+	granted.Spent = ex.EntryIndex
 	return kv.Save(ex.Tx, approvalsKey(agent), stored)
 }

@@ -86,15 +86,15 @@ func requestKey(agent *registry.Agent, call [32]byte) []byte {
 // [reader.loadCallState].
 func (r *request) stateAt(now module.Time) outcome.RequestState {
 	switch {
-	case r.ApprovedMillis > now.Clock:
+	case r.ApprovedMillis > now.ClockMillis:
 		return outcome.RequestApproved
-	case r.ApprovedMillis != 0, now.Log >= r.DeadlineMillis+denialCooldownMillis:
+	case r.ApprovedMillis != 0, now.LogMillis >= r.DeadlineMillis+denialCooldownMillis:
 		return requestGone
 	case r.Rejected != 0:
 		return outcome.RequestRejected
-	case now.Log >= r.DeadlineMillis:
+	case now.LogMillis >= r.DeadlineMillis:
 		return outcome.RequestExpired
-	case r.Entry < now.Horizon:
+	case r.Entry < now.HorizonIndex:
 		// Entries before the horizon may be pruned, so approvers may no longer be able to read the call.
 		return requestGone
 	}
@@ -224,14 +224,14 @@ func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err 
 	next := request{
 		Call:           *call.Request,
 		Agent:          attempt.Sender.Agent.ID,
-		Entry:          ex.Index,
+		Entry:          ex.EntryIndex,
 		Effects:        digestOfEffects(call.Effects),
 		Terms:          termsDigest(call, attempt.action()),
 		Binding:        attempt.binding(),
 		Memory:         attempt.action() == action.MemoryStore,
 		Rules:          call.ApprovalRuleNames(),
 		Conversation:   call.Conversation,
-		DeadlineMillis: ex.Now.Log + requestTimeoutMillis(call),
+		DeadlineMillis: ex.Now.LogMillis + requestTimeoutMillis(call),
 	}
 	hasNewRules := slices.ContainsFunc(next.Rules, func(name string) bool {
 		return !slices.Contains(earlier.Rules, name)
@@ -342,10 +342,10 @@ func ForgetAccount(ex *module.Exec, account string) error {
 func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
 
 // sweepRequest deletes an approval request that is no longer pending, approved or denied, once its entry is before the
-// horizon, the ledger's retention cutoff. Like all sweepers, it writes to [module.Exec.Outer], because it is not part
-// of any proof's changes.
+// horizon, the ledger's retention cutoff. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not
+// part of any proof's changes.
 func sweepRequest(ex *module.Exec, id string) error {
-	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(req *request) bool {
-		return req.Entry < ex.Now.Horizon && req.stateAt(ex.Now) == requestGone
+	return kv.DeleteIf(ex.ParentTx, stateRequest.Key(id), func(req *request) bool {
+		return req.Entry < ex.Now.HorizonIndex && req.stateAt(ex.Now) == requestGone
 	})
 }

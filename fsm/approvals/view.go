@@ -205,12 +205,12 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 		return callState{}, false, err
 	}
 	if filter.Approver != nil {
-		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, now.Clock); err != nil || !may {
+		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, now.ClockMillis); err != nil || !may {
 			return callState{}, false, err
 		}
 	}
 	if filter.Decider != nil {
-		if may, err := v.MayDecide(*filter.Decider, agent, stored.Rules, now.Clock); err != nil || !may {
+		if may, err := v.MayDecide(*filter.Decider, agent, stored.Rules, now.ClockMillis); err != nil || !may {
 			return callState{}, false, err
 		}
 	}

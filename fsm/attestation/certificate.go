@@ -36,7 +36,7 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 
 	// progress.Next is the number after that of the latest certified seal.
 	var progress certifiedRecord
-	if _, err := kv.LoadVersioned(ex.Outer, []byte{keyCertified}, &progress); err != nil {
+	if _, err := kv.LoadVersioned(ex.ParentTx, []byte{keyCertified}, &progress); err != nil {
 		return "", err
 	}
 
@@ -63,7 +63,7 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 		return "", nil
 	}
 
-	return "", PutCertificate(ex.Outer, cmd.Number, cmd.Note)
+	return "", PutCertificate(ex.ParentTx, cmd.Number, cmd.Note)
 }
 
 // PutCertificate stores the certificate of this region's seal (checkpoint) with a number, and records it as the latest

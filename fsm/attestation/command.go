@@ -21,7 +21,7 @@ type Own struct {
 type SealFunc func(number int64) (*entry.Seal, error)
 
 // Apply applies a Raft command for attestation between regions. Commands are not proofs and are never rolled back, so
-// they write to [module.Exec.Outer], the parent transaction. An invalid command is reported in the result's Refusal.
+// they write to [module.Exec.ParentTx], the parent transaction. An invalid command is reported in the result's Refusal.
 // After an error, the replica must stop.
 func Apply(ex *module.Exec, own Own, cmd Command) (*Result, error) {
 	res := &Result{Origin: own.Name}

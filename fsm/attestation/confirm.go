@@ -57,8 +57,8 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 // tree head that its votes for the origin must extend. replaying is true on a replica that only replays the ledger.
 //
 // The action references the active federation document and the old lock, so that signatures collected for one situation
-// cannot be reused in a later one. Its denials create no entry. It writes to [module.Exec.Outer], which is never rolled
-// back, so nothing may deny the proof afterward.
+// cannot be reused in a later one. Its denials create no entry. It writes to [module.Exec.ParentTx], which is never
+// rolled back, so nothing may deny the proof afterward.
 func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 	deny := func(format string, args ...any) error {
 		return module.DenyUnrecorded(pci.RejectStateMismatch, format, args...)
@@ -73,7 +73,7 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 		return deny("%q is not another region of this federation", action.Clip(confirm.origin))
 	}
 	if confirm.state != (checkpoint.StateID{}) {
-		return kv.SaveVersioned(ex.Outer, confirmedKey(origin.Name), &confirm.state)
+		return kv.SaveVersioned(ex.ParentTx, confirmedKey(origin.Name), &confirm.state)
 	}
 
 	// Keeps is the prefix of its ledger with which the origin continued after a recovery.

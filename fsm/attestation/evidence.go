@@ -30,7 +30,7 @@ func (cmd *EvidenceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal,
 		return RefusedOrigin, nil
 	}
 
-	known, err := kv.Has(ex.Outer, evidenceKey(cmd.Origin))
+	known, err := kv.Has(ex.ParentTx, evidenceKey(cmd.Origin))
 	res.Repeated = known
 	if err != nil || known {
 		return "", err
@@ -45,7 +45,7 @@ func (cmd *EvidenceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal,
 		return RefusedNoEvidence, nil
 	}
 
-	ex.Outer.Set(evidenceKey(cmd.Origin), append([]byte{kv.RecordVersion}, cmd.Evidence...))
+	ex.ParentTx.Set(evidenceKey(cmd.Origin), append([]byte{kv.RecordVersion}, cmd.Evidence...))
 	return "", nil
 }
 

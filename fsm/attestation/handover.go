@@ -80,7 +80,7 @@ func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 		// The seal predates the region's last recovery, so use the prefix of the ledger that the recovery kept.
 		sealed = checkpoint.KeptHead(ex.Region.Keeps)
 	}
-	return kv.SaveVersioned(ex.Outer, ownHeadKey(), &sealed)
+	return kv.SaveVersioned(ex.ParentTx, ownHeadKey(), &sealed)
 }
 
 // ReportText returns the JSON of the [LockReport] that the region would publish now. After each change of the
@@ -204,7 +204,7 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 		return RefusedDocument, nil
 	}
 
-	taken, err1 := ViewOf(ex).LocksTaken()
+	taken, err1 := ViewOf(ex).HandoverDone()
 	origins, err2 := ViewOf(ex).PendingOrigins()
 
 	// The first command under a document covers all other regions. Later ones cover only those still pending.
@@ -240,7 +240,7 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 	}
 
 	// Storing the version marks the handover as done under the active document.
-	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyHandover}, ex.Doc.Version))
+	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.ParentTx, []byte{keyHandover}, ex.Doc.Version))
 }
 
 // archiveHandover adds the latest handover of locks to the stored history, before the next one replaces it. The
@@ -250,7 +250,7 @@ func archiveHandover(ex *module.Exec) error {
 	if err != nil {
 		return err
 	}
-	return kv.SaveVersioned(ex.Outer, pastHandoversKey(), past)
+	return kv.SaveVersioned(ex.ParentTx, pastHandoversKey(), past)
 }
 
 // takeOverLock applies the command's move for one other region, the origin. That advances this region's lock, the tree
@@ -283,7 +283,7 @@ func setPending(ex *module.Exec, origins []string) error {
 	if current, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(current, origins) {
 		return err
 	}
-	return kv.SaveVersioned(ex.Outer, pendingKey(), origins)
+	return kv.SaveVersioned(ex.ParentTx, pendingKey(), origins)
 }
 
 // clearPending removes a region from [View.PendingOrigins], those that get no votes until the handover of locks is
@@ -296,17 +296,18 @@ func clearPending(ex *module.Exec, origin string) error {
 	return setPending(ex, slices.DeleteFunc(pending, func(name string) bool { return name == origin }))
 }
 
-// LocksTaken reports whether the region has done the handover under the active federation document: it has extended its
-// locks, the tree heads that its votes must extend, to those that a quorum reported. [View.PendingOrigins] may remain.
-func (v View) LocksTaken() (bool, error) {
+// HandoverDone reports whether the region has done the handover under the active federation document: it has extended
+// its locks, the tree heads that its votes must extend, to those that a quorum reported. [View.PendingOrigins] may
+// remain.
+func (v View) HandoverDone() (bool, error) {
 	version, err := v.lastHandoverVersion()
 	return version == v.document, err
 }
 
-// LocksTakenOn reports whether this region may vote for the region origin under the active federation document. That
+// HandoverDoneFor reports whether this region may vote for the region origin under the active federation document. That
 // requires the handover, which extends its tree head (lock) on the origin's ledger to those that a quorum reported.
-func (v View) LocksTakenOn(origin string) (bool, error) {
-	taken, err1 := v.LocksTaken()
+func (v View) HandoverDoneFor(origin string) (bool, error) {
+	taken, err1 := v.HandoverDone()
 	pending, err2 := v.PendingOrigins()
 	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
 }

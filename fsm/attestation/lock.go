@@ -42,7 +42,7 @@ func (v View) Lock(origin string) (*Lock, error) {
 }
 
 func saveLock(ex *module.Exec, origin string, lock *Lock) error {
-	return kv.SaveVersioned(ex.Outer, lockKey(origin), lock)
+	return kv.SaveVersioned(ex.ParentTx, lockKey(origin), lock)
 }
 
 // LastVote returns the other region's checkpoint that this region voted for last, or the zero value.
@@ -80,7 +80,7 @@ func restartLock(ex *module.Exec, origin string, head checkpoint.TreeHead, froze
 	}
 
 	if head.Size == 0 {
-		ex.Outer.Delete(lockKey(origin))
+		ex.ParentTx.Delete(lockKey(origin))
 		return nil
 	}
 	return saveLock(ex, origin, &Lock{Head: head, FrozenUnder: frozenUnder})
@@ -140,7 +140,7 @@ func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, 
 func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog.TreeProof) (ok bool, err error) {
 	// Until the region has taken over the other regions' locks, its own may not extend the certificates under earlier
 	// documents.
-	if taken, err := ViewOf(ex).LocksTakenOn(origin.Name); err != nil || !taken {
+	if taken, err := ViewOf(ex).HandoverDoneFor(origin.Name); err != nil || !taken {
 		return false, err
 	}
 
@@ -174,13 +174,13 @@ func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, repla
 		// Drop evidence of equivocation when the key that signed it is retired. It cannot be verified any more, and the
 		// other regions have agreed to the new key.
 		if !stays || after.LogKey != before.LogKey {
-			ex.Outer.Delete(evidenceKey(before.Name))
+			ex.ParentTx.Delete(evidenceKey(before.Name))
 		}
 		if ex.Doc.SameLedger(next, before.Name) {
 			continue
 		}
 
-		ex.Outer.Delete(confirmedKey(before.Name))
+		ex.ParentTx.Delete(confirmedKey(before.Name))
 
 		// The lock restarts at the prefix of its ledger that the region keeps, if any. A replay sets no lock, because
 		// one from an old recovery could be older than all retained hashes. A region that is restored from replayed

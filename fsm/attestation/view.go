@@ -18,4 +18,4 @@ func NewView(state store.Reader, region string, document int64) View {
 }
 
 // ViewOf returns the view of the state that is being changed. The region must have a ledger.
-func ViewOf(ex *module.Exec) View { return NewView(ex.Outer, ex.Region.Name, ex.Doc.Version) }
+func ViewOf(ex *module.Exec) View { return NewView(ex.ParentTx, ex.Region.Name, ex.Doc.Version) }

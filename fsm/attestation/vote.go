@@ -89,7 +89,7 @@ func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region,
 	// After a change of the federation document, this region must first take over the tree heads (locks) that the
 	// others are bound to. Otherwise its vote could contradict an earlier certificate (docs/design/safety.md, invariant
 	// 6).
-	if taken, err := ViewOf(ex).LocksTakenOn(c.Origin); err != nil || !taken {
+	if taken, err := ViewOf(ex).HandoverDoneFor(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
 

@@ -56,7 +56,9 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	}
 
 	// [Sender.Charge] saves the record with this anchor.
-	*last = Anchor{Origin: next.Origin, Size: next.Size, Root: next.Root, Index: ex.Index, TimeMillis: ex.Now.Log}
+	*last = Anchor{
+		Origin: next.Origin, Size: next.Size, Root: next.Root, Index: ex.EntryIndex, TimeMillis: ex.Now.LogMillis,
+	}
 	return nil
 }
 

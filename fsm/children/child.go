@@ -102,11 +102,11 @@ func adjustChildCount(ex *module.Exec, delta int64) error {
 	return kv.Save(ex.Tx, stateChildren.Key(""), n)
 }
 
-// loadChild returns the record of a child federation as it was before the current proof, from [module.Exec.Outer]. It
-// denies an unknown or removed child.
+// loadChild returns the record of a child federation as it was before the current proof, from [module.Exec.ParentTx].
+// It denies an unknown or removed child.
 func loadChild(ex *module.Exec, name string) (*childRecord, error) {
 	c := &childRecord{}
-	found, err := kv.Load(ex.Outer, stateChild.Key(name), c)
+	found, err := kv.Load(ex.ParentTx, stateChild.Key(name), c)
 	switch {
 	case err == nil && !found:
 		err = module.Deny(pci.RejectRoleViolation, ReasonUnknown)
@@ -145,7 +145,7 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 
-	text, err := ex.Outer.Get(stateChildDocument.Key(child.Name))
+	text, err := ex.ParentTx.Get(stateChildDocument.Key(child.Name))
 	if err != nil {
 		return fmt.Errorf("read federation document of child %q: %w", child.Name, err)
 	}
@@ -256,7 +256,9 @@ func replaceKeys(ex *module.Exec, agents *registry.Registry, child *childRecord,
 		}
 
 		id := entry.ChildAgent(child.Name, k.Region)
-		a := &registry.Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: ex.Now.Log}
+		a := &registry.Agent{
+			ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: ex.Now.LogMillis,
+		}
 		if err := agents.PutUnreserved(ex, a); err != nil {
 			return err
 		}

@@ -75,7 +75,7 @@ func FindSender(
 	}
 
 	// Adoptions of new documents are limited per day, and must come in version order.
-	if day := ex.Now.Log / module.DayMillis; day != child.Day {
+	if day := ex.Now.LogMillis / module.DayMillis; day != child.Day {
 		child.Day = day
 		child.Adoptions = 0
 	}
@@ -87,16 +87,16 @@ func FindSender(
 		return nil, module.Deny(pci.RejectInvariantFailed, reasonAdoptions)
 	}
 
-	_, err = kv.Load(ex.Outer, regionRecordKey(child.Name, region), &from.regionRecord)
+	_, err = kv.Load(ex.ParentTx, regionRecordKey(child.Name, region), &from.regionRecord)
 	return from, err
 }
 
-// UntilMillis returns the log time until which the sender has exhausted its share of its federation's rate limits.
-func (s *Sender) UntilMillis() int64 { return s.regionRecord.UntilMillis }
+// ThrottledUntil returns the log time until which the sender has exhausted its share of its federation's rate limits.
+func (s *Sender) ThrottledUntil() int64 { return s.regionRecord.UntilMillis }
 
 // Charge counts a ledger entry's bytes, and the signatures that its action makes this region verify, against the
 // sender's share: the regions of a child federation divide its rate limits equally. It saves the region's record in
-// [module.Exec.Outer], because a denied proof costs as much as an accepted one.
+// [module.Exec.ParentTx], because a denied proof costs as much as an accepted one.
 func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 	signatures := 1 // that of the proof itself
 	regions := len(s.child.Keys)
@@ -107,8 +107,8 @@ func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 		signatures += adoptionSignatures
 	}
 
-	s.regionRecord.charge(ex.Now.Log, bytes, int64(signatures), int64(regions))
-	return kv.Save(ex.Outer, regionRecordKey(s.child.Name, s.region), &s.regionRecord)
+	s.regionRecord.charge(ex.Now.LogMillis, bytes, int64(signatures), int64(regions))
+	return kv.Save(ex.ParentTx, regionRecordKey(s.child.Name, s.region), &s.regionRecord)
 }
 
 // charge is a token bucket. It advances UntilMillis by the time in which one region's share, 1/regions of the child

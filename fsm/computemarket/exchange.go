@@ -46,7 +46,7 @@ func (x *Exchange) Adopt(ex *module.Exec) error {
 		return err
 	}
 	if !exists {
-		x.market, err = market.Bootstrap(recordsOf(ex), rules, ex.Now.Log)
+		x.market, err = market.Bootstrap(recordsOf(ex), rules, ex.Now.LogMillis)
 		return err
 	}
 
@@ -54,7 +54,7 @@ func (x *Exchange) Adopt(ex *module.Exec) error {
 	if err != nil {
 		return err
 	}
-	return opened.Adopt(ex.Now.Log, rules)
+	return opened.Adopt(ex.Now.LogMillis, rules)
 }
 
 // CheckSupply denies the next federation document if it lowers the supply of the market's credits by more than the
@@ -95,7 +95,7 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 	}
 
 	actor := market.Actor{Owner: from.Agent.Owner}
-	result, err := opened.Apply(ex.Now.Log, actor, trade)
+	result, err := opened.Apply(ex.Now.LogMillis, actor, trade)
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
@@ -130,7 +130,7 @@ func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market
 	}
 
 	// pay.To is an owner's name, and a self-registered agent's owner is its own ID.
-	payee, _, err := registry.LoadAgent(ex.Outer, pay.To)
+	payee, _, err := registry.LoadAgent(ex.ParentTx, pay.To)
 	paysSelfRegistered := payee.SelfRegistered && payee.RevokedMillis == 0
 	if err != nil || !paysSelfRegistered {
 		return err
@@ -150,13 +150,13 @@ func (x *Exchange) Due(ex *module.Exec) (bool, error) {
 	if err != nil || opened == nil {
 		return false, err
 	}
-	return opened.IsEpochDue(ex.Now.Log), nil
+	return opened.IsEpochDue(ex.Now.LogMillis), nil
 }
 
 // Settle collects and distributes the market's tax for all hourly epochs that have ended by log time, the ledger's
 // monotonic clock. It also removes expired reservations of licensed units. Call it only if [Exchange.Due] is true.
 func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
-	settled, err := x.market.SettleEpoch(ex.Now.Log)
+	settled, err := x.market.SettleEpoch(ex.Now.LogMillis)
 	if err != nil {
 		return nil, err
 	}

@@ -119,7 +119,7 @@ func (x *Exchange) Reserve(
 		return err
 	}
 
-	held, err := opened.Units(ex.Now.Log, owner)
+	held, err := opened.Units(ex.Now.LogMillis, owner)
 	if err != nil {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
@@ -149,7 +149,7 @@ func (x *Exchange) Reserve(
 		Tip:         step.Digest,
 		Resource:    required.Kind,
 		Units:       required.Quantity,
-		UntilMillis: ex.Now.Log + market.ReservationMillis,
+		UntilMillis: ex.Now.LogMillis + market.ReservationMillis,
 	})
 
 	// Index the owner by this step, the session's new tip, because an agent of another owner may take the next step.
@@ -165,7 +165,7 @@ func (x *Exchange) Reserve(
 func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceCount]int64) {
 	kept := rec.Calls[:0]
 	for _, call := range rec.Calls {
-		if ex.Now.Log >= call.UntilMillis {
+		if ex.Now.LogMillis >= call.UntilMillis {
 			ex.Tx.Delete(reservingTipKey(call.Tip))
 			continue
 		}

@@ -59,7 +59,7 @@ func (c *Chain) Adopt(ex *module.Exec, proposal *Proposal) (*federation.Document
 	}
 
 	// The document must be linked to the one that this node was configured with.
-	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+	if err := c.CheckLineage(ex.ParentTx, ex.Region.Name, next); err != nil {
 		return nil, err
 	}
 
@@ -92,7 +92,7 @@ func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, err
 	}
 
 	// The document must be linked to the one that this node was configured with.
-	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+	if err := c.CheckLineage(ex.ParentTx, ex.Region.Name, next); err != nil {
 		return nil, err
 	}
 
@@ -234,15 +234,15 @@ func Bootstrap(tx *kv.Tx, first *federation.Document) {
 }
 
 // Activate records that the next ledger entry makes a federation document active, and deletes the region's approvals
-// and votes for that version (its [Choice]). It writes to [module.Exec.Outer], the parent transaction, because the
+// and votes for that version (its [Choice]). It writes to [module.Exec.ParentTx], the parent transaction, because the
 // adoption can no longer be denied.
 func Activate(ex *module.Exec, next *federation.Document) error {
 	const activates = true
-	saveReference(ex.Outer, ex.Index, next.Digest(), activates)
+	saveReference(ex.ParentTx, ex.EntryIndex, next.Digest(), activates)
 
-	hasChoice, err := kv.Has(ex.Outer, stateChoice.Key(""))
+	hasChoice, err := kv.Has(ex.ParentTx, stateChoice.Key(""))
 	if hasChoice {
-		ex.Outer.Delete(stateChoice.Key(""))
+		ex.ParentTx.Delete(stateChoice.Key(""))
 	}
 	return err
 }

@@ -88,7 +88,7 @@ func TestAdopt(t *testing.T) {
 		rec.Index + 1: r.Size() - 1,
 		r.Size():      -1,
 	} {
-		index, digest, found, err := v.Documents().Next(from)
+		index, digest, found, err := v.Documents().NextReference(from)
 		if err != nil || found != (want >= 0) || found && index != want {
 			t.Errorf("from entry %d on, the next document comes with %d (%v, %v), want %d",
 				from, index, found, err, want)

@@ -145,7 +145,7 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		return err
 	}
 
-	choice, err := loadChoice(ex.Outer)
+	choice, err := loadChoice(ex.ParentTx)
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 				"or approve that document")
 	}
 
-	if allowed := choice.countSubmission(proposal.Envelope.Sender.PublicKey, ex.Now.Log); !allowed {
+	if allowed := choice.countSubmission(proposal.Envelope.Sender.PublicKey, ex.Now.LogMillis); !allowed {
 		return module.DenyUnrecorded(pci.RejectRoleViolation,
 			"this operator has sent %d approvals for version %d today: try again after midnight UTC, "+
 				"or have another operator send it", ApprovalsPerDayMax, proposal.Version)
@@ -183,7 +183,7 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 
 	const activates = false
 	ex.Tx.Set(textKey(proposal.Digest), next.Canonical())
-	saveReference(ex.Tx, ex.Index, proposal.Digest, activates)
+	saveReference(ex.Tx, ex.EntryIndex, proposal.Digest, activates)
 	return kv.Save(ex.Tx, stateChoice.Key(""), choice)
 }
 

@@ -58,10 +58,10 @@ func (c *Chain) checkRecoveryPoint(ex *module.Exec, a *entry.RecoverAction) erro
 	if err != nil {
 		return err
 	}
-	if a.Entries != ex.Index || a.Root != root {
+	if a.Entries != ex.EntryIndex || a.Root != root {
 		return module.DenyUnrecorded(pci.RejectSchema,
 			"the ledger has %d entries with root %x, but the proof specifies %d with root %x",
-			ex.Index, root[:], a.Entries, a.Root[:])
+			ex.EntryIndex, root[:], a.Entries, a.Root[:])
 	}
 
 	return nil
@@ -151,10 +151,10 @@ func (v View) AwaitsReadmission() (bool, error) {
 // clearNeedsReadmission ends a recovered region's wait for new keys, if the next federation document provides them. It
 // does if it changes the region's origin line, the name of its ledger in signed messages.
 func clearNeedsReadmission(ex *module.Exec, next *federation.Document) error {
-	r, err := LoadRecovery(ex.Outer)
+	r, err := LoadRecovery(ex.ParentTx)
 	if err != nil || !r.NeedsReadmission || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
 		return err
 	}
 	r.NeedsReadmission = false
-	return kv.Save(ex.Outer, stateRecovery.Key(""), &r)
+	return kv.Save(ex.ParentTx, stateRecovery.Key(""), &r)
 }

@@ -23,10 +23,10 @@ type reportRecord struct {
 // extend. text is the report, or nil on a voter. A region that is waiting for new keys does not report.
 func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (taken bool, err error) {
 	var last reportRecord
-	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= step.Version {
+	if _, err := kv.Load(ex.ParentTx, stateReport.Key(""), &last); err != nil || last.Version >= step.Version {
 		return false, err
 	}
-	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
+	if needsKeys, err := NeedsKeys(ex.ParentTx, ex.Region.Name); err != nil || needsKeys {
 		return false, err
 	}
 
@@ -46,9 +46,9 @@ func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (t
 	}
 
 	const activatesDocument = false
-	ex.Outer.Set(textKey(step.Report), text)
-	saveReference(ex.Outer, ex.Index, step.Report, activatesDocument)
-	return true, kv.Save(ex.Outer, stateReport.Key(""), &reportRecord{Version: step.Version, Digest: step.Report})
+	ex.ParentTx.Set(textKey(step.Report), text)
+	saveReference(ex.ParentTx, ex.EntryIndex, step.Report, activatesDocument)
+	return true, kv.Save(ex.ParentTx, stateReport.Key(""), &reportRecord{Version: step.Version, Digest: step.Report})
 }
 
 // LockReport returns the locks that the region published at the last change of the federation document: for each other

@@ -41,7 +41,7 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 	case entry.StepCommit:
 		// The region must first have taken over the other regions' locks under the active document, so that the locks
 		// that it hands over under the next one are complete.
-		allowed, err = attestation.ViewOf(ex).LocksTaken()
+		allowed, err = attestation.ViewOf(ex).HandoverDone()
 	}
 	if err != nil || !allowed {
 		return false, nil, err
@@ -76,7 +76,7 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 		return true, nil
 	}
 
-	choice, err1 := loadChoice(ex.Outer)
+	choice, err1 := loadChoice(ex.ParentTx)
 	lock, err2 := attestation.ViewOf(ex).Lock(origin.Name)
 	if err := errors.Join(err1, err2); err != nil {
 		return false, err
@@ -93,7 +93,7 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 // TakeStep records a step in the regions' vote on the next federation document, and returns false if it is not valid
 // after this region's earlier steps. If taken is true, the caller must activate next, unless that is nil, and append
 // the step's entry. text is the document or report that the step needs. A step is not a proof, so it writes to
-// [module.Exec.Outer], the parent transaction.
+// [module.Exec.ParentTx], the parent transaction.
 func (c *Chain) TakeStep(
 	ex *module.Exec, step *entry.DocumentStep, text []byte,
 ) (taken bool, next *federation.Document, err error) {
@@ -147,7 +147,7 @@ func (c *Chain) adoptDecided(
 	}
 
 	// The document must be linked to the one that this node was configured with.
-	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+	if err := c.CheckLineage(ex.ParentTx, ex.Region.Name, next); err != nil {
 		return false, nil, err
 	}
 
@@ -156,13 +156,13 @@ func (c *Chain) adoptDecided(
 		return false, nil, err
 	}
 
-	ex.Outer.Set(textKey(step.Digest), next.Canonical())
+	ex.ParentTx.Set(textKey(step.Digest), next.Canonical())
 	return true, next, nil
 }
 
 // continuesUnder reports whether the next federation document lets this region continue its ledger: either unchanged,
 // or readmitted after a recovery with a prefix (Keeps) that is no longer than the ledger, whose size is
-// [module.Exec.Index].
+// [module.Exec.EntryIndex].
 //
 // It does not compare the root of that prefix, because not every replica has its hashes. An honest leader compares it,
 // with fsm.View.ContinuesLedger. A dishonest one gains nothing, because the other regions then cosign only checkpoints
@@ -173,17 +173,17 @@ func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 	}
 
 	readmitted := next.Readmitted()
-	return readmitted != nil && readmitted.Name == ex.Region.Name && readmitted.Keeps.Entries <= ex.Index
+	return readmitted != nil && readmitted.Name == ex.Region.Name && readmitted.Keeps.Entries <= ex.EntryIndex
 }
 
 // voteForDocument records the region's prepare or commit vote on the next federation document, or its signature of that
 // vote, and reports whether the step was valid. A region that needs new keys, after a recovery or an equivocation, does
-// not vote. A step is not a proof, so it writes to [module.Exec.Outer], the parent transaction.
+// not vote. A step is not a proof, so it writes to [module.Exec.ParentTx], the parent transaction.
 func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err error) {
-	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
+	if needsKeys, err := NeedsKeys(ex.ParentTx, ex.Region.Name); err != nil || needsKeys {
 		return false, err
 	}
-	choice, err := loadChoice(ex.Outer)
+	choice, err := loadChoice(ex.ParentTx)
 	if err != nil {
 		return false, err
 	}
@@ -191,7 +191,7 @@ func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err
 	if valid := applyVoteStep(ex, choice, step); !valid {
 		return false, nil
 	}
-	return true, kv.Save(ex.Outer, stateChoice.Key(""), choice)
+	return true, kv.Save(ex.ParentTx, stateChoice.Key(""), choice)
 }
 
 // applyVoteStep applies a prepare vote, a commit vote or a signature to choice, the region's state in the

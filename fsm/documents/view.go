@@ -40,10 +40,10 @@ func (v View) Text(digest [32]byte) ([]byte, error) {
 	return b, nil
 }
 
-// Next finds the first entry, at index from or later, that references a federation document or lock report. It returns
-// the entry's index and the document's digest. Replaying the entry needs the document. found is false if there is no
-// such entry.
-func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err error) {
+// NextReference finds the first entry, at index from or later, that references a federation document or lock report. It
+// returns the entry's index and the document's digest. Replaying the entry needs the document. found is false if there
+// is no such entry.
+func (v View) NextReference(from int64) (index int64, digest [32]byte, found bool, err error) {
 	err = v.state.Scan(kv.Numbered(keyReference, from), []byte{keyReference + 1}, func(key, value []byte) error {
 		if index, digest, _, err = parseReference(key, value); err != nil {
 			return fmt.Errorf("list federation documents: %w", err)

@@ -23,5 +23,5 @@ func Erase(ex *module.Exec, erasure *entry.Erasure) error {
 		}
 	}
 
-	return kv.Save(ex.Tx, stateErasure.Indexed(ex.Index), erasure)
+	return kv.Save(ex.Tx, stateErasure.Indexed(ex.EntryIndex), erasure)
 }

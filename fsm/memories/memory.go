@@ -55,7 +55,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	if !agent.MayUseScope(sent.Scope) {
 		return module.Deny(pci.RejectRoleViolation, reasonMemoryTeam)
 	}
-	if sent.Until != 0 && sent.Until <= ex.Now.Clock {
+	if sent.Until != 0 && sent.Until <= ex.Now.ClockMillis {
 		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
 
@@ -143,7 +143,7 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 		}
 
 		if rec.Forgotten == 0 {
-			rec.Forgotten = ex.Index
+			rec.Forgotten = ex.EntryIndex
 			oldest = id
 			erased.Memories = append(erased.Memories, rec.MemoryAttachment)
 			ex.Tx.Delete(attachmentKey(rec.MemoryAttachment))
@@ -160,5 +160,5 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 	}
 
 	// The texts are attachments, stored outside the ledger. The nodes that hold them act on this record.
-	return oldest, kv.Save(ex.Tx, stateErasure.Indexed(ex.Index), &erased)
+	return oldest, kv.Save(ex.Tx, stateErasure.Indexed(ex.EntryIndex), &erased)
 }

@@ -38,13 +38,13 @@ type offeredPattern struct {
 func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 	var own offer
 	key := stateOffer.Key("") // other IDs are for the regions of child federations
-	if _, err := kv.Load(ex.Outer, key, &own); err != nil {
+	if _, err := kv.Load(ex.ParentTx, key, &own); err != nil {
 		return err
 	}
 
 	added := offeredPattern{
 		ID:    pattern.ID(elevated.Name, elevated.Statement),
-		Index: ex.Index,
+		Index: ex.EntryIndex,
 		Agent: agentID,
 		Name:  elevated.Name,
 	}
@@ -83,11 +83,11 @@ func oldestOfBusiestAgent(patterns []offeredPattern) (oldest int) {
 func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.ListedPattern) error {
 	var last offer
 	key := stateOffer.Key(agentID)
-	found, err := kv.Load(ex.Outer, key, &last)
+	found, err := kv.Load(ex.ParentTx, key, &last)
 	if err != nil {
 		return err
 	}
-	if found && ex.Now.Log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
+	if found && ex.Now.LogMillis < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
 		return module.UnrecordedError{
 			Reject: pci.Rejectf(pci.RejectInvariantFailed,
 				"a child region can report its patterns only once every %v: try again later",
@@ -95,9 +95,9 @@ func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.Lis
 		}
 	}
 
-	o := offer{Child: child, TimeMillis: ex.Now.Log}
+	o := offer{Child: child, TimeMillis: ex.Now.LogMillis}
 	for _, x := range reported {
-		o.Patterns = append(o.Patterns, offeredPattern{ID: pattern.ID(x.Name, x.Statement), Index: ex.Index})
+		o.Patterns = append(o.Patterns, offeredPattern{ID: pattern.ID(x.Name, x.Statement), Index: ex.EntryIndex})
 	}
 	return kv.Save(ex.Tx, key, &o)
 }

@@ -23,7 +23,7 @@ type View struct {
 
 // NewView returns a view of the patterns in a state.
 func NewView(at module.Snapshot) View {
-	return View{state: at.State, horizon: at.Latest.Horizon, readEntry: at.Entry}
+	return View{state: at.State, horizon: at.Latest.HorizonIndex, readEntry: at.Entry}
 }
 
 // Reported returns the IDs of the patterns (shared, named statements) that a region of a child federation has reported

@@ -22,7 +22,7 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 	if millis == 0 {
 		return 0
 	}
-	return ex.Now.Clock + millis
+	return ex.Now.ClockMillis + millis
 }
 
 // applyInvite applies access.invite, by which an operator offers a role to whoever has an invitation's private key. It
@@ -39,7 +39,7 @@ func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite
 		Teams:         invite.Teams,
 		IssuedBy:      by.issuer(ex),
 		ExpiresMillis: expiresAfter(ex, invite.ValidMillis),
-		ExpiresLog:    ex.Now.Log + invite.ValidMillis, // monotonic, so setting the clock back does not help
+		ExpiresLog:    ex.Now.LogMillis + invite.ValidMillis, // monotonic, so setting the clock back does not help
 		Reusable:      invite.Reusable,
 		Max:           invite.Max,
 		HoldMillis:    invite.HoldMillis, // how long an invitee keeps its role
@@ -60,7 +60,7 @@ func (r *Registry) issueGrant(ex *module.Exec, issued *grant.Grant) error {
 	}
 
 	if found && existing.Name == issued.Name && existing.Kind == issued.Kind && existing.Role == issued.Role {
-		return denyUnlessActive(existing, ex.Now.Clock)
+		return denyUnlessActive(existing, ex.Now.ClockMillis)
 	}
 	if err := r.CheckKeyUnused(ex, issued.Key); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (r *Registry) issueBatchItem(
 		State:         grant.Active,
 		Key:           item.Key,
 		Owner:         item.Owner,
-		IssuedBy:      grant.Issuer{Operator: operator, Entry: ex.Index, Personal: item.Role == grant.Operator},
+		IssuedBy:      grant.Issuer{Operator: operator, Entry: ex.EntryIndex, Personal: item.Role == grant.Operator},
 		ExpiresMillis: expiresAfter(ex, item.ValidMillis),
 	})
 }
@@ -186,8 +186,8 @@ func (r *Registry) issueBatchItem(
 // region.voter adds it. It denies new operators and regions, which only a federation document can admit. A grant that
 // is already active is left as it is.
 func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer) error {
-	if g.StateAt(ex.Now.Clock) != grant.Pending {
-		return denyUnlessActive(g, ex.Now.Clock)
+	if g.StateAt(ex.Now.ClockMillis) != grant.Pending {
+		return denyUnlessActive(g, ex.Now.ClockMillis)
 	}
 
 	g.AcceptedBy = &by
@@ -246,7 +246,7 @@ func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	if g.Role == grant.Operator {
 		// This is the login with which an operator connects. That operator's own key has consented to it, so it is
 		// revoked with that operator, and not with those who admitted it.
-		g.IssuedBy = grant.Issuer{Operator: g.Keys[grant.OperatorKey], Entry: ex.Index, Personal: true}
+		g.IssuedBy = grant.Issuer{Operator: g.Keys[grant.OperatorKey], Entry: ex.EntryIndex, Personal: true}
 		g.AcceptedBy = nil
 	}
 	return r.putGrant(ex, g)
@@ -270,7 +270,7 @@ func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) e
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonVotes)
 		case isActiveAs(g, grant.Region):
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
-		case g.RoleAt(ex.Now.Clock) == grant.Operator && g.IssuedBy.Operator != by.sender():
+		case g.RoleAt(ex.Now.ClockMillis) == grant.Operator && g.IssuedBy.Operator != by.sender():
 			locksOutOperator = true
 		}
 
@@ -316,5 +316,5 @@ func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by g
 // operators review them before region.reopen.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
 	r.summary.Version++
-	return kv.Save(ex.Tx, stateInvitationsClosed.Key(""), ex.Index)
+	return kv.Save(ex.Tx, stateInvitationsClosed.Key(""), ex.EntryIndex)
 }

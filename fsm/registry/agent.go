@@ -151,21 +151,21 @@ func (a *Agent) bindToGrant(g *grant.Grant) {
 }
 
 // Agent returns an agent as it was before the current proof, or the zero agent if there is none. It reads a cache, and
-// then [module.Exec.Outer], which does not have that proof's changes.
+// then [module.Exec.ParentTx], which does not have that proof's changes.
 func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err error) {
 	if cached := r.agents[id]; cached != nil && cached.cacheVersion == r.cacheVersion {
 		return cached.agent, true, nil
 	}
 
 	loaded := &cachedAgent{cacheVersion: r.cacheVersion}
-	found, err = kv.Load(ex.Outer, stateAgent.Key(id), &loaded.agent)
+	found, err = kv.Load(ex.ParentTx, stateAgent.Key(id), &loaded.agent)
 	if err != nil || !found {
 		return Agent{}, false, err
 	}
 
 	// Removing an operator does not rewrite the agents that it admitted, so apply that here.
 	if r.summary.HasFormerOperators {
-		if err := loaded.agent.applyOperatorRemovals(ex.Outer); err != nil {
+		if err := loaded.agent.applyOperatorRemovals(ex.ParentTx); err != nil {
 			return Agent{}, false, err
 		}
 	}
@@ -297,8 +297,8 @@ func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 // addAgent stores a new agent, and binds it to g, the grant (access record) with which it is revoked. The caller must
 // have checked its ID and key.
 func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
-	agent.RegisteredMillis = ex.Now.Log
-	agent.RegisteredEntry = ex.Index
+	agent.RegisteredMillis = ex.Now.LogMillis
+	agent.RegisteredEntry = ex.EntryIndex
 	agent.bindToGrant(g)
 	if err := r.putAgent(ex, &agent); err != nil {
 		return err
@@ -312,8 +312,8 @@ func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error 
 // [Sender.SelfRegistering].
 func (r *Registry) SelfRegister(ex *module.Exec, from *Sender) error {
 	agent := from.Agent
-	agent.RegisteredMillis = ex.Now.Log
-	agent.RegisteredEntry = ex.Index
+	agent.RegisteredMillis = ex.Now.LogMillis
+	agent.RegisteredEntry = ex.EntryIndex
 	return r.putAgent(ex, &agent)
 }
 
@@ -363,7 +363,7 @@ func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
 	}
 
 	r.summary.Revocations++
-	agent.RevokedMillis = ex.Now.Log
+	agent.RevokedMillis = ex.Now.LogMillis
 
 	// Delete the agent's approval requests and approvals, unless it is an instance, one of several running copies that
 	// share them. They then stay until the instances' invitation is revoked.

@@ -154,7 +154,7 @@ func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.G
 		return nil
 	}
 
-	live, ended, err := listOpenGrants(ex.Tx, parent.Key, ex.Now.Clock)
+	live, ended, err := listOpenGrants(ex.Tx, parent.Key, ex.Now.ClockMillis)
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.G
 
 // addGrant stores a new grant (access record) under its name. The caller has checked its key.
 func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
-	g.CreatedMillis = ex.Now.Clock
+	g.CreatedMillis = ex.Now.ClockMillis
 	return r.claimName(ex, g)
 }
 
@@ -213,11 +213,11 @@ func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 // isInUse reports whether a grant (an invitation, key or token) is active or pending, or one of its holders, the keys
 // that joined with it, still has access. That includes an older invitation whose name it took over.
 func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
-	if state := g.StateAt(ex.Now.Clock); state == grant.Active || state == grant.Pending {
+	if state := g.StateAt(ex.Now.ClockMillis); state == grant.Active || state == grant.Pending {
 		return true, nil
 	}
 
-	holders, _, err := listOpenGrants(ex.Tx, g.Key, ex.Now.Clock)
+	holders, _, err := listOpenGrants(ex.Tx, g.Key, ex.Now.ClockMillis)
 	if err != nil || len(holders) > 0 {
 		return true, err
 	}
@@ -281,7 +281,7 @@ func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	// already, its name and that account may belong to another grant.
 	if g.State != grant.Revoked {
 		g.State = grant.Revoked
-		g.RevokedMillis = ex.Now.Clock
+		g.RevokedMillis = ex.Now.ClockMillis
 		if g.Kind == grant.KindInvitation && g.Role == grant.Agent {
 			if err := r.endAccountOf(ex, g); err != nil {
 				return err

@@ -53,7 +53,7 @@ func checkJoin(
 		return nil, err
 	}
 	if isRejoin {
-		if err := checkRejoin(existing, invitation, join, at.Clock); err != nil {
+		if err := checkRejoin(existing, invitation, join, at.ClockMillis); err != nil {
 			return nil, err
 		}
 	}
@@ -66,7 +66,7 @@ func checkJoin(
 		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
 
-	replaced, err := displacedHolders(state, invitation, at.Clock)
+	replaced, err := displacedHolders(state, invitation, at.ClockMillis)
 	if err != nil {
 		return nil, err
 	}
@@ -125,18 +125,18 @@ func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis 
 // checkInvitation denies a join if the invitation is not active by the leader's clock, has expired by log time (the
 // ledger's monotonic clock), is for another role, or is rate limited.
 func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) error {
-	if err := denyUnlessActive(invitation, at.Clock); err != nil {
+	if err := denyUnlessActive(invitation, at.ClockMillis); err != nil {
 		return err
 	}
 
 	switch {
 	// Log time never decreases, so setting the clock back cannot revive an invitation.
-	case at.Log >= invitation.ExpiresLog:
+	case at.LogMillis >= invitation.ExpiresLog:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationExpired)
 	case join.Role != invitation.Role:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationRole)
 	// RefillLog is the log time at which the token bucket is full again. The bucket holds one hour of joins.
-	case invitation.RefillLog+joinIntervalMillis > at.Log+grant.HourMillis:
+	case invitation.RefillLog+joinIntervalMillis > at.LogMillis+grant.HourMillis:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationBusy)
 	}
 	return nil
@@ -151,7 +151,7 @@ func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *gra
 	}
 
 	// Take a token from the invitation's rate limit. RefillLog is the log time at which that bucket is full again.
-	invitation.RefillLog = max(invitation.RefillLog, ex.Now.Log) + joinIntervalMillis
+	invitation.RefillLog = max(invitation.RefillLog, ex.Now.LogMillis) + joinIntervalMillis
 	invitation.Uses++
 
 	deleteHolder := func(holder *grant.Grant) error { return r.deleteGrant(ex, holder) }
@@ -332,7 +332,7 @@ func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key fe
 func (r *Registry) registerForWorkstation(
 	ex *module.Exec, workstation *grant.Grant, request *grant.Registration,
 ) error {
-	if err := denyUnlessActive(workstation, ex.Now.Clock); err != nil {
+	if err := denyUnlessActive(workstation, ex.Now.ClockMillis); err != nil {
 		return err
 	}
 
@@ -387,7 +387,7 @@ func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant
 // renewLease applies access.renew, which extends the lease of a holder, a key that joined with a reusable invitation.
 // If the lease has lapsed, the holder must join again instead, which requires an invitation that is still valid.
 func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
-	if err := denyUnlessActive(holder, ex.Now.Clock); err != nil {
+	if err := denyUnlessActive(holder, ex.Now.ClockMillis); err != nil {
 		return err
 	}
 
@@ -404,11 +404,11 @@ func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 // releaseLease applies access.release, by which a holder, a key that joined with a reusable invitation, ends its lease
 // now.
 func (r *Registry) releaseLease(ex *module.Exec, holder *grant.Grant) error {
-	if !holder.Leased || holder.StateAt(ex.Now.Clock) != grant.Active {
+	if !holder.Leased || holder.StateAt(ex.Now.ClockMillis) != grant.Active {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
 	// An expiry of 0 would mean never.
-	holder.ExpiresMillis = max(ex.Now.Clock, EndedMillis)
+	holder.ExpiresMillis = max(ex.Now.ClockMillis, EndedMillis)
 	return r.putGrant(ex, holder)
 }

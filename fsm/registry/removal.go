@@ -82,12 +82,12 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 			return module.DenyUnrecorded(pci.RejectSchema,
 				"successor %v is not an operator of region %s in the next federation document",
 				removal.Successor, region.Name)
-		case removal.AsOf > ex.Index:
+		case removal.AsOf > ex.EntryIndex:
 			// AsOf is the ledger size up to which the signers reviewed the grants. Nobody can have reviewed future
 			// ones.
 			return module.DenyUnrecorded(pci.RejectSchema,
 				"data.removes keeps the grants of the first %d entries, but the ledger has only %d",
-				removal.AsOf, ex.Index)
+				removal.AsOf, ex.EntryIndex)
 		}
 
 		if err := checkPredecessors(ex, removal.Successor, removals); err != nil {
@@ -181,8 +181,8 @@ func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Remov
 
 	// Revoked grants show this time. Keep it if they only pass on to the next successor.
 	if !wasRemoved || !removal.Keeps() {
-		former.ClockMillis = ex.Now.Clock
-		former.LogMillis = ex.Now.Log
+		former.ClockMillis = ex.Now.ClockMillis
+		former.LogMillis = ex.Now.LogMillis
 	}
 
 	former.Removal = removal

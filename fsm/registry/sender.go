@@ -78,7 +78,7 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 	case agent.RevokedMillis != 0:
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q has been revoked in region %q",
 			env.Sender.AgentID, ex.Region.Name)
-	case !agent.ActiveAt(ex.Now.Clock):
+	case !agent.ActiveAt(ex.Now.ClockMillis):
 		return Sender{}, denyEndedGrant(ex, agent.Admitted.Holder)
 	}
 
@@ -91,7 +91,7 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
-	registeredAs, err := ex.Outer.Get(stateAgentByKey.Key(string(key[:])))
+	registeredAs, err := ex.ParentTx.Get(stateAgentByKey.Key(string(key[:])))
 	if err == nil {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
 			"agent %.80q is not registered in region %q, but its public key is registered to agent %.80q: "+
@@ -141,7 +141,7 @@ func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	if !found {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
 	}
-	return module.Deny(pci.RejectRoleViolation, g.DenialReason(ex.Now.Clock))
+	return module.Deny(pci.RejectRoleViolation, g.DenialReason(ex.Now.ClockMillis))
 }
 
 // checkNameFree denies an agent that would register itself under the name of an invitation. Rules would mistake it for
@@ -164,7 +164,7 @@ func FindGrant(ex *module.Exec, env *pci.Envelope, senders action.Senders) (Send
 
 // CheckOperators denies a proof that too few of the region's operators have signed. cosigned may be nil.
 func CheckOperators(ex *module.Exec, env *pci.Envelope, cosigned *federation.Cosigners) error {
-	if cosigned != nil && cosigned.Expired(ex.Now.Clock) {
+	if cosigned != nil && cosigned.Expired(ex.Now.ClockMillis) {
 		return module.Deny(pci.RejectRoleViolation, reasonCosignersLate)
 	}
 	if ex.Doc.CheckOperators(ex.Region.Name, env, nil) != nil {

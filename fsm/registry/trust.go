@@ -25,7 +25,7 @@ func (s signers) sender() federation.Key { return s.proof.Sender.PublicKey }
 
 // issuer returns the issuer of the rights that the proof gives.
 func (s signers) issuer(ex *module.Exec) grant.Issuer {
-	return grant.Issuer{Operator: s.sender(), Entry: ex.Index}
+	return grant.Issuer{Operator: s.sender(), Entry: ex.EntryIndex}
 }
 
 // checkQuorum denies a proof that too few operators have signed.

@@ -150,7 +150,7 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, voter Voter, by grant
 		return err
 	}
 
-	voter.Index = ex.Index
+	voter.Index = ex.EntryIndex
 	vs.Active = append(vs.Active, voter)
 	return nil
 }
@@ -167,7 +167,7 @@ func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Ke
 	}
 
 	vs.Active = slices.Delete(vs.Active, i, i+1)
-	return kv.Save(ex.Tx, stateFormerVoter.Key(string(node[:])), ex.Index)
+	return kv.Save(ex.Tx, stateFormerVoter.Key(string(node[:])), ex.EntryIndex)
 }
 
 // KeepOnlyVoter removes all voters except survivor, from whose disk the region is recovered, so that their keys can

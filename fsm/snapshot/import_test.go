@@ -71,10 +71,10 @@ func TestImport_ReplicaMatchesOrigin(t *testing.T) {
 func TestImport_CoversEveryTable(t *testing.T) {
 	const (
 		inTheFile  = "State keyRecord keyText"
-		derived    = "keySession keyActivity keyRow keyStep keyNamed keyEpoch"
+		derived    = "keySession keyActivity keyRow keyStep keyReference keyEpoch"
 		ofItsSeal  = "keySeal keyFirstSeal keyCertified keyCertificate keyMeta keyImport"
-		emptyAtIt  = "keyPending keyVerified"
-		onlyVoters = "keyWithheld keyLock keyTaken keyEvidence keyConfirmed"
+		emptyAtIt  = "keyDirty keyVerified"
+		onlyVoters = "keyWithheld keyLock keyHandover keyEvidence keyConfirmed"
 	)
 	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsSeal, emptyAtIt, onlyVoters}, " "))
 

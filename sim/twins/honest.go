@@ -272,7 +272,7 @@ func hasMissedHandover(voter *world.Node, origin string) (missed bool) {
 
 func isPending(voter *world.Node, origin string) (pending bool) {
 	_ = voter.Read(func(v *fsm.View) error {
-		taken, err := v.Attestation().LocksTakenOn(origin)
+		taken, err := v.Attestation().HandoverDoneFor(origin)
 		pending = err == nil && !taken
 		return err
 	})

@@ -121,7 +121,7 @@ func (n *names) check(view *fsm.View, coverage *Coverage) error {
 // addConstitutions notes the tools and rules of every federation document that has been active.
 func (n *names) addConstitutions(view *fsm.View) error {
 	for from := int64(0); ; {
-		index, _, found, err := view.Documents().Next(from)
+		index, _, found, err := view.Documents().NextReference(from)
 		if err != nil || !found {
 			return err
 		}

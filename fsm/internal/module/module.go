@@ -18,10 +18,10 @@ import (
 
 // Exec is the execution context of the next ledger entry. A module must neither change it nor keep it after a call.
 type Exec struct {
-	Tx    *kv.Tx // changes of the current proof; a denial discards them
-	Outer *kv.Tx // parent of Tx, for changes that survive a denial; it may be written only while Tx is empty
-	Now   Time   // of the entry; modules have no other clock
-	Index int64  // index of the entry
+	Tx         *kv.Tx // changes of the current proof; a denial discards them
+	ParentTx   *kv.Tx // parent of Tx, for changes that survive a denial; it may be written only while Tx is empty
+	Now        Time   // of the entry; modules have no other clock
+	EntryIndex int64  // index of the entry
 
 	// The active federation document and what derives from it. All are nil before genesis.
 	Doc    *federation.Document
@@ -58,7 +58,7 @@ func DenyUnrecorded(code pci.Code, format string, args ...any) error {
 }
 
 // Sweeper deletes one kind of record when it has become obsolete. After the horizon has moved, the machine calls Sweep
-// with the id of each record, a few for each proof. Sweep writes to [Exec.Outer].
+// with the id of each record, a few for each proof. Sweep writes to [Exec.ParentTx].
 type Sweeper struct {
 	Prefix kv.Prefix
 	Sweep  func(ex *Exec, id string) error

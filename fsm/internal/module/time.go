@@ -19,10 +19,10 @@ const entryGapMillisMax = 14 * DayMillis
 
 // Time is the time of an entry, in Unix milliseconds.
 type Time struct {
-	Log   int64 // never goes back, and is never behind Clock
-	Clock int64 // the leader's clock
+	LogMillis   int64 // never goes back, and is never behind Clock
+	ClockMillis int64 // the leader's clock
 
-	Horizon       int64 // index of the first entry that execution may read
+	HorizonIndex  int64 // index of the first entry that execution may read
 	HorizonMillis int64 // log time of that entry
 }
 
@@ -31,22 +31,22 @@ type Time struct {
 // clock catches up.
 func (t Time) Next(clock int64) Time {
 	next := t
-	next.Clock = clock
-	next.Log = clock
-	if clock < t.Log {
+	next.ClockMillis = clock
+	next.LogMillis = clock
+	if clock < t.LogMillis {
 		// Halve both readings. Halving their difference would lose half a millisecond with every entry.
-		halfElapsed := clock/2 - t.Clock/2
+		halfElapsed := clock/2 - t.ClockMillis/2
 
 		// Cap the step. Otherwise, correcting a clock that was far behind would advance log time by half the
 		// correction.
-		next.Log = t.Log + min(max(halfElapsed, 0), entryGapMillisMax/2)
+		next.LogMillis = t.LogMillis + min(max(halfElapsed, 0), entryGapMillisMax/2)
 	}
 	return next
 }
 
 // ClockAt returns what the leader's clock will show at a later log time. Log time, the ledger's monotonic clock, is
 // ahead after the leader's clock was set back, and then runs at half speed until the two agree.
-func (t Time) ClockAt(log int64) int64 { return min(log, t.Clock+2*(log-t.Log)) }
+func (t Time) ClockAt(log int64) int64 { return min(log, t.ClockMillis+2*(log-t.LogMillis)) }
 
 // Minute returns the number of the current minute of log time.
-func (t Time) Minute() int64 { return t.Log / MinuteMillis }
+func (t Time) Minute() int64 { return t.LogMillis / MinuteMillis }

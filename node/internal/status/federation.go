@@ -289,7 +289,7 @@ func addLocks(v *fsm.View, regions []wire.RegionStatus) error {
 	}
 
 	for i := range regions {
-		taken, err1 := v.Attestation().LocksTakenOn(regions[i].Region)
+		taken, err1 := v.Attestation().HandoverDoneFor(regions[i].Region)
 		lock, err2 := v.Attestation().Lock(regions[i].Region)
 		if err := errors.Join(err1, err2); err != nil {
 			return err
