@@ -218,7 +218,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 		return m.stop(err)
 	}
 
-	// A follower may skip seals, so it takes the number from s instead of counting.
+	// The caller chooses the number, because stored seal numbers can have gaps.
 	computed.Number = s.Number
 	if string(computed.Body()) != string(s.Body()) {
 		diverged := fmt.Errorf("%w: checkpoint %d of size %d: recorded %q, replayed %q",

@@ -259,9 +259,9 @@ func (a *Access) Document() *federation.Document {
 	return nil
 }
 
-// Role returns the current role of a peer. The Raft configuration and the federation document take precedence over the
-// other sources: the verified changes of each region's voters, this node's copies of other regions' ledgers, and this
-// region's ledger.
+// Role returns the current role of a peer. The Raft configuration takes precedence. Next is the federation document,
+// without the voters that their region has since retired. The other sources follow: the verified changes of each
+// region's voters, this node's copies of other regions' ledgers, and this region's ledger.
 func (a *Access) Role(id peer.ID) Role {
 	directory := a.directory.Load()
 

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// hashicorp/raft detects the loss of a leader only after one to two heartbeat timeouts, so a region of three took up to
+// hashicorp/raft checks for a silent leader only every one to two heartbeat timeouts, so a region of three took up to
 // 3 s to elect a new one. Each follower therefore makes Raft check after 1¼ timeouts. The followers are staggered, so
 // that they do not split the vote.
 const (

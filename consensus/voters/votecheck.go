@@ -108,7 +108,7 @@ func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 }
 
 // checkClaims returns an error if another voter's status says that this voter, whose Raft log ends at last, must not
-// vote again: its disk is an old copy, or the region was recovered from another voter's disk without it.
+// vote again: its disk is an old copy, or the region was recovered from another node's disk without it.
 func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error {
 	// Acknowledged is the last entry that this voter has acknowledged to the other. A disk that lacks it is an old
 	// copy, and has forgotten its votes too.
@@ -134,7 +134,7 @@ func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *No
 }
 
 // checkRecoveries returns [ErrAbandoned] if another voter knows of more disaster recoveries than this voter's ledger.
-// The region then continues from another voter's disk, without this one.
+// The region then continues from another node's disk, without this one.
 func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	// Ignore a read error: while a snapshot replaces the state, there is nothing to compare.
 	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
@@ -146,9 +146,9 @@ func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	return nil
 }
 
-// CheckStatus returns an error if a status shows that the region was recovered from another voter's disk, without this
+// CheckStatus returns an error if a status shows that the region was recovered from another node's disk, without this
 // voter. Such a voter must stop immediately, even if enough of the old voters are running to form a majority. Only a
-// status from another voter counts, because a region is recovered from one of them.
+// status from another voter counts, because only the region's voters are trusted.
 func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
 	// Read the voters before checkRecoveries reads the number of recoveries. A new voter's ledger has neither until a
 	// snapshot brings both. In the other order, it could see no recoveries and then a voter that knows of one, and stop

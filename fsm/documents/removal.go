@@ -43,12 +43,13 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 		changesChoice := chosenBefore && removal != earlier[i]
 		switch {
 		case !removal.Keeps(): // revoking is always allowed
-		// The key that is being removed may be stolen, so it must not keep its grants by itself (decision 0041).
+		// With several regions, the key that is being removed must not keep its grants by itself, because it may be
+		// stolen (decision 0041).
 		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
 				"an operator who is being removed cannot keep grants on their own: "+
 					"sign with a remaining operator or the recovery key, or add the new operator first")
-		// Nor may it alter an earlier choice to keep them, and nobody can undo a choice to revoke them.
+		// That key may change an earlier choice only to a revocation, and nobody can undo a revocation.
 		case changesChoice && (senderLeaves || !earlier[i].Keeps()):
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
 				"the region has already decided what happens to the grants of operator %.16v, "+

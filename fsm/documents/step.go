@@ -50,10 +50,10 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 	return c.TakeStep(ex, &cmd.Step, text)
 }
 
-// mayPrepare reports whether the region may cast a prepare vote for a federation document, which must be a valid
-// successor. The document may readmit a recovered region, the origin, with only a prefix of its ledger. That prefix
-// must be consistent with this region's lock, the origin's tree head that it is bound to, and mayPrepare then freezes
-// that lock.
+// mayPrepare reports whether the region may cast a prepare vote for a federation document. Unless the step cites the
+// quorum of an earlier round, the document must be a valid successor. It may readmit another region after a recovery,
+// with only a prefix of its ledger. That prefix must be consistent with this region's lock, the tree head of that
+// ledger to which it is bound, and mayPrepare then freezes the lock.
 func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	// A quorum has prepared the document in the earlier round Seen, and has checked it. A region whose lock is on a
 	// fork must be able to join a later round, or the regions that committed to the document would block all further
