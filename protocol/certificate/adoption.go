@@ -41,14 +41,14 @@ func followBundleDocuments(
 		}
 	}
 
-	if client.last.Version != point.Document {
+	if client.historyEnd.Version != point.Document {
 		return nil, fmt.Errorf("the federation documents in the bundle end at version %d, "+
 			"but the certificate references version %d",
-			client.last.Version, point.Document)
+			client.historyEnd.Version, point.Document)
 	}
-	if client.last.Digest() != point.DocumentDigest {
+	if client.historyEnd.Digest() != point.DocumentDigest {
 		return nil, fmt.Errorf("%w: version %d in the bundle differs from the one that its certificate references",
-			ErrOtherDocument, client.last.Version)
+			ErrOtherDocument, client.historyEnd.Version)
 	}
 	return client.Latest().document, nil
 }

@@ -68,16 +68,16 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	if b.Approval == nil {
 		return nil
 	}
-	grant, err := entry.Parse(b.Approval.Data)
+	approval, err := entry.Parse(b.Approval.Data)
 	if err != nil {
 		return fmt.Errorf("read the approval in the bundle: %w", err)
 	}
-	if grant.Envelope == nil {
-		return fmt.Errorf("the approval in the bundle, entry %d, has no proof", grant.Index)
+	if approval.Envelope == nil {
+		return fmt.Errorf("the approval in the bundle, entry %d, has no proof", approval.Index)
 	}
 
 	// An approval may be given in advance, without a request.
-	requestIndex, _ := grant.Envelope.Payload.Data.At("request").Int64()
+	requestIndex, _ := approval.Envelope.Payload.Data.At("request").Int64()
 	if requestIndex == 0 {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 		return err
 	}
 	requestAt := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
-		return isRequestAttachment(&candidate, grant, call)
+		return isRequestAttachment(&candidate, approval, call)
 	})
 	if requestAt < 0 {
 		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)

@@ -82,77 +82,77 @@ func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) 
 // checkApproval verifies that the bundle's approval is the approval.grant that its entry used, and sets v.grant. It
 // returns a summary for the report.
 func (v *bundleVerifier) checkApproval() (string, error) {
-	grant, err := v.verifyRelatedEntry(v.bundle.Approval)
+	approval, err := v.verifyRelatedEntry(v.bundle.Approval)
 	if err != nil {
 		return "", err
 	}
-	if err := checkGrant(grant, v.report.Entry); err != nil {
+	if err := checkApprovalWasUsed(approval, v.report.Entry); err != nil {
 		return "", err
 	}
 
-	v.grant = grant
+	v.approvalEntry = approval
 	return fmt.Sprintf("entry %d approves call %s, and is signed by key %x",
-		grant.Index, grant.Envelope.Payload.Data.At("call").String(), grant.Envelope.Sender.PublicKey), nil
+		approval.Index, approval.Envelope.Payload.Data.At("call").String(), approval.Envelope.Sender.PublicKey), nil
 }
 
-// checkGrant returns an error unless grant is the approval under which the entry used was accepted. It repeats those of
-// the region's checks that need no state. They hold even against a Byzantine quorum, which cannot sign with the
-// approver's key.
-func checkGrant(grant, used *entry.Entry) error {
+// checkApprovalWasUsed returns an error unless grant is the approval under which the entry used was accepted. It
+// repeats those of the region's checks that need no state. They hold even against a Byzantine quorum, which cannot sign
+// with the approver's key.
+func checkApprovalWasUsed(approval, approved *entry.Entry) error {
 	switch {
-	case used.Grant() == 0:
+	case approved.Grant() == 0:
 		return errors.New("the entry was not accepted with a signed approval")
-	case grant.Index != used.Grant() || grant.Index >= used.Index:
-		return fmt.Errorf("entry %d is not the earlier entry whose approval was used", grant.Index)
-	case !grant.Accepted(action.ApprovalGrant):
-		return fmt.Errorf("entry %d is not an accepted approval", grant.Index)
+	case approval.Index != approved.Grant() || approval.Index >= approved.Index:
+		return fmt.Errorf("entry %d is not the earlier entry whose approval was used", approval.Index)
+	case !approval.Accepted(action.ApprovalGrant):
+		return fmt.Errorf("entry %d is not an accepted approval", approval.Index)
 	}
 
-	signed := grant.Envelope.Payload.Data
+	signed := approval.Envelope.Payload.Data
 	callID := signed.At("call").String()
-	ruling := used.Outcome.Ruling
+	ruling := approved.Outcome.Ruling
 	kind := outcome.ApprovalSigned
-	if isStanding(grant) {
+	if isStanding(approval) {
 		kind = outcome.ApprovalStanding
 	}
 
 	switch {
-	case signed.At("region").String() != used.Region:
+	case signed.At("region").String() != approved.Region:
 		return errors.New("the approval is for a different region")
-	case callID == "" || callID != used.Envelope.Payload.Data.At("approval").String():
+	case callID == "" || callID != approved.Envelope.Payload.Data.At("approval").String():
 		return errors.New("the approval is for a different call")
-	case ruling.Approver != grant.Envelope.Sender.AgentID || ruling.Approval != kind:
+	case ruling.Approver != approval.Envelope.Sender.AgentID || ruling.Approval != kind:
 		return errors.New("the outcome specifies a different approver or kind of approval")
-	case isStanding(grant):
+	case isStanding(approval):
 		// Expiry and input binding are checked only for the approval of a single call.
 		return nil
 	}
 
-	if until, _ := signed.At("until").Int64(); until <= used.ClockMillis() {
+	if until, _ := signed.At("until").Int64(); until <= approved.ClockMillis() {
 		return errors.New("the approval had expired")
 	}
-	return checkBinding(signed, used)
+	return checkBinding(signed, approved)
 }
 
 // checkBinding checks the "binding" field in the data that an approver signed. If the region received the call's input,
 // the field must be the binding of that input. Otherwise it must be missing or zero. See "A call in a bundle" in
 // docs/reference/protocol.md.
-func checkBinding(signed pci.Value, used *entry.Entry) error {
+func checkBinding(approvalData pci.Value, approved *entry.Entry) error {
 	var want [sha256.Size]byte
-	if hasReceivedInput(used) {
-		want = attachment.Binding(used.Envelope.Payload.Data)
+	if hasReceivedInput(approved) {
+		want = attachment.Binding(approved.Envelope.Payload.Data)
 	}
 
-	binding, hasBinding := signed.Get("binding")
-	if (hasBinding || hasReceivedInput(used)) && binding.String() != hex.EncodeToString(want[:]) {
+	binding, hasBinding := approvalData.Get("binding")
+	if (hasBinding || hasReceivedInput(approved)) && binding.String() != hex.EncodeToString(want[:]) {
 		return errors.New("the approval is for different arguments")
 	}
 	return nil
 }
 
 // isStanding reports whether grant is a standing approval, which names a rule.
-func isStanding(grant *entry.Entry) bool {
-	_, hasRule := grant.Envelope.Payload.Data.Get("rule")
+func isStanding(approval *entry.Entry) bool {
+	_, hasRule := approval.Envelope.Payload.Data.Get("rule")
 	return hasRule
 }
 
@@ -163,13 +163,13 @@ func hasReceivedInput(call *entry.Entry) bool {
 
 // isRequestAttachment reports whether candidate is the text of the approval request for a tool call. The approver signs
 // the digest of that text as the call ID. grant may be nil.
-func isRequestAttachment(candidate *attachment.Attachment, grant, call *entry.Entry) bool {
-	if grant == nil || isStanding(grant) || !isToolCall(call) {
+func isRequestAttachment(candidate *attachment.Attachment, approval, call *entry.Entry) bool {
+	if approval == nil || isStanding(approval) || !isToolCall(call) {
 		return false
 	}
 
 	sum := candidate.Sum()
-	return hex.EncodeToString(sum[:]) == grant.Envelope.Payload.Data.At("call").String()
+	return hex.EncodeToString(sum[:]) == approval.Envelope.Payload.Data.At("call").String()
 }
 
 // isToolCall reports whether an entry is a call with an input. Storing a memory is a call too, but has no input.
@@ -313,7 +313,7 @@ func (v *bundleVerifier) provenApproval() *Approval {
 		return nil
 	case ruling.Approval == outcome.ApprovalClick:
 		return &Approval{Kind: outcome.ApprovalClick}
-	case v.grant == nil:
+	case v.approvalEntry == nil:
 		return &Approval{Kind: NotIncluded}
 	}
 
@@ -321,9 +321,9 @@ func (v *bundleVerifier) provenApproval() *Approval {
 		Kind:     ruling.Approval,
 		Approver: ruling.Approver,
 		Person:   ruling.ApprovedBy,
-		Key:      hex.EncodeToString(v.grant.Envelope.Sender.PublicKey[:]),
-		Index:    v.grant.Index,
-		Bound:    !isStanding(v.grant) && hasReceivedInput(recorded),
+		Key:      hex.EncodeToString(v.approvalEntry.Envelope.Sender.PublicKey[:]),
+		Index:    v.approvalEntry.Index,
+		Bound:    !isStanding(v.approvalEntry) && hasReceivedInput(recorded),
 	}
 
 	// The approver of a bound call reviewed its actual input, whatever the request says. If the bundle omits that

@@ -60,11 +60,11 @@ func (d Document) Adoption() *entry.Adoption { return d.adoption }
 type Client struct {
 	trusted []Document // from the initial document to the latest; empty until Begin if NewClient got nil
 
-	// last is the document that the next adoption must follow. It is the latest trusted one, unless Begin has started a
-	// history that has not yet reached the initial document.
-	last *federation.Document
+	// historyEnd is the document that the next adoption must follow. It is the latest trusted one, unless Begin has
+	// started a history that has not yet reached the initial document.
+	historyEnd *federation.Document
 
-	voter votingRegion // set by ForVote
+	votingRegion votingRegion // set by ForVote
 }
 
 // NewClient returns a client with trusted as its initial document. The document must come from the user or from the
@@ -74,7 +74,7 @@ func NewClient(trusted *federation.Document) *Client {
 	if trusted == nil {
 		return &Client{}
 	}
-	return &Client{trusted: []Document{{document: trusted}}, last: trusted}
+	return &Client{trusted: []Document{{document: trusted}}, historyEnd: trusted}
 }
 
 // Clone returns an independent copy of c.
@@ -101,16 +101,16 @@ func (c *Client) Begin(first *federation.Document) error {
 
 // Reached reports whether the history includes the client's initial document. It returns true if [Client.Begin] was not
 // called.
-func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.last == c.Latest().document }
+func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.historyEnd == c.Latest().document }
 
 // Adopt verifies the next document version in the history. On failure, the client is unchanged and the error matches
 // [ErrAdoption]. The error also matches [entry.ErrRestart] if the change may be legitimate but cannot be verified.
 func (c *Client) Adopt(a *entry.Adoption) error {
 	// Each document contains the digest of its predecessor, so the initial document vouches for all versions up to its
 	// own. Only there may the history contain a restart, which no quorum has signed.
-	vouched := c.last.Version < c.trusted[0].Version
+	isPinned := c.historyEnd.Version < c.trusted[0].Version
 
-	next, err := a.CheckStep(c.last, vouched)
+	next, err := a.CheckStep(c.historyEnd, isPinned)
 	if err != nil {
 		return adoptionError{err}
 	}
@@ -132,15 +132,15 @@ func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adopt
 		c.trusted = append(c.trusted, Document{document: next, adoption: adoption})
 	}
 
-	c.last = next
+	c.historyEnd = next
 	return nil
 }
 
 // Follow adopts documents from source, up to the given version. On failure, the client retains the documents that it
 // has already verified. The error either comes from source or matches [ErrAdoption].
 func (c *Client) Follow(ctx context.Context, source Source, version int64) error {
-	for c.last.Version < version {
-		next := c.last.Version + 1
+	for c.historyEnd.Version < version {
+		next := c.historyEnd.Version + 1
 		text, err := source.AdoptionText(ctx, next)
 		if err != nil {
 			return fmt.Errorf("federation document version %d: %w", next, err)
@@ -168,7 +168,7 @@ type Ledger interface {
 func (c *Client) FollowLedger(ledger Ledger) error {
 	var latestFirst []*entry.Adoption
 	err := ledger.Adoptions(func(a *entry.Adoption) bool {
-		isLater := a.Version > c.last.Version
+		isLater := a.Version > c.historyEnd.Version
 		if isLater {
 			latestFirst = append(latestFirst, a)
 		}

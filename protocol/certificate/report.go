@@ -176,9 +176,9 @@ type bundleVerifier struct {
 	failed             bool
 
 	// Each of these is set by the step that verifies it.
-	grant       *entry.Entry
-	requestText string       // the approval request whose digest grant signs
-	resultEntry *entry.Entry // the step that ended the call
+	approvalEntry *entry.Entry
+	requestText   string       // the approval request whose digest grant signs
+	resultEntry   *entry.Entry // the step that ended the call
 }
 
 // runStep runs one check and adds its outcome to the report. After a failed step, it records the check as skipped.
@@ -410,7 +410,7 @@ func (v *bundleVerifier) checkAttachments() (string, error) {
 	// The approver signed the digest of the request. The digests of all other attachments are in the proof.
 	proofAttachments := slices.Clone(v.bundle.Attachments)
 	requestAt := slices.IndexFunc(proofAttachments, func(candidate attachment.Attachment) bool {
-		return isRequestAttachment(&candidate, v.grant, recorded)
+		return isRequestAttachment(&candidate, v.approvalEntry, recorded)
 	})
 	if requestAt >= 0 {
 		v.requestText = proofAttachments[requestAt].Text

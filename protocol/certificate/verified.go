@@ -42,7 +42,7 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 
 	// A client that votes (see ForVote) may accept a certificate under retired keys. Its signatures prove nothing, so
 	// enough regions must vouch for its state instead.
-	if errors.Is(err, ErrRetired) && c.voter.name != "" {
+	if errors.Is(err, ErrRetired) && c.votingRegion.name != "" {
 		if stateErr := c.VerifyState(point); stateErr != nil {
 			return Verified{}, fmt.Errorf("%w; %w", err, stateErr)
 		}

@@ -69,29 +69,29 @@ type votingRegion struct {
 // [Client.Verify] then also accepts a certificate that predates the last key change, provided that [Client.VerifyState]
 // accepts its checkpoint. The signatures on such a note are ignored, so it must never be reported as a certificate.
 func (c *Client) ForVote(region string, lastVote int64, fetch FetchVouchers) {
-	c.voter = votingRegion{name: region, lastVoteVersion: lastVote, fetchVouchers: fetch}
+	c.votingRegion = votingRegion{name: region, lastVoteVersion: lastVote, fetchVouchers: fetch}
 }
 
 // VerifyState verifies a checkpoint's state using vouchers under the latest document. [Client.ForVote] must be called
 // first. It returns an [*UnvouchedError] if verification could succeed with more vouchers.
 func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	doc := c.Latest().document
-	for _, name := range []string{c.voter.name, point.Region()} {
+	for _, name := range []string{c.votingRegion.name, point.Region()} {
 		if _, isListed := doc.Region(name); !isListed {
 			return fmt.Errorf("region %q is not in the federation", name)
 		}
 	}
 
 	vouched := map[string]Basis{}
-	c.voter.fetchVouchers(doc.Version, point, func(voucher Voucher) bool {
+	c.votingRegion.fetchVouchers(doc.Version, point, func(voucher Voucher) bool {
 		// The voters of one region may vouch on different bases. Never downgrade ActiveKeys, which is the stronger one.
 		if vouched[voucher.Region] != ActiveKeys && voucher.isValid(doc, point) {
 			vouched[voucher.Region] = voucher.Basis
 		}
-		return c.voter.hasEnoughVouchers(vouched, point, doc)
+		return c.votingRegion.hasEnoughVouchers(vouched, point, doc)
 	})
 
-	if !c.voter.hasEnoughVouchers(vouched, point, doc) {
+	if !c.votingRegion.hasEnoughVouchers(vouched, point, doc) {
 		return &UnvouchedError{State: checkpoint.StateIDOf(point), Regions: slices.Sorted(maps.Keys(vouched))}
 	}
 	return nil
