@@ -28,7 +28,7 @@ type Adoption struct {
 // client in package certificate, and for a parent that follows a child. It must not be called from anywhere else.
 //
 // vouched indicates that the caller has pinned this document or a later one. Otherwise, a restart returns [ErrRestart].
-func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federation.Document, error) {
+func (a *Adoption) CheckStep(prev *federation.Document, isPinned bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func (a *Adoption) CheckStep(prev *federation.Document, vouched bool) (*federati
 
 		// With several regions, the only valid proof is a restart. No quorum has signed that, so only the caller's pin
 		// can justify it ("Restarts" in docs/design/safety.md).
-		if len(prev.Regions) > 1 && !vouched {
+		if len(prev.Regions) > 1 && !isPinned {
 			return nil, ErrRestart
 		}
 		return next, nil
