@@ -27,16 +27,16 @@ type Known struct {
 }
 
 // Select returns the current passages among a node's patterns. finders lists the finder keys in the constitution.
-func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []Known) {
+func Select(patterns []outcome.Pattern, finders []string, nowMillis int64) (known []Known) {
 	warnings := 0
-	for i := range rows {
-		row := &rows[i]
+	for i := range patterns {
+		pattern := &patterns[i]
 		passage := Known{
-			Region:       row.Region,
-			Reports:      row.Observations,
-			Asks:         row.From == outcome.FromAgent && slices.Contains(finders, row.Key),
-			UntilMillis:  publishedMillis(row, nowMillis) + KnownTTL.Milliseconds(),
-			Fingerprints: ParseStatement(row.Statement),
+			Region:       pattern.Region,
+			Reports:      pattern.Observations,
+			Asks:         pattern.From == outcome.FromAgent && slices.Contains(finders, pattern.Key),
+			UntilMillis:  publishedMillis(pattern, nowMillis) + KnownTTL.Milliseconds(),
+			Fingerprints: ParseStatement(pattern.Statement),
 		}
 		if passage.Fingerprints == nil || passage.UntilMillis <= nowMillis {
 			continue
@@ -56,14 +56,14 @@ func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []
 }
 
 // publishedMillis returns when an agent signed a pattern, capped at nowMillis, or 0 if the timestamp is malformed.
-func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
+func publishedMillis(pattern *outcome.Pattern, nowMillis int64) int64 {
 	// The lists from a parent or a child have no timestamps, so their patterns are current for as long as they are
 	// listed.
-	if row.From != outcome.FromAgent {
+	if pattern.From != outcome.FromAgent {
 		return nowMillis
 	}
 
-	signed, err := time.ParseInLocation(time.RFC3339Nano, row.Elevated, time.UTC)
+	signed, err := time.ParseInLocation(time.RFC3339Nano, pattern.Elevated, time.UTC)
 	if err != nil {
 		return 0
 	}

@@ -97,18 +97,18 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	reports = reports[max(0, len(reports)-ReportsMax):]
 
 	texts := make([]ntu.Text, len(reports))
-	prints := make([][]Fingerprint, len(reports))
+	reportPrints := make([][]Fingerprint, len(reports))
 	for i, report := range reports {
 		words := slices.Collect(Words(report.Text[:min(len(report.Text), ReportBytesMax)]))
 		texts[i] = ntu.Text{Source: report.Session, Words: words[:min(len(words), reportWordsMax)]}
-		prints[i] = slices.Collect(slidingFingerprints(slices.Values(texts[i].Words)))
+		reportPrints[i] = slices.Collect(slidingFingerprints(slices.Values(texts[i].Words)))
 	}
 
 	repeats, _ := ntu.FindRepeats(texts, WordsMin, SessionsMin)
 	covered := map[Fingerprint]bool{} // the fingerprints of the passages found so far
 	for _, passage := range rankPassages(repeats, reports) {
 		at := passage.positions[0]
-		passagePrints := prints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
+		passagePrints := reportPrints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
 		expired := passage.LastMillis+Lifetime.Milliseconds() <= nowMillis
 		if expired || passage.Owners < ownersMin || len(found) == PassagesMax ||
 			isAlreadyMatched(covered, passagePrints) {
