@@ -163,7 +163,7 @@ func (i Issue) apply(st *step, by Actor) error {
 
 	st.head.Next++
 	st.head.Licenses++
-	return st.checkGate(buyer, i.Resource, giniBefore, false)
+	return st.checkGiniGate(buyer, i.Resource, giniBefore, false)
 }
 
 // apply sets a new declared price on one of the actor's licenses, and renews the license.
@@ -249,7 +249,7 @@ func (b Buy) apply(st *step, by Actor) error {
 	if err := b.transfer(st, seller, buyer); err != nil {
 		return err
 	}
-	return st.checkGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
+	return st.checkGiniGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
 }
 
 // transfer moves the units to the buyer and their cost to the seller. Both accounts must already be settled.

@@ -26,13 +26,13 @@ func (s *step) checkSizeLimits(acquirer *account) error {
 	return nil
 }
 
-// checkGate applies the size limits and the Gini gate to a step that gave units of a resource to acquirer. The gate
+// checkGiniGate applies the size limits and the Gini gate to a step that gave units of a resource to acquirer. The gate
 // rejects the step only if the acquirer ends up with more than an equal share, and the coefficient both rises and
 // exceeds the limit.
 //
 // before is the coefficient before the transfer, with the accounts already settled. sellerEmptied reports whether a
 // seller was left without any unit of the resource.
-func (s *step) checkGate(acquirer *account, resource Resource, before Gini, sellerEmptied bool) error {
+func (s *step) checkGiniGate(acquirer *account, resource Resource, before Gini, sellerEmptied bool) error {
 	if err := s.checkSizeLimits(acquirer); err != nil {
 		return err
 	}
