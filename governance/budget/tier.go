@@ -25,8 +25,9 @@ var tiers = enum.Names[Tier]{Kind: "tier", List: []string{
 	Nano: "nano", Micro: "micro", Meso: "meso", Macro: "macro", Mega: "mega",
 }}
 
-// Calls returns the number of tool calls allowed in a session of tier t, or 0 if t is unknown. The first four limits
-// are the cumulative products of the blueprint's sequence 7, 3, 6, 9.
+// Calls returns the number of tool calls allowed in a session of budget tier t, or 0 if t is unknown. The first four
+// limits are the cumulative products of 7, 3, 6 and 9, which come from the project's original specification
+// (docs/blueprint.md).
 func (t Tier) Calls() int64 {
 	switch t {
 	case Nano:
