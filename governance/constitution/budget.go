@@ -10,7 +10,8 @@ import (
 // dollarsMax is the largest spending limit. Up to this amount, a float64 distinguishes every millionth of a dollar.
 const dollarsMax = 1e9
 
-// readBudget reads the optional "budget" section into b, which holds the defaults.
+// readBudget reads a constitution's optional "budget" section into b, which holds the defaults. The section caps a
+// session's tier, which sets its number of tool calls, and the tokens and dollars spent on models.
 func (r *reader) readBudget(n *node, b *Budget) {
 	m := r.asMapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
 	if m == nil {

@@ -39,8 +39,8 @@ type Case struct {
 
 var errNoCases = errors.New("no cases found: put them in files named *.yaml or *.yml")
 
-// ReadCases parses all *.yaml and *.yml files in fsys with [ParseCases], in name order. It returns an error if there
-// are no cases.
+// ReadCases parses the policy test cases in all *.yaml and *.yml files of fsys with [ParseCases], in name order. It
+// returns an error if there are no cases.
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -72,8 +72,8 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 	return cases, err
 }
 
-// ParseCases parses a file that contains a non-empty list of cases. See docs/guides/constitution.md for the format. Any
-// error wraps [Problems].
+// ParseCases parses a file that contains a non-empty list of policy test cases, each a tool call with its expected
+// verdict. See docs/guides/constitution.md for the format. Any error wraps [Problems].
 func ParseCases(file string, data []byte) ([]Case, error) {
 	root, problems := parseYAML(data)
 	parser := &reader{problems: problems}
@@ -138,6 +138,8 @@ func (m *mapping) readExpectation(testCase *Case) {
 		m.r.addProblem(m.get("expect"), m.fieldPath("expect"),
 			"invalid decision %q: must be allow, ask or deny", testCase.Expect)
 	}
+
+	// A call is allowed only if no rule applies, so there is no deciding rule to name.
 	if testCase.Expect == effect.Allow && testCase.Rule != "" {
 		m.r.addProblem(m.get("rule"), m.fieldPath("rule"), "rules never allow a call: omit this field")
 	}
@@ -181,8 +183,8 @@ func (m *mapping) readCaseTime() time.Time {
 	return time.Time{}
 }
 
-// readJSONObject converts the named mapping to the JSON object that an agent would send. It returns an empty object if
-// the field is missing.
+// readJSONObject converts the named mapping to the JSON object that an agent would send with the call of a test case.
+// It returns an empty object if the field is missing.
 func (m *mapping) readJSONObject(name string) pci.Value {
 	n := &node{kind: mapNode}
 	if given := m.r.asMapping(m.get(name), m.fieldPath(name)); given != nil {
@@ -199,8 +201,8 @@ func (m *mapping) readJSONObject(name string) pci.Value {
 	return value
 }
 
-// jsonValue converts n to a value for [json.Marshal]. It preserves the difference between 20 and "20", because
-// conditions can observe it.
+// jsonValue converts n to a value for [json.Marshal]. It preserves the difference between 20 and "20", because a rule's
+// condition, a CEL expression over the call, can observe it.
 func (n *node) jsonValue() any {
 	switch {
 	case n.kind == mapNode:
@@ -224,7 +226,8 @@ func (n *node) jsonValue() any {
 	}
 }
 
-// readEffects reads the optional "effects" list of a case, and returns it sorted and deduplicated.
+// readEffects reads the optional "effects" list of a policy test case, which describes what the tested call does. It
+// returns the list sorted and deduplicated.
 func (m *mapping) readEffects() []effect.Effect {
 	var effects []effect.Effect
 	for i, n := range m.r.asSequence(m.get("effects"), m.fieldPath("effects"), effect.Max) {

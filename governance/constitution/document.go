@@ -118,7 +118,8 @@ func DefaultText() []byte { return []byte(defaultText) }
 //go:embed default.yaml
 var defaultText string
 
-// defaultSettings returns the values of the fields that a document omits. Unlike [Default], it has no labels or rules.
+// defaultSettings returns the values of the fields that a constitution omits. Unlike [Default], it has no labels or
+// rules.
 func defaultSettings() Constitution {
 	return Constitution{
 		Thresholds: Thresholds{
@@ -139,7 +140,8 @@ func defaultSettings() Constitution {
 	}
 }
 
-// PCI returns the thresholds for the gates of package pci.
+// PCI returns the part of the constitution that package pci checks a signed proof against: the minimum self-reported
+// scores, the allowed clock skew and the policy hash.
 func (c *Constitution) PCI() pci.Thresholds {
 	return pci.Thresholds{
 		IhsanMin:        c.Thresholds.IhsanMin,
@@ -161,9 +163,9 @@ func (c *Constitution) Digest() [32]byte {
 	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
 }
 
-// Canonical returns the constitution as canonical JSON. All fields are included, even those with default values, except
-// in rules, tools, and budget, where an absent field matches everything or sets no limit. An empty finders list and an
-// unset checkpoint_gap_ms are also omitted.
+// Canonical returns the constitution as canonical JSON, the form that is hashed and replicated. All fields are
+// included, even those with default values, except in rules, tools, and budget, where an absent field matches
+// everything or sets no limit. An empty finders list and an unset checkpoint_gap_ms are also omitted.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", func(m *pci.Fields) {
@@ -217,7 +219,8 @@ func writeLabels(m *pci.Fields, labels map[string][]string) {
 	})
 }
 
-// writeRule writes a rule in canonical form, with its name unqualified and its unset fields omitted.
+// writeRule writes a rule in canonical form, without the layer prefix of its name, such as "region/", and without its
+// unset fields.
 func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	if rule.Above.IsSet() {
 		fields.Object("above", func(fields *pci.Fields) {
@@ -240,7 +243,8 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	writeOptionalString(fields, "within", FormatWithin(rule.WithinMillis))
 }
 
-// writeMatch writes the selectors that are set, in canonical form.
+// writeMatch writes the selectors of a rule, which say what calls it applies to, in canonical form. It omits those that
+// are not set.
 func writeMatch(match *effect.Match, fields *pci.Fields) {
 	writeOptionalStrings(fields, "does", effect.Strings(match.Does))
 	writeOptionalStrings(fields, "label", match.Label)
@@ -255,7 +259,8 @@ func writeMatch(match *effect.Match, fields *pci.Fields) {
 	writeFlagIfSet(fields, "whole", match.Whole)
 }
 
-// RuleDigest returns a digest of every field of a rule except its message.
+// RuleDigest returns a digest of every field of a rule except its message. An approval that covers a whole rule is tied
+// to this digest, so it ends if the rule changes, but not if only its message is reworded.
 func RuleDigest(rule *effect.Rule) [sha256.Size]byte {
 	withoutMessage := *rule
 	withoutMessage.Message = ""

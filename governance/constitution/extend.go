@@ -9,7 +9,8 @@ import (
 )
 
 // readExtends returns the default constitution if the document has "extends: default", and nil otherwise. Only source
-// documents have this field: the canonical form spells out the inherited rules.
+// documents have this field: the canonical form spells out the inherited rules. Any other value is recorded as a
+// problem.
 func (r *reader) readExtends(root *node) *Constitution {
 	value := (&mapping{r, root, ""}).get("extends")
 	if value == nil {
@@ -25,8 +26,8 @@ func (r *reader) readExtends(root *node) *Constitution {
 	return c
 }
 
-// mergeLabels returns a new map with the labels of both arguments. A label in both gets the sorted union of its
-// patterns.
+// mergeLabels returns a new map with the labels of both arguments. A label, such as "production", names a set of
+// patterns for paths, hosts and names. A label in both maps gets the sorted union of its patterns.
 func mergeLabels(labels, others map[string][]string) map[string][]string {
 	merged := map[string][]string{}
 	maps.Copy(merged, others)
@@ -36,8 +37,8 @@ func mergeLabels(labels, others map[string][]string) map[string][]string {
 	return merged
 }
 
-// appendInheritedRules appends the inherited rules that rules does not override by name. They go last, because the
-// first of several equally strict rules decides.
+// appendInheritedRules appends the rules that a constitution inherits through "extends", except those that its own
+// rules override by name. They go last, because the first of several equally strict rules decides.
 func appendInheritedRules(rules, inherited []effect.Rule) []effect.Rule {
 	ownCount := len(rules)
 	for _, rule := range inherited {
@@ -48,8 +49,9 @@ func appendInheritedRules(rules, inherited []effect.Rule) []effect.Rule {
 	return rules
 }
 
-// checkAuditModeOverrides reports each audit-mode rule that has the name of a built-in rule. It would replace that
-// rule, and neither would be enforced. list is the node that rules was read from.
+// checkAuditModeOverrides reports each rule in audit mode (Trial), whose matches are recorded but not enforced, that
+// has the name of a built-in rule. It would replace that rule, so neither would be enforced. list is the node that
+// rules was read from.
 func (r *reader) checkAuditModeOverrides(list *node, rules, builtIn []effect.Rule) {
 	if len(r.problems) > 0 {
 		return // readRules skips malformed elements, so the indexes may not match

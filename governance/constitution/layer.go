@@ -16,8 +16,8 @@ type Layer struct {
 	Rules  []effect.Rule       // names are prefixed with the layer
 }
 
-// ParseLayer parses a layer from YAML or JSON. Its rules can also refer to the inherited labels. Any error is of type
-// [Problems].
+// ParseLayer parses a layer, the rules that a region, user or project adds to the federation's, from YAML or JSON. Its
+// rules can also refer to inherited, the labels that other layers define. Any error is of type [Problems].
 func ParseLayer(data []byte, kind effect.Layer, inherited map[string][]string) (*Layer, error) {
 	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
@@ -31,7 +31,8 @@ func ParseLayer(data []byte, kind effect.Layer, inherited map[string][]string) (
 	return layer, nil
 }
 
-// ParseCanonicalLayer parses a layer, which must be in canonical form. Any error is of type [Problems].
+// ParseCanonicalLayer parses a layer of additional rules, which must be in the canonical form used in replicated state.
+// Any error is of type [Problems].
 func ParseCanonicalLayer(value pci.Value, kind effect.Layer) (*Layer, error) {
 	layer, problems := readLayer(nodeFromJSON(value), kind, nil)
 	if len(problems) == 0 {
@@ -43,8 +44,9 @@ func ParseCanonicalLayer(value pci.Value, kind effect.Layer) (*Layer, error) {
 	return layer, nil
 }
 
-// readLayer converts a parsed document to a layer of the given kind, and returns any problems. Its rules can refer to
-// its own labels and to the inherited ones. The "version" field is optional.
+// readLayer converts a parsed document to a layer, the labels and rules that a region, user or project (kind) adds to
+// the federation's, and returns any problems. Its rules can refer to its own labels and to the inherited ones. The
+// "version" field is optional.
 func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*Layer, Problems) {
 	parser := &reader{}
 	m := parser.asMapping(root, "")
@@ -78,8 +80,8 @@ func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*L
 	return layer, parser.problems
 }
 
-// checkAllowedInLayer reports the fields of a rule that its layer does not allow. Federation and region rules can use
-// all fields.
+// checkAllowedInLayer reports the fields of a rule that are not allowed where the rule is defined: in a project's or a
+// person's own rules. Federation and region rules can use all fields.
 func (m *mapping) checkAllowedInLayer(rule *effect.Rule, layer effect.Layer) {
 	forbid := func(reason string, fields ...string) {
 		for _, field := range fields {
@@ -116,7 +118,9 @@ func (l *Layer) Digest() [32]byte {
 	return blake3.Sum256(append([]byte("bizra-layer-v1:"), l.Canonical()...))
 }
 
-// Stack combines the labels and rules of the given layers. Nil layers are ignored.
+// Stack combines layers of policy, such as the federation's and a region's, into one. The rules are concatenated in
+// order. No layer overrides another: a label that several define gets the union of its patterns. Nil layers are
+// ignored.
 func Stack(layers ...*Layer) *Layer {
 	stacked := &Layer{}
 	for _, layer := range layers {
@@ -128,5 +132,5 @@ func Stack(layers ...*Layer) *Layer {
 	return stacked
 }
 
-// Layer returns the federation's layer.
+// Layer returns the constitution's labels and rules as the federation's layer, to which the other layers add.
 func (c *Constitution) Layer() *Layer { return &Layer{Labels: c.Labels, Rules: c.Rules} }

@@ -194,8 +194,8 @@ func (m *mapping) readFloat(name string, to *float64, high float64) {
 	*to = v + 0 // normalize -0, which has a different canonical form
 }
 
-// readTrueOnlyFlag reads an optional selector such as "whole", whose only valid value is true. A false selector would
-// match both cases, not only the false one.
+// readTrueOnlyFlag reads an optional selector of a rule, such as "whole", whose only valid value is true. A selector
+// that is false is the same as an absent one and matches every call, which its author would not expect.
 func (m *mapping) readTrueOnlyFlag(name string, to *bool) {
 	n := m.get(name)
 	if n == nil {

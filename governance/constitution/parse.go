@@ -19,8 +19,8 @@ func Parse(data []byte) (*Constitution, error) {
 	return c, nil
 }
 
-// parseConstitution implements [Parse]. It resolves "extends", and checks that the result is also valid in canonical
-// form, which is what replicas read. The problems are unsorted.
+// parseConstitution implements [Parse]. It resolves "extends: default", which inherits the built-in labels and rules,
+// and checks that the result is also valid in canonical form, which is what replicas read. The problems are unsorted.
 func parseConstitution(data []byte) (*Constitution, Problems) {
 	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
@@ -38,7 +38,7 @@ func parseConstitution(data []byte) (*Constitution, Problems) {
 		return nil, problems
 	}
 	if base != nil {
-		// Each document is within the limits, but their combination may not be.
+		// The document and its base are each within the limits, but their combination may not be.
 		if _, err := ParseCanonical(c.Canonical()); err != nil {
 			r.addProblem(r.asMapping(root, "").get("extends"), "extends",
 				"exceeds a limit when combined with this document's labels and rules: %v", err)
@@ -152,7 +152,8 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		doc.Rules = appendInheritedRules(doc.Rules, base.Rules)
 	}
 
-	// A list, even an empty one, replaces the default.
+	// "disclose" selects the calls whose input must be sent to the region. A list, even an empty one, replaces the
+	// default.
 	if list := fields.get("disclose"); list != nil {
 		doc.Disclose = parser.readDisclose(list, doc.Labels)
 	}
@@ -162,8 +163,9 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	return &doc, parser.problems
 }
 
-// readFinders reads [Constitution.Finders]. They are public keys rather than agent IDs, because a node cannot resolve
-// another region's IDs without that region's ledger.
+// readFinders reads [Constitution.Finders], the parties whose reports of prompt injections make a matching call require
+// approval. They are public keys rather than agent IDs, because a node cannot resolve another region's IDs without that
+// region's ledger.
 func (m *mapping) readFinders() []string {
 	keys := m.readStringSet("finders", FindersMax, PatternBytesMax)
 	for _, key := range keys {
@@ -198,7 +200,8 @@ func (r *reader) checkVersion(root *node) bool {
 	return len(r.problems) == 0
 }
 
-// readThresholds reads the optional "thresholds" section into t, which holds the defaults.
+// readThresholds reads the optional "thresholds" section into t, which holds the defaults. The section sets the minimum
+// scores of a proof, and the time windows that prevent replays.
 func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m := r.asMapping(n, "thresholds", "ihsan_min", "snr_min", "fate_min", "timestamp_window_ms", "nonce_window_ms")
 	if m == nil {
@@ -208,6 +211,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m.readFloat("ihsan_min", &t.IhsanMin, 1)
 	m.readFloat("snr_min", &t.SNRMin, 1)
 	m.readFloat("fate_min", &t.FateMin, 1)
+
+	// A rule stops a call by setting its FATE score to 0, which would still pass a minimum of 0.
 	if t.FateMin == 0 {
 		r.addProblem(m.get("fate_min"), "thresholds.fate_min", "must be greater than 0, or no rule could deny a call")
 	}
@@ -228,7 +233,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 	}
 }
 
-// readLimits reads the optional "limits" section into l, which holds the defaults.
+// readLimits reads the optional "limits" section into l, which holds the defaults. The section sets the agents' quotas
+// and other limits of a region.
 func (r *reader) readLimits(n *node, l *Limits) {
 	m := r.asMapping(n, "limits", "proofs_per_minute", "proofs_per_day", "bytes_per_minute", "bytes_per_day",
 		"refusals_per_minute", "state_mismatches_per_minute", "open_registration", "history_days", "memories_per_owner",
@@ -252,7 +258,8 @@ func (r *reader) readLimits(n *node, l *Limits) {
 // reputationMax bounds the breaker's thresholds. It is below 0.83, the reputation of an agent without violations.
 const reputationMax = 0.8
 
-// readBreaker reads the optional "breaker" section into breaker, which holds the defaults.
+// readBreaker reads the optional "breaker" section into breaker, which holds the defaults. An agent's circuit breaker
+// opens when its reputation falls below open_below, and closes when it has recovered to close_at.
 func (r *reader) readBreaker(n *node, breaker *reputation.Breaker) {
 	m := r.asMapping(n, "breaker", "open_below", "close_at")
 	if m == nil {

@@ -24,7 +24,8 @@ type Policy struct {
 	FateMin  float64
 }
 
-// Policy returns the policy for a region with the given layer, which may be nil.
+// Policy returns the policy that a region applies to tool calls: the constitution plus layer, the region's own labels
+// and rules, which may be nil. The policy's ID is a digest of both.
 func (c *Constitution) Policy(layer *Layer) *Policy {
 	policy := &Policy{
 		Rules:    c.Rules,

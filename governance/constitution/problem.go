@@ -56,7 +56,8 @@ type position struct{ line, column int }
 // source positions.
 type Source struct{ rules []*node }
 
-// ReadSource reads a constitution or layer. If data is invalid, the result has no rules.
+// ReadSource reads a constitution or a layer of additional rules, and keeps only the rules' source positions, for
+// [Source.Problem]. If data is invalid, the result has no rules.
 func ReadSource(data []byte) Source {
 	if root, problems := parseYAMLOrJSON(data); len(problems) == 0 {
 		if rules := (&mapping{n: root}).get("rules"); rules != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// readLabels reads the optional "labels" section, which maps each label to its patterns. It returns nil if there are no
-// labels.
+// readLabels reads the optional "labels" section, which maps each label, such as "production", to the patterns of the
+// paths, hosts and names that get it. It returns nil if there are no labels.
 func (r *reader) readLabels(n *node) map[string][]string {
 	fields := r.asMapping(n, "labels")
 	if fields == nil || len(n.keys) == 0 {
@@ -30,6 +30,8 @@ func (r *reader) readLabels(n *node) map[string][]string {
 			continue
 		}
 
+		// The guard, which analyzes calls, sets this label on effects that it has no evidence for. A rule that would
+		// deny such an effect only requires approval, so no pattern may assign it.
 		if name.text == string(effect.Guessed) {
 			r.addProblem(name, fields.fieldPath(name.text), "is reserved for effects that the guard has guessed: "+
 				"choose a different name")
@@ -46,7 +48,8 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	return labels
 }
 
-// readRules reads the optional "rules" list of a layer. labels holds the labels that the rules can refer to.
+// readRules reads the optional "rules" list. layer says whose rules they are: the federation's, or those of a region,
+// person or project. labels holds the labels that the rules can refer to.
 func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
 	elems := r.asSequence(n, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
@@ -73,7 +76,8 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 	return rules
 }
 
-// checkRuleTotals enforces the limits on a layer's rules as a whole: [NamesMax], [LimitsMax] and [TrialsMax].
+// checkRuleTotals enforces the limits on a list of rules as a whole: on the agent and tool names in them ([NamesMax]),
+// on rules that cap calls or amounts per period ([LimitsMax]), and on rules in audit mode ([TrialsMax]).
 func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	var names, limits, auditRules int
 	for i := range rules {
@@ -98,8 +102,8 @@ func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	}
 }
 
-// readRuleName reads a rule's name and returns it qualified with the layer. The name must differ from those of the
-// earlier rules.
+// readRuleName reads a rule's name and returns it with the prefix of its layer, as in "region/refunds". The name must
+// differ from those of the earlier rules.
 func (m *mapping) readRuleName(layer effect.Layer, earlier []effect.Rule) string {
 	at := m.requireFields("name")
 	if at == nil {
@@ -159,7 +163,8 @@ func countNames(match *effect.Match) int {
 	return len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
 }
 
-// readMatch reads a non-empty mapping of selectors. Every label that it refers to must be defined in labels.
+// readMatch reads a non-empty mapping of selectors, which pick calls by their agent, their tool or what they do. Every
+// label that it refers to must be defined in labels.
 func (r *reader) readMatch(n *node, path string, labels map[string][]string) effect.Match {
 	m := r.asMapping(n, path,
 		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
@@ -180,7 +185,8 @@ func (r *reader) readMatch(n *node, path string, labels map[string][]string) eff
 	return match
 }
 
-// readSelectors reads and validates the fields of an [effect.Match].
+// readSelectors reads and validates the fields of an [effect.Match], which pick calls by their agent, their tool or
+// what they do.
 func (m *mapping) readSelectors() effect.Match {
 	match := effect.Match{
 		Who:        m.readStringSet("who", NamesMax, PatternBytesMax),
@@ -219,8 +225,8 @@ func (m *mapping) readSelectors() effect.Match {
 	return match
 }
 
-// readCondition reads a rule's "when" field as opaque text, so that a document's validity does not depend on the CEL
-// library.
+// readCondition reads a rule's "when" field, an expression in the Common Expression Language (CEL). It does not compile
+// the text, so that a constitution's validity does not depend on the CEL library.
 func (m *mapping) readCondition(rule *effect.Rule) {
 	var text string
 	m.readString("when", &text, ConditionBytesMax)
@@ -245,6 +251,7 @@ func (m *mapping) readLimit(limit *effect.Limit) {
 			"is %q, but must be minute, hour, day or month", limit.Per)
 	}
 
+	// The limit is stored as an integer, in millionths (AmountUnit), so that all replicas compute the same sums.
 	var amount float64
 	above.readFloat("limit", &amount, effect.AmountMax/effect.AmountUnit)
 	limit.Most = int64(math.Round(float64(amount * effect.AmountUnit))) //detlint:allow it is from 0 to AmountMax
@@ -254,8 +261,8 @@ func (m *mapping) readLimit(limit *effect.Limit) {
 	}
 }
 
-// readApprovers reads the "by" and "within" fields of an ask rule: who can approve a call, and when the request
-// expires.
+// readApprovers reads the "by" and "within" fields of an ask rule, which requires approval: who can approve a call, and
+// when the request expires.
 func (m *mapping) readApprovers(rule *effect.Rule) {
 	for _, field := range []string{"by", "within"} {
 		if at := m.get(field); at != nil && rule.Decision == effect.Deny {

@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// readTools reads the optional "tools" section, which maps tool names and patterns to declarations.
+// readTools reads the optional "tools" section, which maps tool names and patterns to declarations of what those tools
+// do.
 func (r *reader) readTools(n *node) effect.Declarations {
 	m := r.asMapping(n, "tools")
 	if m == nil || len(n.keys) == 0 {
@@ -35,7 +36,8 @@ func (r *reader) readTools(n *node) effect.Declarations {
 	return tools
 }
 
-// readTool reads and validates the declaration of one tool.
+// readTool reads and validates the declaration of one tool: what it does, the kinds of its arguments, the arguments
+// that rules can read in later calls ("keep"), and the compute resource that it uses.
 func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	m := r.asMapping(n, path, "does", "arguments", "keep", "resource")
 	if m == nil {
@@ -61,7 +63,8 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	return tool
 }
 
-// readResource reads the compute resource that a tool needs a license for. It has the form of data.resource in a proof.
+// readResource reads the type and quantity of a compute resource, such as GPUs, for which a tool's caller must hold a
+// license in the region's market. It has the form of data.resource in a proof.
 func (r *reader) readResource(n *node, path string) (resource effect.Resource) {
 	m := r.asMapping(n, path, "type", "quantity")
 	if m == nil {
@@ -104,7 +107,7 @@ func writeTools(m *pci.Fields, tools effect.Declarations) {
 	})
 }
 
-// writeTool writes the fields of a declaration that are set, in canonical form.
+// writeTool writes the fields of a tool's declaration that are set, in canonical form.
 func writeTool(m *pci.Fields, tool effect.Declaration) {
 	if len(tool.Arguments) > 0 {
 		m.Object("arguments", func(m *pci.Fields) {
