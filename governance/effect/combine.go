@@ -13,11 +13,14 @@ func OnlyReads(effects []Effect) bool {
 // covers reports whether e makes other redundant: every rule that selects other also selects e, and is at least as
 // strict about it.
 func (e Effect) covers(other Effect) bool {
+	// Whole means that the entire object is affected, Lost that it cannot be restored, and Origin that the target came
+	// from untrusted input.
 	sameKind := e.Does == other.Does && e.What == other.What && e.Where == other.Where
 	isAsSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) &&
 		(other.Origin == "" || e.Origin == other.Origin)
-	// A guess never covers evidence. Otherwise, a sender could sign an effect as a guess, and reduce the leader's
-	// finding from a denial to an approval request (docs/design/decisions/0049).
+	// A guess, an effect inferred from a name alone, can only make a call require approval, so it never covers an
+	// effect with evidence. Otherwise, a sender could sign as a guess what the leader has found, and escape a denial
+	// (docs/design/decisions/0049).
 	isAsCertain := !e.IsGuess() || other.IsGuess()
 	if other.IsGuess() {
 		other.Labels = other.Labels.Without(Guessed) // no rule selects this label
@@ -34,8 +37,9 @@ type Evidence struct {
 	Complete bool         // the leader analyzed the whole input
 }
 
-// Added returns the sorted effects that the region adds to the signed effects, omitting any that cannot affect a
-// decision. The result has at most len(e.Found)+1 elements.
+// Added returns the effects of a tool call that the region adds to those that the sender signed: the ones that the
+// leader found in the call's input, and the one that the constitution declares for the tool. It omits any that another
+// effect makes redundant. The result is sorted, and has at most len(e.Found)+1 elements.
 func (e *Evidence) Added() []Effect {
 	var added []Effect
 	add := func(next Effect) {

@@ -36,10 +36,11 @@ type Decision struct {
 }
 
 // Decide returns the strictest decision among the rules that apply to a call. Ties go to the first rule. If no rule
-// applies, the call is allowed. Decide calls Clears and Fits at most once per rule.
+// applies, the call is allowed. Decide uses call.Clears to evaluate a rule's condition, and call.Fits to check its
+// limit, each at most once per rule.
 //
-// A denial requires evidence: a rule that would deny a call because of a [Guessed] effect requires approval instead,
-// unless the rule names the tool.
+// A denial requires evidence: a rule that would deny a call because of a [Guessed] effect, one inferred from a name
+// alone, requires approval instead, unless the rule names the tool.
 func Decide(rules []Rule, call Call) Decision {
 	labels := call.labelsByEffect()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
@@ -58,7 +59,8 @@ func Decide(rules []Rule, call Call) Decision {
 			verdict = Ask
 		}
 
-		// A call counts toward a limit either way, but the rule applies only once the limit is exceeded.
+		// Above caps the calls or amounts per period. The call always counts toward that limit, but the rule applies
+		// only once it is exceeded.
 		if rule.Above.IsSet() {
 			decision.Counted = append(decision.Counted, i)
 			if call.Fits != nil && call.Fits(rule) {
@@ -74,8 +76,8 @@ func Decide(rules []Rule, call Call) Decision {
 	return decision
 }
 
-// denyIfTeamsConflict turns the decision into a denial if two of its rules require approval by different teams. An
-// approval has only one signature, so it could never satisfy both.
+// denyIfTeamsConflict turns the decision into a denial if two of the rules that require approval (d.Asking) name
+// different teams as the approver. An approval has only one signature, so it could never satisfy both.
 func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 	first := -1
 	for _, i := range d.Asking {
@@ -110,12 +112,13 @@ func AnySelects(matches []Match, call Call) bool {
 	return false
 }
 
-// HasOriginRule reports whether any rule selects calls by origin. If so, those rules determine how a measured
-// SNR is handled, so their exemptions and audit mode apply. Otherwise, FATE requires approval for every noisy call.
+// HasOriginRule reports whether any federation rule selects calls by origin, that is, calls whose target came from
+// untrusted input. If so, the rules decide about such calls, and can exempt some. Otherwise, the FATE gate, which
+// scores calls, requires approval for all of them.
 func HasOriginRule(rules []Rule) bool {
 	for i := range rules {
-		// Only federation rules count. The other layers can only tighten the policy, so they must not introduce
-		// exemptions.
+		// Only federation rules count. The rules of a region, person or project can only tighten the policy, so they
+		// must not introduce exemptions.
 		if layer, _ := SplitName(rules[i].Name); layer == FederationLayer && rules[i].Match.Origin != "" {
 			return true
 		}
@@ -138,14 +141,15 @@ func (c *Call) isConditionCleared(rule *Rule) bool {
 	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
 }
 
-// recordMatch adds a rule that applies to the call. An audit-mode rule is only listed. Any other becomes the deciding
-// rule if its verdict is stricter than all earlier ones.
+// recordMatch adds a rule that applies to the call. A rule in audit mode (Trial) is only listed, not enforced. Any
+// other becomes the deciding rule if its verdict is stricter than all earlier ones.
 func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectIndex int) {
 	if rule.Trial {
 		d.Trials = append(d.Trials, ruleIndex)
 		return
 	}
 
+	// A denial is outright (Forbidden) unless it is due to an exceeded limit (Above).
 	if verdict == Ask {
 		d.Asking = append(d.Asking, ruleIndex)
 	} else if !rule.Above.IsSet() {

@@ -35,8 +35,9 @@ type Resource struct {
 	Quantity int64           `json:"quantity"`
 }
 
-// Effect returns the effect that corresponds to d.Does. It reports false if d is nil or Does is empty. A dry run is
-// treated as a read. The default rules require approval for deletes, pays, messages, and grants, and deny none of them.
+// Effect returns the effect, in the vocabulary that rules match, of what the tool is declared to do (d.Does). It
+// reports false if d is nil or Does is empty. A dry run counts as a read if the tool declares a dry_run argument. The
+// default rules require approval for deletes, pays, messages, and grants, and deny none of them.
 func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
 	if d == nil {
 		return Effect{}, false
@@ -88,8 +89,8 @@ func declarationWords() (words []Verb) {
 	return words
 }
 
-// Meaning returns what a declaration word such as "pays" selects in a rule, or nil if v is not such a word. The caller
-// must not modify the result.
+// Meaning returns the effects that a rule selects with a word of tool declarations, such as "pays". It returns nil if v
+// is not such a word. The caller must not modify the result.
 func (v Verb) Meaning() *Match {
 	for i := range declarationWordMatches {
 		if declarationWordMatches[i].word == v {
@@ -137,8 +138,9 @@ func (d *Declaration) Validate() error {
 // Declarations maps tool names to declarations. A key that ends in * matches by prefix.
 type Declarations map[string]Declaration
 
-// Find returns the declaration for the exact tool name or, failing that, for the longest matching pattern. It returns
-// nil if there is no match. A declaration that sets only Keep or Resource is merged with the next best match.
+// Find returns the declaration of what a tool does: the one for its exact name or, failing that, for the longest
+// matching pattern. It returns nil if there is no match. A supplement, a declaration that sets only Keep or Resource
+// and so does not say what the tool does, is merged with the next best match.
 func (all Declarations) Find(tool string) *Declaration {
 	if len(all) == 0 {
 		return nil
@@ -153,8 +155,7 @@ func (all Declarations) Find(tool string) *Declaration {
 		found = &exact
 	}
 
-	// Try the patterns from the longest prefix to the shortest. A shorter one only fills in a supplement-only
-	// declaration.
+	// Try the patterns from the longest prefix to the shortest. A shorter one only fills in a supplement.
 	for length := len(tool); length >= 0; length-- {
 		if wider, ok := all[tool[:length]+"*"]; ok {
 			found = found.Override(new(wider))
@@ -162,15 +163,16 @@ func (all Declarations) Find(tool string) *Declaration {
 	}
 
 	// Some clients correct the case of a tool name, so "Refund" must inherit "pays" from "refund". It inherits nothing
-	// else, because that could weaken the guard for a different tool.
+	// else, because it may be a different tool, whose checks a harmless declaration would weaken.
 	if (found == nil || found.isSupplementOnly()) && all.paysIgnoringCase(tool) {
 		return found.Override(&Declaration{Does: "pays"})
 	}
 	return found
 }
 
-// FindResource returns the resource of the most specific declaration that matches the tool and has one. It ignores the
-// case of the name and all other declarations, so that neither can exempt a call from its license.
+// FindResource returns the compute resource that each call of the tool needs a license for, from the most specific
+// matching declaration that has one. It ignores the case of the name, and declarations without a resource, so that
+// neither can exempt a call from its license.
 func (all Declarations) FindResource(tool string) Resource {
 	tool = VisibleName(tool)
 
@@ -210,7 +212,8 @@ func (d *Declaration) isSupplementOnly() bool {
 	return (len(d.Keep) > 0 || d.Resource.Quantity > 0) && d.Does == "" && len(d.Arguments) == 0
 }
 
-// Override returns the effective declaration when d takes precedence over other. Either may be nil.
+// Override returns the effective declaration of a tool when d takes precedence over other. That is d, unless d sets
+// only Keep or Resource and does not say what the tool does. In that case, the two are merged. Either may be nil.
 func (d *Declaration) Override(other *Declaration) *Declaration {
 	switch {
 	case d == nil:

@@ -62,6 +62,8 @@ func (e Effect) String() string {
 	if e.Labels == "" {
 		return e.describeAction()
 	}
+
+	// A request to a model has a label that names the model's tier, such as "model-local".
 	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == Send {
 		return e.describeAction() + " to a model (" + tier + ")"
 	}
@@ -200,6 +202,9 @@ func BySeverity(a, b Effect) int { return cmp.Or(severity(b)-severity(a), Compar
 // severity returns the rank of an effect for [BySeverity]. A higher number is more severe.
 func severity(e Effect) int {
 	n := 2 * map[Verb]int{Delete: 5, Send: 4, Write: 3, Run: 2, Read: 1}[e.Does]
+
+	// Guard stands for any program that monitors or restricts the agent. Whole means that the entire object is
+	// affected, and Lost that it cannot be restored.
 	if e.What == Secret || e.What == Guard || e.What == Personal || e.What == Money {
 		n += 5
 	}
@@ -255,7 +260,8 @@ func (e Effect) Fields() map[string]any {
 // non-nil slice for an empty array, which means that the call was analyzed and has no effects.
 func ReadList(o *pci.Object) []Effect { return readList(o, Max) }
 
-// ReadUnion is like [ReadList] but for an approval, which lists a call's signed, analyzed, and declared effects.
+// ReadUnion is like [ReadList] but has a higher limit, for an approval. That lists all effects of a call: up to [Max]
+// that the sender signed, as many that the leader found, and the one declared for the tool.
 func ReadUnion(o *pci.Object) []Effect { return readList(o, 2*Max+1) }
 
 // readList implements [ReadList] for a list of at most countMax effects.

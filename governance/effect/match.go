@@ -38,7 +38,8 @@ type Who struct {
 	Unattended bool `json:"unattended,omitempty"`
 }
 
-// Is reports whether a name such as "team:finance" or "agent:shop.*" selects the agent.
+// Is reports whether a name in a rule, such as "team:finance" or "agent:shop.*", selects the agent. The name
+// "unattended" selects agents that were registered as running without a person present.
 func (w *Who) Is(name string) bool {
 	if name == Unattended {
 		return w.Unattended
@@ -105,7 +106,7 @@ type Match struct {
 	Origin      Origin `json:",omitempty"`
 }
 
-// NamesEffects reports whether m selects by effects.
+// NamesEffects reports whether m selects calls by what they do, and not only by their agent or tool.
 func (m *Match) NamesEffects() bool {
 	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.Origin != ""
 }
@@ -216,7 +217,8 @@ func lowerASCII(letter byte) byte {
 	return letter
 }
 
-// selectsEffect reports whether e satisfies all of m's effect selectors. labels must be e's labels, sorted.
+// selectsEffect reports whether e, one thing that a call does, satisfies all of m's selectors for effects. An unset
+// selector matches any effect. labels must be e's labels, sorted.
 func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
 		return false
@@ -234,7 +236,8 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	})
 }
 
-// selectsVerb reports whether an effect matches one of the verbs or declaration words in m.Does.
+// selectsVerb reports whether an effect matches m.Does. That lists plain verbs, such as "send", or words of tool
+// declarations, such as "pays", each of which stands for a match of its own.
 func (m *Match) selectsVerb(e *Effect) bool {
 	return isEmptyOrContains(m.Does, e.Does) || slices.ContainsFunc(m.Does, func(word Verb) bool {
 		meaning := word.Meaning()
@@ -252,7 +255,8 @@ func (m *Match) selectsCall(call *Call, labels [][]string) (effectIndex int, sel
 		return -1, true
 	}
 
-	// Prefer an effect with evidence over a guess, because only evidence can deny the call.
+	// Prefer an effect with evidence over a guess, which was inferred from a name alone, because a guess can only make
+	// the call require approval.
 	firstGuess := -1
 	for i := range call.Effects {
 		if !m.selectsEffect(&call.Effects[i], labels[i]) {

@@ -64,9 +64,9 @@ func (r *Rule) ApproverTeam() string {
 	return ""
 }
 
-// NeedsApprovalEachTime reports whether the rule disallows standing approvals. For a rule on outside targets, a
-// standing approval would cover any target that a third party supplies later. Only operators can exempt an agent from
-// these rules.
+// NeedsApprovalEachTime reports whether the rule disallows a standing approval, which covers all future calls that
+// match it. That is so for a rule on targets from untrusted input (Origin), because the approval would cover any target
+// that a third party supplies later. Only operators can exempt an agent from these rules.
 func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.Origin != "" }
 
 // WaitMillis returns the approval timeout in milliseconds. The default is one day.
@@ -83,7 +83,8 @@ const (
 	ProjectLayer    Layer = "project"
 )
 
-// Qualify returns the [Rule.Name] of the rule with the given name in layer l.
+// Qualify returns the [Rule.Name] of a rule that is defined in layer l, such as "region/refunds". The federation's
+// rules have no prefix.
 func (l Layer) Qualify(name string) string {
 	if l == FederationLayer {
 		return name
@@ -91,7 +92,8 @@ func (l Layer) Qualify(name string) string {
 	return string(l) + "/" + name
 }
 
-// SplitName splits a [Rule.Name] into its layer and unqualified name.
+// SplitName splits a [Rule.Name] such as "region/refunds" into the layer that defines the rule and its own name. A name
+// without a prefix belongs to the federation's layer.
 func SplitName(qualified string) (Layer, string) {
 	if layer, name, found := strings.Cut(qualified, "/"); found {
 		return Layer(layer), name
@@ -125,7 +127,7 @@ func RulesOfConditions(ids []string) string {
 }
 
 // DescribeClaim returns a warning that only the sender, not the region, evaluated the conditions with the given IDs as
-// false. It returns "" if ids is empty.
+// false. It returns "" if ids is empty. A false condition exempts a call from its rule.
 func DescribeClaim(ids []string) string {
 	if len(ids) == 0 {
 		return ""

@@ -42,18 +42,20 @@ type Targets struct {
 // Rated reports whether there are targets.
 func (t Targets) Rated() bool { return t != Targets{} }
 
-// SNR returns the measured signal-to-noise ratio in the range [0, 1]. It is 1 if there is no noise and at most 5/6
-// otherwise.
+// SNR returns a call's measured signal-to-noise ratio, in the range [0, 1]: the share of its targets, the addresses and
+// names that it acts on, that did not come from untrusted input. It is 1 if none did, and at most 5/6 otherwise.
 func (t Targets) SNR() float64 {
 	if t.Noise == 0 {
 		return 1
 	}
 
+	// Cap the signal, so that many harmless targets cannot mask one from untrusted input.
 	signal := min(t.Signal, signalMax)
 	return float64(signal) / float64(signal+t.Noise)
 }
 
-// String returns the measured SNR followed by the counts that explain it.
+// String returns the signal-to-noise ratio with the counts that explain it, as in "0.50: 1 of 2 targets comes from
+// untrusted input".
 func (t Targets) String() string {
 	all := t.Signal + t.Noise
 	counted := fmt.Sprintf("%d of %d targets come", t.Noise, all)
@@ -71,7 +73,8 @@ func (t Targets) String() string {
 // Fields returns the counts as a JSON object for [pci.FromGo].
 func (t Targets) Fields() map[string]any { return map[string]any{"noise": t.Noise, "signal": t.Signal} }
 
-// ReadTargets reads the optional "targets" field of a step with the given effects. Errors are recorded in o.
+// ReadTargets reads the optional "targets" field of a tool call with the given effects. It counts the addresses and
+// names that the call acts on: those from untrusted input (noise), and the others (signal). Errors are recorded in o.
 func ReadTargets(o *pci.Object, effects []Effect) Targets {
 	if !o.Has("targets") {
 		return Targets{}
@@ -86,8 +89,8 @@ func ReadTargets(o *pci.Object, effects []Effect) Targets {
 		return Targets{}
 	}
 
-	// Rules see only effects. Without this check, the ledger could show a low SNR for which no rule could have required
-	// approval.
+	// Rules see only effects, so noise must also mark an effect as Outside. Otherwise, the ledger could show a noisy
+	// call for which no rule could have required approval.
 	isOutside := func(e Effect) bool { return e.Origin == Outside }
 	if targets.Noise > 0 && !slices.ContainsFunc(effects, isOutside) {
 		o.Failf("field targets has noise, so one of the effects must have the origin %s", Outside)
