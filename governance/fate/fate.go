@@ -64,13 +64,15 @@ type Decision struct {
 	Passed    bool    `json:"passed"`
 }
 
-// HasMeasuredEthics reports whether the region itself measured ethics. Otherwise Composite is a product of checks that
-// say nothing about what the call does, and must not be presented as its score.
+// HasMeasuredEthics reports whether the region itself measured the ethics score, which is the verdict of the rules on
+// what the call does. The other three scores say nothing about that, so without it, their product (Composite) must not
+// be presented as the call's score.
 func (d *Decision) HasMeasuredEthics() bool {
 	return d.Scores.Ethics.Measured() && d.Scores.Ethics.By == ByRegion
 }
 
-// Evaluate scores a call against threshold, which must be positive. It does not allocate unless the result escapes.
+// Evaluate scores a tool call for fidelity, accountability, transparency and ethics (FATE). The call passes if the
+// product of the scores reaches threshold, which must be positive. It does not allocate unless the result escapes.
 func Evaluate(facts *Facts, threshold float64) *Decision {
 	// Keep this function small enough to inline, so that the Decision can live on the caller's stack. Returning it by
 	// value would cost as much as scoring.
@@ -79,8 +81,9 @@ func Evaluate(facts *Facts, threshold float64) *Decision {
 	return decision
 }
 
-// computeScores fills in the four scores, their product, and whether it reaches d.Threshold. In each score method, the
-// first matching case wins, as in table F2 of docs/reference/governance.md.
+// computeScores fills in a tool call's four scores, their product, and whether it reaches d.Threshold. An unmeasured
+// score counts as 1 in the product. In each score method, the first matching case wins, as in table F2 of
+// docs/reference/governance.md.
 func (d *Decision) computeScores(facts *Facts) {
 	scores := &d.Scores
 	scores.Fidelity = facts.scoreFidelity()
@@ -93,8 +96,9 @@ func (d *Decision) computeScores(facts *Facts) {
 	d.Passed = d.Composite >= d.Threshold
 }
 
-// scoreFidelity scores whether the signed effects and amounts are true to the call. It is 0 if the tool's declaration
-// or the input contradicts them, 1 if the leader analyzed the whole input, and otherwise not measured.
+// scoreFidelity scores whether the sender's signed description of a tool call, its effects and amounts, is true. It is
+// 0 if the constitution's declaration of the tool or the call's input contradicts it, 1 if the leader analyzed the
+// whole input, and otherwise not measured. A [Score] also says who established it, and why.
 func (f *Facts) scoreFidelity() Score {
 	switch {
 	case f.HidesDeclaredTool:
@@ -125,8 +129,9 @@ func (f *Facts) scoreFidelity() Score {
 	}
 }
 
-// scoreAccountability scores whether the agent may act on its own. It is 0 if an unattended agent claims a click
-// approval, or if the circuit breaker is open and the call is neither read-only nor approved.
+// scoreAccountability scores whether the agent may make a tool call on its own. It is 0 if the agent claims that a user
+// approved the call with a click, although it runs unattended (FalseClick). It is also 0 if repeated violations have
+// opened the agent's circuit breaker, and the call is neither read-only nor approved.
 func (f *Facts) scoreAccountability() Score {
 	switch {
 	case f.FalseClick:
@@ -142,7 +147,8 @@ func (f *Facts) scoreAccountability() Score {
 	}
 }
 
-// effectsSource returns who vouches for the call's effects, and so for any score of 1 that depends on them.
+// effectsSource returns who established the call's effects, and so any score of 1 that depends on them: the sender if
+// nothing confirms the effects that it signed, and otherwise the region.
 func (f *Facts) effectsSource() Source {
 	if f.EffectsClaimed {
 		return BySender
@@ -150,8 +156,8 @@ func (f *Facts) effectsSource() Source {
 	return ByRegion
 }
 
-// approvedScore returns the score of an approved call. The region verifies a signed approval, but a click is only the
-// sender's claim.
+// approvedScore returns the score of an approved call. The region verifies a signed approval, but a user's click in the
+// agent's own interface is unsigned, and so only the sender's claim.
 func (f *Facts) approvedScore() Score {
 	if f.Clicked {
 		return Score{1, BySender, ReasonApproved}
@@ -159,8 +165,8 @@ func (f *Facts) approvedScore() Score {
 	return Score{1, ByRegion, ReasonApproved}
 }
 
-// scoreTransparency scores whether the leader received the call's input. It is measured only if the constitution
-// requires disclosure.
+// scoreTransparency scores whether the leader received a tool call's input, which a sender can otherwise keep private.
+// It is measured only if the constitution requires that for this call.
 func (f *Facts) scoreTransparency() Score {
 	switch {
 	case !f.DisclosureNeeded:
@@ -172,13 +178,14 @@ func (f *Facts) scoreTransparency() Score {
 	}
 }
 
-// scoreEthics scores the call by the verdict of the rules. If no rule objects, the score is the lower of the measured
-// and the claimed SNR, or not measured if the rules could not fully evaluate the call.
+// scoreEthics scores a tool call by the verdict of the rules. If no rule objects, the score is the lower of two
+// signal-to-noise ratios (SNR): the measured one, which is below 1 if a target of the call came from untrusted input,
+// and the one that the sender claims. It is not measured if the rules could not fully evaluate the call.
 func (f *Facts) scoreEthics() Score {
 	switch {
 	case f.RuleDenies:
 		return Score{0, ByRegion, ReasonRuleDenies}
-	// An approval overrides an ask rule and a low SNR, but never a deny rule.
+	// An approval overrides a rule that asks for one and a low SNR, but never a deny rule.
 	case f.Approved:
 		return f.approvedScore()
 	case f.RuleAsks:
@@ -191,9 +198,11 @@ func (f *Facts) scoreEthics() Score {
 		return Score{f.MeasuredSNR, BySender, ReasonMeasuredSNR}
 	case f.ClaimedSNR < 1:
 		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
+	// A rule was skipped only because the sender says that its condition is false.
 	case f.ConditionClaimed:
 		return Score{NotMeasured, BySender, ReasonClaimedCondition}
-	// Only an exempt call gets here: the constitution's rules handle its outside targets instead.
+	// Only an SNRExempt call gets here: the constitution has its own rules for targets from untrusted input, and none
+	// of them objected.
 	case hasNoise:
 		return Score{1, f.effectsSource(), ReasonSNRExempt}
 	case f.EffectsUnknown:

@@ -9,7 +9,8 @@ const (
 	SNRRuleName     = "fate/snr"
 )
 
-// BreakerRule returns the rule that applies to all calls except reads while an agent's circuit breaker is open.
+// BreakerRule returns the built-in rule that requires approval for all calls except reads while an agent's circuit
+// breaker is open, which it is after repeated violations.
 func BreakerRule() effect.Rule {
 	return effect.Rule{
 		Name:     BreakerRuleName,
@@ -20,7 +21,8 @@ func BreakerRule() effect.Rule {
 	}
 }
 
-// SNRRule returns the rule that applies to a call whose SNR is below the threshold.
+// SNRRule returns the built-in rule that requires approval for a call whose signal-to-noise ratio (SNR) is below the
+// threshold, for example because one of its targets came from untrusted input.
 func SNRRule() effect.Rule {
 	return effect.Rule{
 		Name:     SNRRuleName,
@@ -29,13 +31,15 @@ func SNRRule() effect.Rule {
 	}
 }
 
-// ApprovalRules returns the built-in rules that require approval for a call, even if the call is already approved.
+// ApprovalRules returns the built-in rules that require approval for a call, even if the call is already approved. One
+// applies if repeated violations have opened the agent's circuit breaker, and one if the call's signal-to-noise ratio
+// (SNR) is below threshold.
 func (f *Facts) ApprovalRules(threshold float64) (rules []effect.Rule) {
 	if f.BreakerOpen && !f.OnlyReads {
 		rules = append(rules, BreakerRule())
 	}
 
-	// Score the SNR facts in isolation, because an approval or a rule would mask them.
+	// The SNR is part of the ethics score. Score it in isolation, because an approval or a rule would mask it.
 	snrOnly := Facts{ClaimedSNR: f.ClaimedSNR, MeasuredSNR: f.MeasuredSNR, SNRExempt: f.SNRExempt}
 	if snrOnly.scoreEthics().Below(threshold) {
 		rules = append(rules, SNRRule())
