@@ -61,9 +61,9 @@ type StepResult struct {
 	Revoked []int64 // licenses of these accounts whose tax could not be paid
 }
 
-// Apply performs an action at the given log time. If the market rejects the action, Apply returns a [*RefusedError] and
-// leaves the market unchanged. It returns [ErrEpoch] if an epoch must be settled first, and can also return [ErrTime],
-// [ErrRecords], or a store error.
+// Apply performs a market action, such as a purchase, at the given log time. If the market rejects the action, Apply
+// returns a [*RefusedError] and leaves the market unchanged. It returns [ErrEpoch] if an hour (an epoch) has ended and
+// its taxes must be settled first, and can also return [ErrTime], [ErrRecords], or a store error.
 func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, error) {
 	s, err := m.beginStep(nowMillis)
 	if err != nil {
@@ -81,7 +81,8 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 		err = s.updateDistributions()
 	}
 	if err != nil {
-		// The store is unchanged, but the gate may already have updated the in-memory distributions.
+		// The store is unchanged, but the inequality check may already have updated the in-memory distributions of
+		// units, from which it computes Gini coefficients.
 		if restoreErr := s.restoreDistributions(); restoreErr != nil {
 			return StepResult{}, restoreErr
 		}
@@ -91,7 +92,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	return s.result, s.commit()
 }
 
-// checkPrice rejects a declared price below one credit or above [ValueMax].
+// checkPrice rejects the price that a holder declares for a license if it is below one credit or above [ValueMax].
 func checkPrice(price int64) error {
 	switch {
 	case price < Credit:
@@ -104,7 +105,8 @@ func checkPrice(price int64) error {
 
 func isValidOwner(owner string) bool { return len(owner) > 0 && len(owner) <= OwnerBytesMax }
 
-// loadAndSettle validates the owner's name, loads the account into the step, and collects the tax that is due.
+// loadAndSettle validates the owner's name, loads the account into the market transaction s, and collects the tax that
+// is due on its licenses.
 func (s *step) loadAndSettle(owner string) (*account, error) {
 	if !isValidOwner(owner) {
 		return nil, rejection(ReasonOwner)
@@ -117,7 +119,9 @@ func (s *step) loadAndSettle(owner string) (*account, error) {
 	return a, nil
 }
 
-// apply sells free units to the actor at the region's unit price, as a new license. The result must pass the Gini gate.
+// apply sells unallocated units of a resource to the actor at the region's unit price, as a new license. The actor
+// declares its own price for the license, on which it pays tax and at which anyone can buy it. The purchase must not
+// make the holdings too unequal; see [step.checkGiniGate].
 func (i Issue) apply(st *step, by Actor) error {
 	if i.Resource >= ResourceCount {
 		return rejection(ReasonResource)
@@ -147,6 +151,7 @@ func (i Issue) apply(st *step, by Actor) error {
 		return limitRejection(ReasonBalance, cost, buyer.holder.Balance)
 	}
 
+	// The head holds the market-wide totals, and the number of the next license.
 	buyer.holder.Balance -= cost
 	st.head.Treasury += cost
 	st.head.Issued[i.Resource] += i.Quantity
@@ -166,7 +171,8 @@ func (i Issue) apply(st *step, by Actor) error {
 	return st.checkGiniGate(buyer, i.Resource, giniBefore, false)
 }
 
-// apply sets a new declared price on one of the actor's licenses, and renews the license.
+// apply sets a new declared price on one of the actor's licenses, and renews the license. The holder pays tax on that
+// price, and anyone can buy the license for it.
 func (r Reassess) apply(s *step, by Actor) error {
 	if err := checkPrice(r.Price); err != nil {
 		return err
@@ -177,8 +183,8 @@ func (r Reassess) apply(s *step, by Actor) error {
 		return err
 	}
 
-	// Measure the raise from the price that buyers pay now, so that a second reassessment cannot make a pending raise
-	// take effect early.
+	// A price increase (Raise) applies to buyers only after a delay. Measure it from the price that buyers pay now, so
+	// that a second reassessment cannot make a pending raise take effect early.
 	l := a.licenses[at]
 	l.Raise = max(0, r.Price-l.purchaseCost(l.Quantity, s.now))
 	l.Price = r.Price
@@ -188,8 +194,8 @@ func (r Reassess) apply(s *step, by Actor) error {
 	return s.checkSizeLimits(a)
 }
 
-// loadOwnLicense loads and settles the actor's account, and returns it with the index of the given license in it. It
-// rejects the step if the actor does not hold that license.
+// loadOwnLicense loads the actor's account, collects its tax, and returns the account with the index of the given
+// license in it. It rejects the action if the actor does not hold that license.
 func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
 	a, err := s.loadAndSettle(by.Owner)
 	if err != nil {
@@ -211,8 +217,9 @@ func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
 	}
 }
 
-// apply forces the sale of another owner's license, or of some of its units, to the actor. It settles both accounts
-// first, and the result must pass the Gini gate.
+// apply forces the sale of another owner's license, or of some of its units, to the actor, at the price that its holder
+// has declared. It first collects the tax of both accounts. The sale must not make the holdings too unequal; see
+// [step.checkGiniGate].
 func (b Buy) apply(st *step, by Actor) error {
 	if b.Quantity < 0 || b.Quantity > QuantityMax {
 		return rejection(ReasonQuantity)
@@ -252,9 +259,10 @@ func (b Buy) apply(st *step, by Actor) error {
 	return st.checkGiniGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
 }
 
-// transfer moves the units to the buyer and their cost to the seller. Both accounts must already be settled.
+// transfer moves the licensed units to the buyer and their cost to the seller. The buyer's license gets the price that
+// the buyer has declared. The tax of both accounts must already have been collected.
 func (b Buy) transfer(st *step, seller, buyer *account) error {
-	// The license may have lapsed or been revoked when the seller's account was settled.
+	// The license may have lapsed or been revoked when the seller's tax was collected.
 	at := seller.licenseIndex(b.License)
 	if at < 0 {
 		return rejection(ReasonLicenseUnknown)
@@ -297,7 +305,7 @@ func (b Buy) transfer(st *step, seller, buyer *account) error {
 	return nil
 }
 
-// apply returns one of the actor's licenses to the market, without a refund.
+// apply gives up one of the actor's licenses, without a refund. Its units become free.
 func (r Release) apply(s *step, by Actor) error {
 	a, at, err := s.loadOwnLicense(by, r.License)
 	if err != nil {
@@ -329,7 +337,7 @@ func (p Pay) apply(s *step, by Actor) error {
 	return nil
 }
 
-// apply transfers credits from the treasury to an owner.
+// apply transfers credits from the market's treasury, which holds the undistributed supply, to an owner.
 func (g Grant) apply(s *step, _ Actor) error {
 	if g.Amount > s.head.Treasury {
 		return limitRejection(ReasonTreasury, g.Amount, s.head.Treasury)
@@ -350,7 +358,8 @@ func (s *step) creditAccount(to string, amount int64) error {
 		return rejection(ReasonOwner)
 	}
 
-	// Do not settle the account first: the payee may need these credits for tax that is already due.
+	// Do not collect the payee's tax first. It may need these credits to pay that tax, and would otherwise lose
+	// licenses.
 	payee, err := s.loadAccount(to)
 	if err != nil {
 		return err

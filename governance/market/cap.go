@@ -8,8 +8,8 @@ type capCurve struct {
 	prefixes []Gini  // prefixes[i] is the coefficient of values[:i]
 }
 
-// newCapCurve precomputes the coefficient of every prefix of sorted, which holds each holder's units in ascending
-// order.
+// newCapCurve prepares to compute the Gini coefficient that results from capping every holder's units, for any cap. It
+// precomputes the coefficient of every prefix of sorted, which holds each holder's units in ascending order.
 func newCapCurve(sorted []int64) capCurve {
 	c := capCurve{values: sorted, prefixes: make([]Gini, len(sorted)+1)}
 	for i, x := range sorted {
@@ -35,13 +35,15 @@ func (c *capCurve) giniAtCap(unitCap int64) Gini {
 	}
 }
 
-// highestCap returns the highest per-holder cap at which the gate's coefficient is within the limit. If the resource is
-// scarce, the standard coefficient must be within the limit too. There must be at least one value, and all must be
+// highestCap returns the highest cap on each holder's units at which the Gini coefficient is within its limit, counting
+// free units as equally shared ([Gini.OfCapacity]). If less than a tenth of the resource is free, the standard
+// coefficient of the held units must be within the limit too. There must be at least one value, and all must be
 // positive.
 func (c *capCurve) highestCap(capacity int64) int64 {
 	highest := c.values[len(c.values)-1]
 
-	// Determine scarcity before capping. Otherwise, reclaiming a tenth of the units would turn off the stricter limit.
+	// Determine scarcity before capping. Otherwise, a cap that frees a tenth of the units would turn off the limit on
+	// the standard coefficient.
 	scarce := IsScarce(c.prefixes[len(c.values)].total, capacity)
 
 	exceedsLimit := func(unitCap int64) bool {

@@ -29,7 +29,8 @@ func newBucket(sorted []int64) bucket {
 	return b
 }
 
-// newDistribution returns the distribution of the given values, which must be in ascending order.
+// newDistribution returns a sorted multiset of the given values, the holders' units of one resource, that tracks their
+// Gini coefficient. The values must be in ascending order.
 func newDistribution(sorted []int64) distribution {
 	var d distribution
 	for _, x := range sorted {
@@ -73,7 +74,8 @@ func (d *distribution) locate(v int64) (bucketIndex, at int, distance uint128) {
 	return bucketIndex, at, added.minus(subtracted)
 }
 
-// insert adds v and updates the coefficient. It splits a bucket that overflows.
+// insert adds v, one holder's units, to the sorted multiset and updates its Gini coefficient. It splits a bucket that
+// overflows.
 func (d *distribution) insert(v int64) {
 	bucketIndex, at, distance := d.locate(v)
 	d.gini.differences = d.gini.differences.plus(distance)
@@ -90,7 +92,8 @@ func (d *distribution) insert(v int64) {
 	}
 }
 
-// remove removes one occurrence of v and updates the coefficient. It reports whether v was present.
+// remove removes one occurrence of v, one holder's units, from the sorted multiset and updates its Gini coefficient. It
+// reports whether v was present.
 func (d *distribution) remove(v int64) bool {
 	bucketIndex, at, distance := d.locate(v)
 	b := &d.buckets[bucketIndex]
@@ -112,6 +115,7 @@ func (d *distribution) remove(v int64) bool {
 // holdings collects the units of each holder, by resource.
 type holdings [ResourceCount][]int64
 
+// add records a holder's units of each resource that it has a license for.
 func (h *holdings) add(holder *Holder) {
 	for resource, units := range holder.Units {
 		if units > 0 {
@@ -120,7 +124,8 @@ func (h *holdings) add(holder *Holder) {
 	}
 }
 
-// toDistributions sorts h in place, and returns the distribution of each resource.
+// toDistributions sorts h in place, and returns the distribution of each resource: the holders' units with their Gini
+// coefficient.
 func (h *holdings) toDistributions() (all [ResourceCount]distribution) {
 	for resource, units := range h {
 		slices.Sort(units)

@@ -15,7 +15,7 @@ type Settlement struct {
 	After   Inequality
 }
 
-// IsEpochDue reports whether an epoch has ended since the last settlement.
+// IsEpochDue reports whether an epoch, one hour of log time, has ended since the last settlement.
 func (m *Market) IsEpochDue(nowMillis int64) bool { return m.epochsElapsed(nowMillis) > m.head.Epoch }
 
 // epochsElapsed returns the number of epochs that have ended between the market's start and nowMillis.
@@ -23,14 +23,15 @@ func (m *Market) epochsElapsed(nowMillis int64) int64 {
 	return (nowMillis - m.head.StartMillis) / EpochMillis
 }
 
-// SettleEpoch settles all epochs that have ended, in O(n log n) time for n holders:
+// SettleEpoch performs the market's hourly settlement for all epochs (hours) that have ended, in O(n log n) time for n
+// holders:
 //
 //  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
 //  2. For each resource, it frees the units above the highest cap that keeps the Gini coefficient within its limit.
 //     If the resource is scarce ([IsScarce]), the limit also applies to the standard coefficient of holdings.
 //  3. It distributes the tax collected since the last epoch equally. Any remainder carries over.
 //
-// Epoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.
+// SettleEpoch returns [ErrEpoch] if no epoch is due. It can also return [ErrTime], [ErrRecords], or a store error.
 func (m *Market) SettleEpoch(nowMillis int64) (Settlement, error) {
 	st, err := m.beginStep(nowMillis)
 	if err != nil {
@@ -65,6 +66,7 @@ func (m *Market) SettleEpoch(nowMillis int64) (Settlement, error) {
 		return Settlement{}, m.markBroken(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
 	}
 
+	// Rebuild the distributions, because the caps have changed the holdings.
 	m.distributions = st.collectHoldings().toDistributions()
 	result.After = m.HighestInequality()
 	return result, st.commit()
@@ -79,8 +81,9 @@ func (s *step) collectHoldings() *holdings {
 	return &held
 }
 
-// enforceCap computes the highest per-holder cap that keeps a resource within the Gini limit, and reclaims all units
-// above it. It returns the number of units reclaimed. sorted holds each holder's units in ascending order.
+// enforceCap computes the highest per-holder cap that keeps the inequality of a resource, its Gini coefficient, within
+// the limit, and reclaims all units above it. It returns the number of units reclaimed. sorted holds each holder's
+// units in ascending order.
 func (s *step) enforceCap(resource Resource, sorted []int64) (freed int64) {
 	if len(sorted) == 0 {
 		return 0
@@ -97,7 +100,7 @@ func (s *step) enforceCap(resource Resource, sorted []int64) (freed int64) {
 	return freed
 }
 
-// reclaimUnits returns units of a resource from an account to the market without compensation, starting with the latest
+// reclaimUnits takes units of a resource from an account and frees them, without compensation, starting with the latest
 // license. The account must hold at least that many.
 func (s *step) reclaimUnits(a *account, resource Resource, units int64) {
 	for at := len(a.licenses) - 1; units > 0; at-- {
@@ -118,8 +121,8 @@ func (s *step) reclaimUnits(a *account, resource Resource, units int64) {
 	}
 }
 
-// distributePot divides the collected tax equally among the license holders, and records the payout in result. The
-// remainder stays in the pot.
+// distributePot divides the pot, the tax collected but not yet paid out, equally among the license holders, and records
+// the payout in result. The remainder stays in the pot.
 func (s *step) distributePot(result *Settlement) {
 	holders, _ := s.holderTotals()
 	if holders <= 0 {

@@ -1,7 +1,8 @@
 package market
 
-// gateGini returns the Gini coefficient that the gate limits for a resource, including the step's changes so far. As a
-// side effect, it applies those changes to the market's in-memory distributions.
+// gateGini returns the Gini coefficient that limits purchases of a resource ([Gini.OfCapacity]), including the changes
+// that the market transaction s has staged so far. As a side effect, it applies those changes to the market's in-memory
+// distributions of units.
 func (s *step) gateGini(resource Resource) (Gini, error) {
 	if err := s.updateDistributions(); err != nil {
 		return Gini{}, err
@@ -9,8 +10,9 @@ func (s *step) gateGini(resource Resource) (Gini, error) {
 	return s.m.Inequality(resource).Gate, nil
 }
 
-// checkSizeLimits rejects a step that takes the acquirer or the market beyond a limit on declared value, licenses or
-// holders.
+// checkSizeLimits rejects a market transaction that exceeds a limit on the acquirer's licenses or the sum of their
+// declared prices, or on the market's licenses or holders. These limits prevent overflows, and bound the writes of a
+// settlement.
 func (s *step) checkSizeLimits(acquirer *account) error {
 	holders, _ := s.holderTotals()
 	switch {
@@ -26,11 +28,11 @@ func (s *step) checkSizeLimits(acquirer *account) error {
 	return nil
 }
 
-// checkGiniGate applies the size limits and the Gini gate to a step that gave units of a resource to acquirer. The gate
-// rejects the step only if the acquirer ends up with more than an equal share, and the coefficient both rises and
-// exceeds the limit.
+// checkGiniGate applies the market's size limits and its limit on inequality to a transaction that gave units of a
+// resource to acquirer. It rejects the transaction for inequality only if the acquirer ends up with more than an equal
+// share, and the Gini coefficient both rises and exceeds the limit.
 //
-// before is the coefficient before the transfer, with the accounts already settled. sellerEmptied reports whether a
+// before is the coefficient before the transfer, after collecting the accounts' tax. sellerEmptied reports whether a
 // seller was left without any unit of the resource.
 func (s *step) checkGiniGate(acquirer *account, resource Resource, before Gini, sellerEmptied bool) error {
 	if err := s.checkSizeLimits(acquirer); err != nil {

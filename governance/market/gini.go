@@ -112,16 +112,18 @@ func (g Gini) isAboveMean(value int64) bool {
 	return mul64(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
 }
 
-// OfCapacity converts the coefficient of the holders' units to the coefficient that the gate limits. Free units are
-// treated as shared equally, so that small holders do not block others from acquiring unused units. One additional
-// holder with no units is included, so that a monopoly does not appear perfectly equal.
+// OfCapacity converts the standard Gini coefficient of the holders' units to the variant that limits purchases of a
+// resource with the given capacity. Free units are treated as shared equally, so that small holders do not block others
+// from acquiring unused units. One additional holder with no units is included, so that a monopoly does not appear
+// perfectly equal.
 func (g Gini) OfCapacity(capacity int64) Gini {
 	g = g.withEmptyHolder()
 
 	// A new federation document may have lowered the capacity below the licensed units.
 	g.total = max(g.total, capacity)
 
-	// A single unit cannot be shared, so no epoch could restore the limit.
+	// A single unit cannot be shared, so reclaiming units could never bring it within the limit. Define its coefficient
+	// as 0.
 	if g.total == 1 {
 		g.differences = uint128{}
 	}

@@ -31,8 +31,9 @@ type Market struct {
 	brokenErr     error                       // if set, the market must be reopened; see markBroken
 }
 
-// Bootstrap creates a market with all credits in the treasury. The first epoch starts at the given log time. Bootstrap
-// can return [ErrRules], [ErrTime], [ErrBootstrapped], or a store error.
+// Bootstrap creates a market with all credits in its treasury, and stores its head, the record of market-wide totals.
+// The first epoch, or hourly tax period, starts at the given log time. Bootstrap can return [ErrRules], [ErrTime],
+// [ErrBootstrapped], or a store error.
 func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -62,8 +63,9 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	return Open(store, rules)
 }
 
-// Open opens an existing market in O(n log n) time for n holders. If the supply in rules has changed, call
-// [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
+// Open opens an existing market in O(n log n) time for n holders. It reads the head, the record of market-wide totals,
+// and rebuilds each resource's in-memory distribution of units from the holders' records. If the supply in rules has
+// changed, call [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -100,9 +102,10 @@ func Open(store Store, rules Rules) (*Market, error) {
 	return m, nil
 }
 
-// Adopt applies new rules. Price changes affect only new licenses. Reducing capacity does not revoke licenses, but it
-// raises the Gini coefficient, so the next epoch may reclaim units. A change in supply is credited to or debited from
-// the treasury, which must have sufficient funds. Adopt can return [ErrRules], [ErrTime], or a store error.
+// Adopt applies the market parameters of a new federation document. Price changes affect only new licenses. Reducing
+// capacity does not revoke licenses, but it raises the Gini coefficient, so the next hourly settlement may reclaim
+// units. A change in supply is credited to or debited from the treasury, which must have sufficient funds. Adopt can
+// return [ErrRules], [ErrTime], or a store error.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkReadyAt(nowMillis); err != nil {
 		return err
@@ -124,7 +127,8 @@ func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	return m.putHead()
 }
 
-// putHead writes the in-memory head to the store. If that fails, the two differ, so it marks the market as broken.
+// putHead writes the in-memory head, the record of market-wide totals, to the store. If that fails, the two differ, so
+// it marks the market as broken.
 func (m *Market) putHead() error {
 	if err := m.store.PutHead(m.head.clone()); err != nil {
 		return m.markBroken(fmt.Errorf("market: write the head: %w", err))
@@ -132,8 +136,8 @@ func (m *Market) putHead() error {
 	return nil
 }
 
-// checkReadyAt returns an error if the market must be reopened, or if nowMillis is before the last step or out of
-// range.
+// checkReadyAt returns an error if the market must be reopened after an earlier failure, or if nowMillis is before its
+// last transaction or out of range.
 func (m *Market) checkReadyAt(nowMillis int64) error {
 	if m.brokenErr != nil {
 		return m.brokenErr
@@ -144,8 +148,8 @@ func (m *Market) checkReadyAt(nowMillis int64) error {
 	return nil
 }
 
-// markBroken makes every later step fail until the market is reopened, because its memory may no longer match the
-// store. It returns err.
+// markBroken makes every later transaction fail until the market is reopened, because its memory may no longer match
+// the store. It returns err.
 func (m *Market) markBroken(err error) error {
 	m.brokenErr = fmt.Errorf("market: must be reopened: %w", err)
 	return err
@@ -157,13 +161,15 @@ func (m *Market) Head() Head { return m.head.clone() }
 // Rules returns the active rules.
 func (m *Market) Rules() Rules { return m.rules }
 
-// Inequality returns the current Gini coefficients of a resource.
+// Inequality returns the two current Gini coefficients of a resource: the one that limits purchases, which counts free
+// units as equally shared, and the standard one of the held units.
 func (m *Market) Inequality(resource Resource) Inequality {
 	held := m.distributions[resource].gini
 	return Inequality{Gate: held.OfCapacity(m.rules.Capacity[resource]), Holdings: held}
 }
 
-// HighestInequality returns the highest of each coefficient. The two may belong to different resources.
+// HighestInequality returns the maximum across resources of each of the two Gini coefficients in an [Inequality]. The
+// two may belong to different resources.
 func (m *Market) HighestInequality() Inequality {
 	var highest Inequality
 	for resource := range ResourceCount {
@@ -175,8 +181,8 @@ func (m *Market) HighestInequality() Inequality {
 	return highest
 }
 
-// License returns the license with the given number as of the last step and reports whether it exists. The license may
-// have lapsed since then.
+// License returns the license with the given number as of the market's last transaction, and reports whether it exists.
+// The license may have lapsed since then.
 func (m *Market) License(number int64) (License, bool, error) {
 	l, found, err := m.store.License(number)
 	if err != nil {
@@ -198,7 +204,7 @@ func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int6
 		return units, err
 	}
 
-	// The step is never committed, so this only simulates the settlement.
+	// The transaction is never committed, so this only simulates collecting the tax and removing licenses.
 	s.settleAccount(a)
 	return a.holder.Units, nil
 }
@@ -242,13 +248,14 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 	return nil
 }
 
-// Audit checks all records for consistency with each other and with the in-memory state. It returns [ErrRecords] for
-// the first inconsistency, or a store error.
+// Audit checks that the market's holders and licenses agree with each other, with the totals in its head record, and
+// with the Gini coefficients in memory. It returns [ErrRecords] for the first inconsistency, or a store error.
 func (m *Market) Audit() error {
 	if m.brokenErr != nil {
 		return m.brokenErr
 	}
 
+	// Every credit is in the treasury, in the pot of undistributed tax, or in a holder's balance.
 	credits := m.head.Treasury + m.head.Pot
 	issued := make([]int64, ResourceCount)
 	var licenses, holders, declared int64

@@ -113,7 +113,8 @@ func (r Reason) Code() pci.Code { return cmp.Or(reasonTable[r].code, pci.RejectI
 func (r Reason) Explain() string { return reasonTable[r].sentence }
 
 // Comparison returns a sentence comparing the value and limit of a [RefusedError]. Both are in micro-credits, except
-// that [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units and [ReasonGini] uses millionths.
+// that [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units and [ReasonGini] uses millionths, which
+// FormatCredits also prints as a decimal number.
 func (r Reason) Comparison(value, limit int64) string {
 	v := FormatCredits(value)
 	l := FormatCredits(limit)

@@ -54,8 +54,8 @@ func (l *License) isInRange() bool {
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.
 func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 
-// purchaseCost returns what a buyer pays for the given number of l's units at a log time: their share of the price,
-// rounded up.
+// purchaseCost returns what a buyer pays for the given number of l's units at a log time: their share of the price that
+// the holder has declared, rounded up. A recent increase (Raise) does not count yet.
 func (l *License) purchaseCost(units, nowMillis int64) int64 {
 	price := l.Price
 

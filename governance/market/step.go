@@ -35,7 +35,8 @@ type account struct {
 	countedUnits [ResourceCount]int64 // what Market.distributions currently holds for this account
 }
 
-// beginStep starts a step at the given log time, with its own copy of the head.
+// beginStep starts a step, a transaction on the market, at the given log time. The step has its own copy of the head,
+// the record of market-wide totals, and changes no record until it is committed.
 func (m *Market) beginStep(now int64) (*step, error) {
 	if err := m.checkReadyAt(now); err != nil {
 		return nil, err
@@ -45,8 +46,8 @@ func (m *Market) beginStep(now int64) (*step, error) {
 	return s, nil
 }
 
-// loadAccount returns the step's working copy of an owner's account, reading it from the store on first use. An unknown
-// owner gets an empty account.
+// loadAccount returns the market transaction's working copy of an owner's account, reading it from the store on first
+// use. An unknown owner gets an empty account.
 func (s *step) loadAccount(owner string) (*account, error) {
 	for _, a := range s.accounts {
 		if a.holder.Owner == owner {
@@ -64,8 +65,8 @@ func (s *step) loadAccount(owner string) (*account, error) {
 	return s.addAccount(h, found)
 }
 
-// addAccount loads a holder's licenses, and adds the account to the step. existed reports whether h is in the store. It
-// returns [ErrRecords] if a record is missing or out of range.
+// addAccount loads a holder's licenses, and adds a working copy of the account to the market transaction. existed
+// reports whether h is in the store. It returns [ErrRecords] if a record is missing or out of range.
 func (s *step) addAccount(h Holder, existed bool) (*account, error) {
 	// Reject a corrupt record before computing with it, because the sums could overflow.
 	validTime := h.TaxedMillis >= 0 && h.TaxedMillis <= timeMillisMax
@@ -94,7 +95,8 @@ func (s *step) addAccount(h Holder, existed bool) (*account, error) {
 	return a, nil
 }
 
-// lookUpLicense returns a license as stored, ignoring the step's writes. It uses allLicenses if that is loaded.
+// lookUpLicense returns a license as stored, ignoring the writes that the transaction has staged. It searches
+// allLicenses instead of the store if an hourly settlement has loaded them.
 func (s *step) lookUpLicense(number int64) (License, bool, error) {
 	if s.allLicenses == nil {
 		return s.m.store.License(number)
@@ -108,9 +110,10 @@ func (s *step) lookUpLicense(number int64) (License, bool, error) {
 	return s.allLicenses[at], true, nil
 }
 
-// loadAllAccounts adds the account of every owner with a license to the step.
+// loadAllAccounts adds the account of every owner with a license to the transaction, for the hourly settlement. It
+// first reads all licenses, because one scan of the store is faster than a lookup for each.
 func (s *step) loadAllAccounts() error {
-	// Clamp the capacity, because the count in a corrupt head could be anything.
+	// Clamp the capacity, because the stored count could be corrupt, and so be anything.
 	s.allLicenses = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax)))
 	err := s.m.store.Licenses(func(l License) error {
 		s.allLicenses = append(s.allLicenses, l)
@@ -133,7 +136,8 @@ func (s *step) loadAllAccounts() error {
 	return nil
 }
 
-// taxDue returns the tax on a price for a duration of at most [LapseMillis], rounded up to a micro-credit.
+// taxDue returns the tax on a license's declared price for a duration of at most [LapseMillis], rounded up to a
+// micro-credit.
 func taxDue(price, millis int64) int64 {
 	if price <= 0 || millis <= 0 {
 		return 0
@@ -146,9 +150,10 @@ func taxDue(price, millis int64) int64 {
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
 }
 
-// settleAccount collects an account's tax up to now, oldest license first, and removes the licenses that have lapsed or
-// whose tax cannot be paid. Every step settles an account before spending from it, so that nobody can spend credits
-// that are owed as tax.
+// settleAccount collects the tax on the declared prices of an account's licenses up to now, oldest license first, into
+// the pot for redistribution. It removes the licenses that were not renewed in time (lapsed) or whose tax cannot be
+// paid. Every transaction settles an account before spending from it, so that nobody can spend credits that are owed as
+// tax.
 func (s *step) settleAccount(a *account) {
 	kept := make([]License, 0, len(a.licenses)+1)
 	for _, l := range a.licenses {
@@ -219,7 +224,8 @@ func (s *step) putLicense(a *account, l License) {
 func (s *step) shrinkLicense(a *account, l License, units int64) {
 	rest := l.Quantity - units
 
-	// Scale the price with and without a pending raise, so that the raise stays delayed.
+	// Raise is the part of the price that applies to buyers only after a delay. Scale the price with and without it, so
+	// that it stays delayed.
 	effectivePrice := max(Credit, (l.Price-l.Raise)*rest/l.Quantity)
 	l.Price = max(Credit, l.Price*rest/l.Quantity)
 	l.Raise = l.Price - effectivePrice
@@ -233,7 +239,8 @@ func (a *account) removeLicense(at int) {
 	a.recomputeHolder()
 }
 
-// updateDistributions brings the market's in-memory distributions up to date with the step's accounts.
+// updateDistributions applies the transaction's changes to the market's in-memory distributions, the sorted units of
+// all holders from which Gini coefficients are computed.
 func (s *step) updateDistributions() error {
 	for _, a := range s.accounts {
 		if err := s.m.replaceCountedUnits(a, a.holder.Units); err != nil {
@@ -243,7 +250,8 @@ func (s *step) updateDistributions() error {
 	return nil
 }
 
-// restoreDistributions undoes updateDistributions after a rejected step.
+// restoreDistributions undoes updateDistributions after a rejected transaction. It puts each account's stored units
+// back into the in-memory distributions from which Gini coefficients are computed.
 func (s *step) restoreDistributions() error {
 	for _, a := range s.accounts {
 		if err := s.m.replaceCountedUnits(a, a.stored.Units); err != nil {
@@ -253,8 +261,9 @@ func (s *step) restoreDistributions() error {
 	return nil
 }
 
-// replaceCountedUnits replaces an account's entries in the in-memory distributions with units. An owner appears only in
-// the distributions of the resources that it holds.
+// replaceCountedUnits updates an account's entry in each resource's in-memory distribution, the sorted units from which
+// its Gini coefficient is computed. It replaces a.countedUnits, the current entries, with units. An owner appears only
+// in the distributions of the resources that it holds.
 func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) error {
 	for resource := range ResourceCount {
 		previous := a.countedUnits[resource]
@@ -276,8 +285,8 @@ func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) err
 	return nil
 }
 
-// holderTotals returns the number of license holders and their total declared value, including the step's changes so
-// far.
+// holderTotals returns the number of license holders and the sum of their licenses' declared prices. It adjusts the
+// stored totals by the transaction's changes so far.
 func (s *step) holderTotals() (holders, declared int64) {
 	holders = s.m.head.Holders
 	declared = s.m.head.Declared
@@ -293,7 +302,8 @@ func (s *step) holderTotals() (holders, declared int64) {
 	return holders, declared
 }
 
-// conservesCredits reports whether the step neither creates nor destroys credits, and leaves no balance negative.
+// conservesCredits reports whether the transaction neither creates nor destroys credits, and leaves no balance
+// negative. Credits are in the treasury, in the pot of undistributed tax, or in accounts.
 func (s *step) conservesCredits() bool {
 	netChange := s.head.Treasury - s.m.head.Treasury + s.head.Pot - s.m.head.Pot
 	for _, a := range s.accounts {
@@ -305,8 +315,8 @@ func (s *step) conservesCredits() bool {
 	return netChange == 0 && s.head.Treasury >= 0 && s.head.Pot >= 0
 }
 
-// commit writes the staged licenses, the accounts and the head to the store. A failure can leave the step partly
-// written, so it marks the market as broken.
+// commit writes the transaction's licenses, accounts and market-wide totals (the head) to the store. A failure can
+// leave it partly written, so it marks the market as broken.
 func (s *step) commit() error {
 	for _, w := range s.writes {
 		if err := s.m.writeLicense(w); err != nil {
