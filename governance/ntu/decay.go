@@ -20,8 +20,9 @@ var decayTable = sync.OnceValue(func() *[decaySteps + 1]float64 {
 })
 
 // expNeg returns exp(−x) for x in [0, 1], with a relative error below 10⁻¹⁵. It replaces [exact.Exp], which took half
-// the time of an observation. A table covers the five leading bits of x, and a Taylor series the remainder r.
+// the time of [Unit.Observe]. A table covers the five leading bits of x, and a Taylor series the remainder r.
 func expNeg(x float64) float64 {
+	// exact.Mul prevents fused multiply-add, so that every CPU computes the same bits.
 	i := int(exact.Mul(x, decaySteps)) //detlint:allow x is in [0, 1]
 	r := exact.Mul(float64(i), 1.0/decaySteps) - x
 

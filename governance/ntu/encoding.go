@@ -19,9 +19,9 @@ const (
 )
 
 // AppendBinary appends the binary encoding of u to dst. The encoding is 35 + 8·[Unit.Count] bytes long: the version
-// (1), the window size, and the count, followed by α, β, γ, belief, and the observations, oldest first, as big-endian
-// IEEE 754 doubles. Entropy and potential are derived from these values. Units with identical behavior have identical
-// encodings. AppendBinary returns [ErrZero] if u was not created by [New].
+// (1), the window size, and the count, followed by the three weights, the smoothed score (belief), and the
+// observations, oldest first, as big-endian IEEE 754 doubles. The rest of the state is derived from these values. Units
+// with identical behavior have identical encodings. AppendBinary returns [ErrZero] if u was not created by [New].
 func (u *Unit) AppendBinary(dst []byte) ([]byte, error) {
 	if u.window == 0 {
 		return dst, ErrZero
@@ -43,8 +43,9 @@ func (u *Unit) MarshalBinary() ([]byte, error) {
 	return u.AppendBinary(make([]byte, 0, headerBytes+int(u.count)*valueBytes))
 }
 
-// UnmarshalBinary decodes a unit. If data is not exactly the encoding of a unit, it returns [ErrFormat] and leaves u
-// unchanged.
+// UnmarshalBinary decodes the output of [Unit.AppendBinary]: a header with the window size, the three weights and the
+// smoothed score (belief), followed by the observations. If data is not exactly the encoding of a unit, it returns
+// [ErrFormat] and leaves u unchanged.
 func (u *Unit) UnmarshalBinary(data []byte) error {
 	if len(data) < headerBytes || data[0] != encodingVersion {
 		return fmt.Errorf("%w: %d bytes do not start with a header of version %d",

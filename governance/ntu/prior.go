@@ -8,7 +8,8 @@ const (
 	priorHigh   = 0.9847319278346618  // 0.8/√0.66
 )
 
-// prior returns the prior term of the belief formula for the observation v; see the package documentation.
+// prior maps an observation v in [0, 1] to one of three fixed levels. It is the term by which the latest observation
+// enters a unit's smoothed score, its belief; see the package documentation.
 func prior(v float64) float64 {
 	switch {
 	case v < 0.33:

@@ -15,9 +15,10 @@ type Repeat struct {
 	Positions []Position // start of each occurrence; shared between repeats and must not be modified
 }
 
-// FindRepeats returns the repeats that are at least wordsMin words long and occur in at least sourcesMin sources. Both
-// minimums must be positive. Repeats are sorted lexicographically, with words ranked by first appearance, except that a
-// repeat follows any longer repeats that start with it. The steps result is the total number of loop iterations.
+// FindRepeats returns the maximal word sequences that recur in texts, are at least wordsMin words long and occur in at
+// least sourcesMin sources. Both minimums must be positive. Repeats are sorted lexicographically, with words ranked by
+// first appearance, except that a repeat follows any longer repeats that start with it. The steps result is the total
+// number of loop iterations, with which tests check the complexity.
 func FindRepeats(texts []Text, wordsMin, sourcesMin int) (repeats []Repeat, steps int64) {
 	var rf repeatFinder
 	rf.concatenate(texts)
@@ -37,8 +38,8 @@ type repeatFinder struct {
 	steps       int64
 }
 
-// concatenate joins the texts into one sequence of integer symbols. A word's symbol is the position of its first
-// occurrence.
+// concatenate joins the texts into one sequence of integer symbols, over which the suffix array is built. A word's
+// symbol is the position of its first occurrence.
 func (rf *repeatFinder) concatenate(texts []Text) {
 	words := map[string]int{}
 	sources := map[string]int{}
@@ -65,7 +66,8 @@ func internID(seen map[string]int, name string, id int) int {
 	return id
 }
 
-// sortByFirstSymbol initializes suffixArray and rank with a counting sort of the suffixes by their first symbol.
+// sortByFirstSymbol initializes suffixArray and rank with a counting sort of the suffixes by their first symbol. A
+// suffix's rank is the first index in suffixArray of a suffix with the same symbol.
 func (rf *repeatFinder) sortByFirstSymbol() {
 	size := len(rf.symbols)
 	starts := make([]int, size+1)
@@ -129,9 +131,9 @@ func (rf *repeatFinder) buildSuffixArray() {
 	}
 }
 
-// lcpArray returns, for each row, the length of the longest common prefix (LCP) of its suffix and the next row's. It
-// uses Kasai's algorithm (2001): from one position to the next, the LCP shrinks by at most one, so no comparison
-// restarts from zero.
+// lcpArray returns, for each row of the suffix array, the length of the longest common prefix (LCP) of its suffix and
+// the next row's. It uses Kasai's algorithm (2001): from one position to the next, the LCP shrinks by at most one, so
+// no comparison restarts from zero.
 func (rf *repeatFinder) lcpArray() []int {
 	lcp := make([]int, len(rf.symbols))
 	length := 0
@@ -151,8 +153,8 @@ func (rf *repeatFinder) lcpArray() []int {
 }
 
 // collectRepeats returns the maximal repeats that have at least wordsMin words and occur in at least sourcesMin
-// sources. It enumerates the LCP intervals: ranges of rows whose suffixes share a longer prefix with each other than
-// with the neighboring rows. Such a prefix cannot be extended to the right.
+// sources. It enumerates the LCP intervals: ranges of rows in the suffix array whose suffixes have a longer common
+// prefix (LCP) with each other than with the neighboring rows. Such a prefix cannot be extended to the right.
 func (rf *repeatFinder) collectRepeats(lcp []int, wordsMin, sourcesMin int) (repeats []Repeat) {
 	type interval struct{ firstRow, length int }
 	stack := []interval{{}} // the open intervals, by increasing prefix length
@@ -193,8 +195,9 @@ func (rf *repeatFinder) precedingSymbol(row int) int {
 	return rf.symbols[(rf.suffixArray[row]+len(rf.symbols)-1)%len(rf.symbols)]
 }
 
-// sourceWindowStarts returns, for each row, the start of the longest range of rows that ends there and has fewer than
-// sourcesMin distinct sources. A range that starts earlier has enough. It uses a sliding window.
+// sourceWindowStarts returns, for each row of the suffix array, the start of the longest range of rows that ends there
+// and whose suffixes come from fewer than sourcesMin distinct sources of text. A range that starts earlier has enough.
+// It uses a sliding window.
 func (rf *repeatFinder) sourceWindowStarts(sourcesMin int) []int {
 	sourceOf := func(row int) int { return rf.sources[rf.positions[rf.suffixArray[row]].Text] }
 	firstRows := make([]int, len(rf.suffixArray))

@@ -107,7 +107,8 @@ type Unit struct {
 	squaresLo uint64
 }
 
-// New returns a unit with no observations. Its initial belief, entropy, and potential are 0.5, 1, and 0.5.
+// New returns a unit, which summarizes a sliding window of observations; see [State]. It normalizes the three weights
+// to sum to 1. The initial belief, entropy, and potential are 0.5, 1, and 0.5.
 func New(config Config) (Unit, error) {
 	c := config.withDefaults()
 	if err := c.validate(); err != nil {
@@ -137,8 +138,9 @@ func (u *Unit) State() State { return u.state }
 // Count returns the number of observations in the window.
 func (u *Unit) Count() int { return int(u.count) }
 
-// Observe adds v, clamped to [0, 1], and returns the new state. If it returns [ErrNotFinite] or [ErrZero], the unit is
-// unchanged.
+// Observe adds v, clamped to [0, 1], to the sliding window, and returns the new state. The new belief, a smoothed
+// score, is a weighted sum of the window's steadiness and trend, the level of v, and the previous belief. If Observe
+// returns [ErrNotFinite] or [ErrZero], the unit is unchanged.
 func (u *Unit) Observe(v float64) (State, error) {
 	if v-v != 0 { // true for NaN and infinities
 		return u.state, ErrNotFinite
@@ -160,7 +162,8 @@ func (u *Unit) Observe(v float64) (State, error) {
 // observationAt returns the i-th observation in the window, where 0 is the oldest.
 func (u *Unit) observationAt(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
 
-// pushObservation adds v, which must be in [0, 1], to the window and its running sums. If the window is full, it evicts
+// pushObservation adds v, which must be in [0, 1], to the sliding window. It updates the running sums from which the
+// variance, the trend (signs) and the entropy (bins) are computed in constant time. If the window is full, it evicts
 // the oldest observation.
 func (u *Unit) pushObservation(v float64) {
 	u.ring[u.next&ringMask] = v
@@ -186,7 +189,8 @@ func (u *Unit) pushObservation(v float64) {
 	u.bins[entropyBin(v)]++
 }
 
-// subtractFromSums removes the evicted observation v from the sum, the sum of squares and its entropy bin.
+// subtractFromSums removes the evicted observation v from the sum, the sum of squares and the histogram from which the
+// entropy is computed. The sum of squares has 128 bits.
 func (u *Unit) subtractFromSums(v float64) {
 	q := toFixedPoint(v)
 	hi, lo := bits.Mul64(q, q)
@@ -220,23 +224,28 @@ func (u *Unit) variance() float64 {
 	return scaled / float64(n*n) / (1 << (2 * fixedBits))
 }
 
-// temporalScore returns the temporal term of the belief formula, in [0, 1]. It is high if the observations have a low
+// temporalScore rates how the observations in the window develop over time, in [0, 1]. It is high if they have a low
 // variance and move in one direction.
 func (u *Unit) temporalScore() float64 {
 	if u.count < 2 {
 		return 0.5
 	}
+
+	// signs is the number of increases between successive observations, minus the number of decreases.
 	steadiness := expNeg(float64(4 * u.variance()))
 	trend := float64(u.signs) / float64(u.count-1)
 	return float64(0.7*steadiness) + float64(0.3*math.Abs(trend))
 }
 
-// setState stores belief as the unit's new belief, and recomputes entropy and potential from the window.
+// setState stores belief, the unit's smoothed score, and derives the rest of its state. Entropy measures how the
+// window's observations are spread over three bins, and potential is belief discounted by entropy.
 func (u *Unit) setState(belief float64) {
 	if u.count == 0 {
 		u.state = State{Belief: belief, Entropy: 1, Potential: 0.5}
 		return
 	}
+
+	// Look up each bin's term of the entropy by the number of observations in the window and in that bin.
 	terms := &entropyTerms()[u.count&ringMask]
 	entropy := min(1, terms[u.bins[0]&ringMask]+terms[u.bins[1]&ringMask]+terms[u.bins[2]&ringMask])
 	u.state = State{Belief: belief, Entropy: entropy, Potential: float64(belief * (1 - entropy))}
