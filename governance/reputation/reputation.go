@@ -49,7 +49,9 @@ var cleanHistory = steadyState()
 // Clean returns the history of an agent without violations. Its reputation is 0.83.
 func Clean() History { return cleanHistory }
 
-// steadyState returns the history of a new agent: one that has observed [RestoreMinutes] minutes without a violation.
+// steadyState returns the history of a new agent, which starts as if it had had [RestoreMinutes] minutes without a
+// violation. Each is an observation of 1 for the NTU, the sliding-window filter whose output (belief) drives the
+// reputation.
 func steadyState() History {
 	unit, _ := ntu.New(ntu.Config{Window: window}) // the configuration is valid
 	for range RestoreMinutes {
@@ -58,17 +60,20 @@ func steadyState() History {
 	return History{Unit: unit, Reputation: unit.State().Belief}
 }
 
-// Restored reports whether the history is clean again at the given minute.
+// Restored reports whether the agent's violations no longer count at the given minute: there were none, or
+// [RestoreMinutes] have passed since the latest.
 func (h *History) Restored(minute int64) bool {
 	return h.QuietFrom == 0 || minute-h.QuietFrom >= RestoreMinutes
 }
 
-// Penalize records a violation at the given minute. The minute must not decrease between calls.
+// Penalize records an agent's violation at the given minute, which lowers its reputation and may open its circuit
+// breaker. The minute must not decrease between calls.
 func (h *History) Penalize(minute int64, breaker Breaker) {
+	// First credit the minutes without a violation since the last one. A violation is an observation of 0.
 	*h = h.advancedTo(minute, breaker)
 	h.observe(0, breaker)
 
-	// Restart the count at the first violation of a minute.
+	// QuietFrom is the minute after the latest violation, and InMinute counts the violations in that one's minute.
 	if minute >= h.QuietFrom {
 		h.InMinute = 0
 	}
@@ -83,7 +88,8 @@ type Status struct {
 	Closes     int64 // minute at which an open breaker closes, assuming no further violations
 }
 
-// At returns the status at the given minute. It computes at most [RestoreMinutes] observations.
+// At returns an agent's reputation and the state of its circuit breaker at the given minute. If the breaker is open,
+// the status also says when it will close. It computes at most [RestoreMinutes] observations.
 func (h *History) At(minute int64, breaker Breaker) Status {
 	if h.Restored(minute) {
 		return Status{Reputation: cleanHistory.Reputation}
@@ -95,7 +101,7 @@ func (h *History) At(minute int64, breaker Breaker) Status {
 		return status
 	}
 
-	// Simulate quiet minutes until the breaker closes.
+	// Simulate minutes without a violation, each an observation of 1, until the breaker closes.
 	status.Closes = max(minute, h.QuietFrom)
 	for future.Open && !h.Restored(status.Closes) {
 		future.observe(1, breaker)
@@ -104,7 +110,8 @@ func (h *History) At(minute int64, breaker Breaker) Status {
 	return status
 }
 
-// advancedTo returns a copy of h that has also observed every full minute without a violation before minute.
+// advancedTo returns a copy of h whose reputation has recovered for every full minute between the latest violation and
+// minute. Each is an observation of 1. After [RestoreMinutes] of them, the history is clean again.
 func (h *History) advancedTo(minute int64, breaker Breaker) History {
 	if h.Restored(minute) {
 		return cleanHistory
@@ -118,16 +125,16 @@ func (h *History) advancedTo(minute int64, breaker Breaker) History {
 	return next
 }
 
-// observe feeds value to the NTU, 0 for a violation or 1 for a quiet minute, and updates the reputation and the
-// breaker.
+// observe records a violation (value 0) or a minute without one (value 1). A sliding-window filter, the NTU, smooths
+// these values into a belief, and the reputation is a moving average of that. observe then updates the circuit breaker.
 func (h *History) observe(value float64, breaker Breaker) {
 	state, _ := h.Unit.Observe(value) // the value is finite, and the unit comes from Clean
 	h.Reputation = exact.Mul(pastWeight, h.Reputation) + exact.Mul(1-pastWeight, state.Belief)
 	h.applyThresholds(breaker)
 }
 
-// applyThresholds opens or closes the breaker according to the reputation. Between the two thresholds, it keeps its
-// state. An OpenBelow of 0 disables the breaker, which closes it at once.
+// applyThresholds opens or closes an agent's circuit breaker according to its reputation. Between the two thresholds,
+// it keeps its state. An OpenBelow of 0 disables the breaker, which closes it at once.
 func (h *History) applyThresholds(breaker Breaker) {
 	switch {
 	case h.Reputation < breaker.OpenBelow:
