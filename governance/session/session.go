@@ -74,7 +74,8 @@ type Step struct {
 
 func rejection(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
-// Open returns a new session. Its only tip is the genesis node.
+// Open returns a new session, which is a graph of an agent's steps. It has one node, which is also its only tip: a node
+// that the next step can extend.
 func Open(st Step) Session {
 	tip := st.newTip(Init)
 	return Session{
@@ -83,8 +84,8 @@ func Open(st Step) Session {
 	}
 }
 
-// Unopened returns the implicit session that a first transition extends when there was no session.open. It has no nodes
-// yet, and its only tip represents the federation document.
+// Unopened returns the implicit session that an agent's first step extends if it sent no session.open. It has no nodes
+// yet. Its only tip, the node to extend, is a placeholder: the digest of the federation document, which st references.
 func Unopened(st Step) Session {
 	return Session{
 		ID:           st.Session,
@@ -94,10 +95,12 @@ func Unopened(st Step) Session {
 	}
 }
 
-// newTip returns the tip for the node that the step creates, in the given state.
+// newTip returns the node that the step creates as a tip, which later steps can extend, in the given state.
 func (st *Step) newTip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
-// Node returns the node that the step creates, with the given state. The caller sets Via, Data, and Evaluation.
+// Node returns the node that the step adds to its session's graph, with the given state. The first node has no parent,
+// a merge has the nodes that it merges, and any other has the node that it extends (StateHash). The caller sets Via,
+// Data, and Evaluation.
 func (st *Step) Node(state State) *Node {
 	n := &Node{
 		Index:      st.Index,
@@ -118,7 +121,8 @@ func (st *Step) Node(state State) *Node {
 	return n
 }
 
-// CheckRole implements the ROLE gate. Only the opener and the agents that it authorized may modify a session.
+// CheckRole returns a [*pci.Reject] unless agent may modify the session: it opened the session, or the opener
+// authorized it. This is the ROLE gate.
 func (s *Session) CheckRole(agent string) error {
 	if agent == s.Opener {
 		return nil
@@ -129,8 +133,9 @@ func (s *Session) CheckRole(agent string) error {
 	return rejection(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
-// CheckHeads implements the STATE gate for a merge. All heads must be tips, and they must include the tip that the
-// merge extends.
+// CheckHeads checks the heads of a merge, the nodes that it joins. Each must be a tip, a node that can still be
+// extended, and the node that the proof builds on (StateHash) must be among them. Other steps always pass. This is the
+// STATE gate for a merge.
 func (s *Session) CheckHeads(st *Step) error {
 	if st.Type != Merge {
 		return nil
@@ -148,8 +153,9 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply implements the INVARIANT gate. It returns the updated session without modifying s, or a [*pci.Reject] if the
-// step is rejected. Call [Session.CheckRole] and [Session.CheckHeads] first.
+// Apply adds a step to the session's graph. The step must build on a tip, a node that can still be extended, which
+// st.StateHash identifies. Apply returns the updated session without modifying s, or a [*pci.Reject] if the step is not
+// allowed (the INVARIANT gate). Call [Session.CheckRole] and [Session.CheckHeads] first.
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
 	if !ok {
@@ -186,8 +192,9 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	return s.withNewTip(st.newTip(state), consumed), nil
 }
 
-// checkTransition checks that a standard or recovery step can move from the given state to st.To. Only a running call
-// can have a result, and a recovery must go from failed to recovered, with a reason.
+// checkTransition checks that a standard or recovery step can move a session from the given state to st.To. A step can
+// report a tool call's result (st.Previous) only while a call is running, in the state computing, and a recovery must
+// go from failed to recovered, with a reason.
 func checkTransition(from State, st *Step) error {
 	if st.Previous != NotReported && from != Computing {
 		return rejection(pci.RejectInvariantFailed, ReasonNoRunningCall)
@@ -208,8 +215,8 @@ func checkTransition(from State, st *Step) error {
 	return nil
 }
 
-// withNewTip returns a copy of s in which tip replaces the consumed tips. A terminated node is not added to the tips,
-// because no step can extend it.
+// withNewTip returns a copy of s in which a new node, tip, replaces the consumed ones among its tips, the nodes that
+// steps can extend. A terminated node is not added to the tips, because no step can extend it.
 func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	next := *s
 	next.Tips = make([]Tip, 0, len(s.Tips)+1)
@@ -229,7 +236,7 @@ func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	return &next
 }
 
-// Tip returns the tip with hash h and reports whether it exists.
+// Tip returns the node with hash h, and reports whether it is a tip: a node that the next step can extend.
 func (s *Session) Tip(h Hash) (Tip, bool) {
 	i, ok := slices.BinarySearchFunc(s.Tips, h, func(t Tip, h Hash) int { return t.Hash.Compare(h) })
 	if !ok {

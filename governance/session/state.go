@@ -77,17 +77,18 @@ const (
 	ResultFailed Result = "failed"
 )
 
-// canPassThrough reports whether a step may pass through s implicitly. The other states assert something: that FATE
-// passed a call, that the call has a result, or that the session was paused.
+// canPassThrough reports whether a step may pass through s implicitly, on its way to another state. The other states
+// assert something: that a tool call was allowed, that the call has a result, or that the session was paused.
 func (s State) canPassThrough() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
 
-// PathTo returns the intermediate states that a single step passes through from s to the target state, and reports
-// whether a path exists.
+// PathTo returns the intermediate states that a single step of a session passes through from s to the target state, and
+// reports whether a path exists.
 //
-// The previous argument is the result of the running call, so it is valid only in the computing state. A call with no
-// reported result ends in the failed state, unless the step itself leads to validated.
+// The previous argument is the reported result of the running tool call, so it is valid only in the computing state. A
+// call that is done leads to validated. A call with no reported result ends in the failed state, unless the step itself
+// leads to validated.
 func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 	if s != Computing {
 		if previous != NotReported {
@@ -106,8 +107,9 @@ func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 	return resultState.appendPathTo(to, []State{resultState})
 }
 
-// appendPathTo appends the states strictly between s and to, and reports whether a path exists. The path is unique and
-// the loop ends, because no state has more than one successor that can be passed through, and active has none.
+// appendPathTo appends the session states that a step passes through implicitly between s and to, and reports whether a
+// path exists. The path is unique and the loop ends, because no state has more than one successor that can be passed
+// through, and active has none.
 func (s State) appendPathTo(to State, via []State) (_ []State, ok bool) {
 	for !StepAllowed(s, to) {
 		next := slices.IndexFunc(s.Successors(), State.canPassThrough)
@@ -120,7 +122,8 @@ func (s State) appendPathTo(to State, via []State) (_ []State, ok bool) {
 	return via, true
 }
 
-// Targets lists the states that a step without data.previous can reach from s.
+// Targets lists the states that one step of a session can reach from s, if it reports no result of a tool call in
+// data.previous.
 func (s State) Targets() (targets []State) {
 	for to := Active; to <= Terminated; to++ {
 		if _, ok := s.PathTo(to, NotReported); ok {
