@@ -80,6 +80,7 @@ func DecodeShared(b []byte) (*Envelope, error) {
 		return nil, err
 	}
 
+	// Without a precomputed digest, parseEnvelope computes it.
 	e, err := parseEnvelope(b, nil)
 	if err != nil {
 		return nil, err
@@ -88,7 +89,8 @@ func DecodeShared(b []byte) (*Envelope, error) {
 }
 
 // CutEnvelope is like [DecodeCanonical] but decodes an envelope at the start of text, and also returns the remaining
-// bytes. If text does not start with a valid envelope, it returns nil, text.
+// bytes. That lets a caller decode an envelope inside larger JSON without parsing it twice. If text does not start with
+// a valid envelope, it returns nil, text.
 func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
 	end := valueEnd(text[:min(len(text), EnvelopeBytesMax)], 0, DepthMax)
 	if end == notCanonical {

@@ -38,7 +38,7 @@ func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
 	return m.buf, m.err
 }
 
-// Read reads the fields that list declares, and rejects all others.
+// Read reads the fields that list declares by calling methods of [Fields], and rejects all others.
 func (o *Object) Read(list func(*Fields)) {
 	list(&Fields{source: o})
 	_ = o.Done() // the error stays recorded, and the caller's Done returns it
@@ -130,7 +130,7 @@ func (m *Fields) Text(name string, s *string, bytesMax int) {
 	}
 }
 
-// Token reads or writes one of a fixed set of names.
+// Token reads or writes a field whose value is one of the names of the enumeration v.
 func (m *Fields) Token(name string, v Enum) {
 	if m.isWriting() {
 		m.writeName(name)
@@ -220,7 +220,7 @@ func (m *Fields) writeArray(n int, writeElement func(i int)) {
 	m.buf = append(m.buf, ']')
 }
 
-// Object reads or writes an object.
+// Object reads or writes a nested object, whose fields list declares.
 func (m *Fields) Object(name string, list func(*Fields)) {
 	if m.isWriting() {
 		m.writeName(name)
@@ -244,7 +244,7 @@ func (m *Fields) handleNull(name string, isAbsent bool) bool {
 	return isAbsent
 }
 
-// Nullable reads or writes an object, or null if *v is nil.
+// Nullable reads or writes a nested object, whose fields list declares, or null if *v is nil.
 func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	if m.handleNull(name, *v == nil) {
 		return
@@ -255,7 +255,8 @@ func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	m.Object(name, func(m *Fields) { list(*v, m) })
 }
 
-// FloatOrNull is like [Fields.Float] but represents the value absent as null.
+// FloatOrNull is like [Fields.Float] but writes null if *f equals the sentinel value absent, and reads null as that
+// value.
 func (m *Fields) FloatOrNull(name string, f *float64, absent float64) {
 	if !m.handleNull(name, *f == absent) {
 		m.Float(name, f)
@@ -275,14 +276,14 @@ func (m *Fields) NullableInt(name string, n **int64) {
 	m.Int(name, *n)
 }
 
-// Optional reads or writes an object. The field is omitted if *v is nil.
+// Optional reads or writes a nested object, whose fields list declares. The field is omitted if *v is nil.
 func Optional[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	if *v != nil || m.Has(name) {
 		Nullable(m, name, v, list)
 	}
 }
 
-// List reads or writes an array of at most countMax objects. An empty array is read as nil.
+// List reads or writes an array of at most countMax objects, whose fields list declares. An empty array is read as nil.
 func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fields)) {
 	if m.isWriting() {
 		m.writeName(name)

@@ -28,6 +28,7 @@ func isPlain(c byte) bool { return c >= 0x20 && c <= 0x7e && c != '"' && c != '\
 func plainLen(b []byte) int {
 	n := 0
 	for ; n+8 <= len(b); n += 8 {
+		// The lowest set bit of the mask lies in the first byte that needs escaping.
 		if special := nonPlainMask(binary.LittleEndian.Uint64(b[n : n+8])); special != 0 {
 			return n + bits.TrailingZeros64(special)/8
 		}
@@ -112,6 +113,7 @@ func AppendFloat(dst []byte, f float64) []byte {
 
 	// Fast path: most scores have two decimals, and need no search for the shortest representation.
 	if n, ok := asHundredths(f); ok {
+		// The first ten hexDigits serve as decimal digits.
 		dst = append(dst, hexDigits[n/100], '.', hexDigits[n/10%10])
 		if n%10 != 0 {
 			dst = append(dst, hexDigits[n%10])

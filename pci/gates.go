@@ -14,9 +14,9 @@ type Thresholds struct {
 	PolicyHash      string        // hash of the active constitution
 }
 
-// CheckTime implements the TIMESTAMP gate. The timestamp must differ from nowMillis, the region's clock in Unix
-// milliseconds, by at most t.TimestampWindow. Any error is a [*Reject] with code [RejectTimestampStale] or
-// [RejectTimestampFuture].
+// CheckTime rejects an envelope that is stale or dated in the future. Its timestamp must differ from nowMillis, the
+// region's clock in Unix milliseconds, by at most t.TimestampWindow. Any error is a [*Reject] with code
+// [RejectTimestampStale] or [RejectTimestampFuture].
 func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
 	// Clamp the clock to 62 bits of microseconds, so that the subtraction cannot overflow. That is still far outside
 	// the range of timestamps, which span the years 0 to 9999.
@@ -46,7 +46,8 @@ func durationFromMicros(n int64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/1000)) * time.Microsecond
 }
 
-// CheckScores implements the IHSAN gate, followed by the SNR gate. Any error is a [*Reject] with code
+// CheckScores checks the two quality scores that a sender claims for its own work against the constitution's minimums:
+// first Ihsan ("excellence"), then the signal-to-noise ratio (SNR). Any error is a [*Reject] with code
 // [RejectIhsanBelowMin] or [RejectSNRBelowMin].
 func (e *Envelope) CheckScores(t Thresholds) error {
 	// The comparisons are negated so that NaN is rejected too.
@@ -61,8 +62,8 @@ func (e *Envelope) CheckScores(t Thresholds) error {
 	return nil
 }
 
-// CheckPolicy implements the POLICY gate. policy_hash must be non-empty and equal to the constitution's hash. Any error
-// is a [*Reject] with code [RejectPolicyMismatch].
+// CheckPolicy checks that the sender signed the envelope under the active constitution, the federation's policy:
+// policy_hash must be non-empty and equal to its hash. Any error is a [*Reject] with code [RejectPolicyMismatch].
 func (e *Envelope) CheckPolicy(t Thresholds) error {
 	if e.Payload.PolicyHash == "" {
 		return Rejectf(RejectPolicyMismatch, "payload.policy_hash is empty, but must be the digest of the constitution")

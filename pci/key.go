@@ -42,6 +42,7 @@ type PrivateKey struct {
 	secret func() ed25519.PrivateKey
 }
 
+// newKey wraps key in a closure, whose contents fmt cannot print.
 func newKey(key ed25519.PrivateKey) *PrivateKey {
 	return &PrivateKey{func() ed25519.PrivateKey { return key }}
 }

@@ -35,7 +35,8 @@ func ReadObject(v Value) *Object {
 	return r.Read(v)
 }
 
-// Read is like [ReadObject] but invalidates the Objects from earlier calls. Values already read from them remain valid.
+// Read is like [ReadObject] but reuses r's memory, which invalidates the Objects from earlier calls. Values already
+// read from them remain valid.
 func (r *ObjectReader) Read(v Value) *Object {
 	clear(r.objects)
 	clear(r.fields)
@@ -48,8 +49,9 @@ func (r *ObjectReader) Read(v Value) *Object {
 	return o
 }
 
-// openObject fills o with the fields of v, in one pass over the JSON, and returns a pointer to r's copy of o. If one of
-// r's slices is reallocated, earlier Objects remain valid, because they keep using the old array.
+// openObject fills o with the fields of v, in one pass over the JSON, and adds their names to its Bloom filter. It
+// stores both in r's reusable slices, and returns a pointer to r's copy of o. If one of r's slices is reallocated,
+// earlier Objects remain valid, because they keep using the old array.
 func (r *ObjectReader) openObject(v Value, o Object) *Object {
 	first := len(r.fields)
 	c := v.fieldCursor()
@@ -64,7 +66,8 @@ func (r *ObjectReader) openObject(v Value, o Object) *Object {
 	return &r.objects[len(r.objects)-1]
 }
 
-// nameBit hashes a field name to one of the 64 bits of an Object's nameFilter.
+// nameBit hashes a field name to one of the 64 bits of an Object's nameFilter, the Bloom filter that speeds up lookups
+// of missing fields.
 func nameBit(name string) uint64 {
 	if name == "" {
 		return 1
@@ -86,6 +89,7 @@ func (o *Object) pathPrefix() string {
 
 // findField returns the named field, or nil if there is none. It does not mark the field as read.
 func (o *Object) findField(name string) *trackedField {
+	// nameFilter is a one-word Bloom filter of the names, so most misses need no search.
 	if o.nameFilter&nameBit(name) == 0 {
 		return nil
 	}

@@ -209,6 +209,7 @@ func (s *scanner) scanObject() error {
 		return nil
 	}
 
+	// The spans of a small object fit on the stack.
 	var buf [12]fieldSpan
 	fields := buf[:0]
 	isSorted := true

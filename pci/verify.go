@@ -20,7 +20,8 @@ func zip215Options() *ed25519.Options {
 	return &ed25519.Options{Verify: ed25519.VerifyOptionsZIP_215}
 }
 
-// Verify verifies the Ed25519 signature according to ZIP-215. Any error is a [*Reject] with code [RejectSignature].
+// Verify verifies the Ed25519 signature according to ZIP-215, whose rules give the same result for single and batch
+// verification. Any error is a [*Reject] with code [RejectSignature].
 func (e *Envelope) Verify() error {
 	if e.Signature == nil {
 		return e.missingSignatureError()
