@@ -314,8 +314,8 @@ var actionTable = []Info{
 // ClipBytes is the maximum length of a string returned by [Clip], in bytes.
 const ClipBytes = 64
 
-// Clip truncates an action name for use in a receipt. It drops a trailing partial character, because nodes reject
-// messages that contain invalid UTF-8.
+// Clip truncates an action name for use in a receipt, the response to a proof, because the sender can make it
+// arbitrarily long. It drops a trailing partial character, because nodes reject messages that contain invalid UTF-8.
 func Clip(action string) string {
 	return strings.ToValidUTF8(action[:min(len(action), ClipBytes)], "")
 }

@@ -84,6 +84,7 @@ func CommandOf(tool string, input pci.Value) (command string) {
 		switch field.Name {
 		case "command":
 			command = field.Value.String()
+		// These arguments do not change what the command does.
 		case "description", "timeout", "run_in_background":
 		default:
 			// Showing only the command would hide this argument.
