@@ -43,7 +43,8 @@ type Digest struct {
 // inside a string, the quote would end that string, and a letter cannot follow a string.
 const digestPrefix = `{"entropy":`
 
-// ParseDigest parses v as a digest. It returns false if v has any other form.
+// ParseDigest parses v as the digest that stands in for an attachment, an erasable text, in a proof. It returns false
+// if v has any other form.
 func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	rest, ok := strings.CutPrefix(v.Canonical(), digestPrefix)
 	if !ok {
@@ -52,15 +53,16 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	return parseDigestAfterPrefix(rest)
 }
 
-// DigestsIn returns all digests in a payload.data value, at any depth. It runs in linear time.
+// DigestsIn returns the digests of all attachments (erasable texts) in a payload.data value, at any depth. It runs in
+// linear time.
 func DigestsIn(data pci.Value) []Digest {
 	_, candidates, ok := strings.Cut(data.Canonical(), digestPrefix)
 	if !ok {
 		return nil
 	}
 
-	// A digest contains no nested object, so it ends before the next candidate. Parsing no further keeps the time
-	// linear.
+	// In canonical JSON, every digest starts with digestPrefix. It contains no nested object, so it ends before the
+	// next candidate. Parsing no further keeps the time linear.
 	var found []Digest
 	for candidate := range strings.SplitSeq(candidates, digestPrefix) {
 		if d, ok := parseDigestAfterPrefix(candidate); ok {
@@ -70,8 +72,8 @@ func DigestsIn(data pci.Value) []Digest {
 	return found
 }
 
-// parseDigestAfterPrefix parses a digest from the canonical JSON that follows [digestPrefix]. It ignores anything after
-// the digest's closing brace.
+// parseDigestAfterPrefix parses an attachment's digest, {"entropy":…,"length":…,"sha256":"…"}, from the canonical JSON
+// that follows [digestPrefix]. It ignores anything after the digest's closing brace.
 func parseDigestAfterPrefix(text string) (digest Digest, ok bool) {
 	// The first two cuts need no check. If a separator is missing, nothing is left for the last cut. If it belongs to
 	// another object, the text before it does not parse as a number.
@@ -132,7 +134,8 @@ func (a *Attachment) Sum() [sha256.Size]byte {
 	return sha256.Sum256(salted)
 }
 
-// Digest returns the digest of a. It returns a [*pci.Reject] if the text is empty or too long.
+// Digest returns what a proof contains in place of the attachment: its salted hash, its length and its entropy. It
+// returns a [*pci.Reject] if the text is empty or too long.
 func (a *Attachment) Digest() (Digest, error) {
 	if a.Text == "" || len(a.Text) > TextBytesMax {
 		return Digest{}, pci.Rejectf(pci.RejectSchema, "an attachment must be 1 to %d bytes, not %d",
@@ -146,8 +149,8 @@ func (a *Attachment) Digest() (Digest, error) {
 	}, nil
 }
 
-// Check verifies that each attachment matches a digest in payload.data. A digest may have no attachment, because it
-// may be withheld or erased. Any error is a [*pci.Reject].
+// Check verifies that each attachment, a text sent beside a proof, matches a different digest in the proof's
+// payload.data. A digest may have no attachment, because it may be withheld or erased. Any error is a [*pci.Reject].
 func Check(data pci.Value, attachments []Attachment) error {
 	if len(attachments) == 0 {
 		return nil

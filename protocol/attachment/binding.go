@@ -8,16 +8,18 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// BoundFields returns the fields of a call's payload.data that an approval is bound to, as a canonical JSON object. The
-// values are returned as signed, so the input and the directories are usually salted digests. Missing fields are null.
+// BoundFields returns the fields of a call's payload.data that an approval is bound to, so that it cannot be used for a
+// different call. The result is a canonical JSON object. The values are returned as signed, so the input and the
+// directories ("folders") are usually salted digests. Missing fields are null.
 func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"folders", "input", "resource", "tool"} {
 		fields = append(fields, `"`+name+`":`+data.At(name).Canonical())
 	}
 
-	// Whoever approves a repeat relies on the tool to recognize its idempotency key, so bind the key too. Do not bind
-	// it for a first attempt, because a model retries an approved call under a new key.
+	// A repeat is a call that may already have run. Whoever approves it relies on the tool to recognize its idempotency
+	// key, so bind the key too. Do not bind it for a first attempt, because a model retries an approved call under a
+	// new key.
 	if data.At("meta", "repeat").Canonical() == "true" {
 		fields = append(fields, `"key":`+data.At("meta", "key").Canonical())
 		slices.Sort(fields)

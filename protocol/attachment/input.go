@@ -17,8 +17,8 @@ import (
 const InnerDigestMessage = "data.input must not contain a digest: send the whole input as one attachment, " +
 	`or keep it private by signing {"digest": HEX, "ref": HEX} in its place`
 
-// IsPrivate reports whether an input is {"digest": HEX, "ref": HEX}, the placeholder for arguments that the sender does
-// not disclose. Only the sender knows how the two values are computed.
+// IsPrivate reports whether a tool call's input is {"digest": HEX, "ref": HEX}, the placeholder for arguments that the
+// sender does not disclose. Only the sender knows how the two values are computed.
 func IsPrivate(input pci.Value) bool {
 	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
 		return false
@@ -32,8 +32,8 @@ func IsPrivate(input pci.Value) bool {
 	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
 }
 
-// PrivateFields returns the private input that stands in for a, in a form suitable for [pci.FromGo]. Its digest is
-// [Attachment.Sum], and its ref identifies the salt.
+// PrivateFields returns the placeholder that a sender signs instead of a tool call's input a, to keep that input
+// private. Its digest is [Attachment.Sum], and its ref identifies the salt. The result is suitable for [pci.FromGo].
 func (a *Attachment) PrivateFields() map[string]any {
 	const refBytes = 8
 
@@ -57,16 +57,17 @@ func Find(attachments []Attachment, field pci.Value) *Attachment {
 	return &attachments[at]
 }
 
-// HidesArguments reports whether text, the JSON of an attached input, has a digest in place of some or all arguments.
-// Such an input would count as disclosed, although nobody could read it.
+// HidesArguments reports whether text, the JSON of a tool call's input that was sent as an attachment, has a digest in
+// place of some or all arguments. Such an input would count as disclosed, although nobody could read it.
 func HidesArguments(text string) bool {
 	input, err := pci.Parse([]byte(text), pci.Limits{BytesMax: SubmissionBytesMax})
 	return err == nil && (IsPrivate(input) || len(DigestsIn(input)) > 0)
 }
 
-// CheckInput verifies that a submission includes the attachments that are needed to evaluate, look up or reconcile a
-// call: those for input, folders, meta.conversation and meta.key, if these fields are digests. It also rejects an
-// attached input that [HidesArguments]. Any error is a [*pci.Reject].
+// CheckInput verifies that a proof was sent with the attachments, the texts behind its digests, that are needed to
+// evaluate, look up or reconcile a call: those for input, folders, meta.conversation and meta.key, if these fields are
+// digests. It also rejects an attached input that itself contains digests in place of arguments ([HidesArguments]). Any
+// error is a [*pci.Reject].
 func CheckInput(data pci.Value, attachments []Attachment) error {
 	for _, name := range []string{"input", "folders"} {
 		field := data.At(name)

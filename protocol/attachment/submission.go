@@ -25,7 +25,8 @@ const (
 // escapes every byte. The parts of such a submission can be decoded separately, without checking the size of the whole.
 const fastPathBytesMax = SubmissionBytesMax / len(`\u0000`)
 
-// Join encodes a canonical envelope and its attachments as a submission.
+// Join encodes a canonical envelope and its attachments as a submission, which is what a sender gives to a node:
+// {"proof":…,"attachments":[…]}, or the bare envelope if there are no attachments.
 func Join(envelope []byte, attachments []Attachment) []byte {
 	if len(attachments) == 0 {
 		return envelope
@@ -44,11 +45,13 @@ func Join(envelope []byte, attachments []Attachment) []byte {
 	return append(b, '}')
 }
 
-// cutJoinedEnvelope is the fast path for a submission in the exact form that [Join] writes. It returns the decoded
-// envelope and the remaining bytes, which start at the "attachments" field. For a submission of any other form, or
-// above [fastPathBytesMax], the envelope is nil.
+// cutJoinedEnvelope is the fast path for a submission in the exact form that [Join] writes:
+// {"proof":…,"attachments":[…]}. It returns the decoded envelope and the remaining bytes, which start at the
+// "attachments" field. For a submission of any other form, or above [fastPathBytesMax], the envelope is nil.
 func cutJoinedEnvelope(submission []byte) (e *pci.Envelope, rest []byte) {
 	inside, isJoined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+
+	// Escaping could take a larger submission over the size limit, which only the general path checks.
 	if !isJoined || len(submission) > fastPathBytesMax {
 		return nil, nil
 	}
@@ -89,8 +92,9 @@ func ReadList(o *pci.Object) []Attachment {
 	return attachments
 }
 
-// Split splits a submission into its envelope, either as received or in canonical form, and its attachments. It
-// validates neither; see [pci.Decode] and [Check]. Any error is a [*pci.Reject].
+// Split splits a submission, a bare envelope or {"proof":…,"attachments":[…]}, into its envelope, either as received or
+// in canonical form, and its attachments. It validates neither; see [pci.Decode] and [Check]. Any error is a
+// [*pci.Reject].
 func Split(submission []byte) (envelope []byte, attachments []Attachment, err error) {
 	if !hasAttachments(submission) {
 		return submission, nil, nil
@@ -125,8 +129,9 @@ func hasAttachments(submission []byte) bool {
 
 func trimLeadingSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open decodes a submission. It decodes the envelope as [pci.Decode] does and checks the attachments with
-// [Check] and [CheckInput]. It does not verify the signature. Any error is a [*pci.Reject].
+// Open decodes a submission: a signed envelope, and the attachments (erasable texts) that were sent with it. It decodes
+// the envelope as [pci.Decode] does and checks the attachments with [Check] and [CheckInput]. It does not verify the
+// signature. Any error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, attachments, err := decodeParts(submission)
 	if err == nil {
@@ -141,10 +146,12 @@ func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 	return e, attachments, nil
 }
 
-// decodeParts is equivalent to [Split] followed by [pci.Decode], but parses the output of [Join] only once.
+// decodeParts decodes a submission into its signed envelope and its attachments, without checking them against each
+// other. It is equivalent to [Split] followed by [pci.Decode], but parses the output of [Join] only once.
 func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, rest := cutJoinedEnvelope(submission)
 	if e != nil {
+		// rest is `"attachments":[…]}`, so an opening brace makes it an object.
 		attachments, err := ParseList(append([]byte{'{'}, rest...))
 		if err == nil {
 			return e, attachments, nil
@@ -161,9 +168,11 @@ func decodeParts(submission []byte) (*pci.Envelope, []Attachment, error) {
 	return e, attachments, err
 }
 
-// Envelope decodes only the envelope of a submission, using decode, which is [pci.Decode] or [pci.Inspect]. It may not
-// detect errors in the attachments. For any submission that [Open] accepts, both return the same envelope.
+// Envelope decodes only the envelope of a submission, which may also have attachments, using decode, which is
+// [pci.Decode] or [pci.Inspect]. It may not detect errors in the attachments. For any submission that [Open] accepts,
+// both return the same envelope.
 func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
+	// Fast path: the output of Join has a signed, canonical envelope, for which both decoders give the same result.
 	e, _ := cutJoinedEnvelope(submission)
 	if e != nil {
 		return e, nil
@@ -186,7 +195,8 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 		envelope = envelope[:max(end, 0)]
 	}
 
-	// Search from the end: these fields follow the payload, whose data may have fields of the same names.
+	// The digest covers the envelope without its signature, which the timestamp follows. Search from the end: these
+	// fields follow the payload, whose data may have fields of the same names.
 	signatureAt := bytes.LastIndex(envelope, []byte(`,"signature":`))
 	timestampAt := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
 	if signatureAt < 0 || timestampAt < signatureAt {
