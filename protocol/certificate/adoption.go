@@ -9,15 +9,15 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// isEarlierWithSameKeys reports whether checkpoint c references an earlier version of doc that had the same regions and
-// keys as doc.
+// isEarlierWithSameKeys reports whether checkpoint c references an earlier version of the federation document doc that
+// had the same regions and keys as doc.
 func isEarlierWithSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
 	return c.Document < doc.Version && checkKeys(c, doc) == nil
 }
 
-// followBundleDocuments verifies the chain of federation documents in a bundle, which must end with the document that
-// the checkpoint references. It returns the latest trusted document: the end of that chain, or trusted if the chain is
-// empty or ends before it.
+// followBundleDocuments verifies the chain of federation documents in a bundle, the offline proof of an entry. The
+// chain must end with the document that the checkpoint references. It returns the latest trusted document: the end of
+// that chain, or trusted if the chain is empty or ends before it.
 func followBundleDocuments(
 	trusted *federation.Document, point *checkpoint.Checkpoint, documents []entry.Adoption,
 ) (*federation.Document, error) {
@@ -53,8 +53,8 @@ func followBundleDocuments(
 	return client.Latest().document, nil
 }
 
-// beginBundleHistory starts the client's history at the first document of a bundle. That document only serves to verify
-// the second one, so it must not have signatures.
+// beginBundleHistory starts the light client's chain of federation documents at the first one in a bundle, the offline
+// proof of an entry. That document only serves to verify the second one, so it must not have signatures.
 func (c *Client) beginBundleHistory(a *entry.Adoption) error {
 	// The bundle lacks the preceding document, so nothing could verify these signatures.
 	if a.Decision != nil || a.Proof != nil {

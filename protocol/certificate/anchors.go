@@ -35,7 +35,8 @@ type Level struct {
 // Path lists levels from the top down.
 type Path []Level
 
-// String returns the name of the last level's ledger, such as "world/a > acme > acme-inc/eu". No part can contain a
+// String returns the name of a ledger in a tree of federations, such as "world/a > acme > acme-inc/eu". From the root
+// down, it lists each level's ledger, preceded by the name under which its parent registered it. No part can contain a
 // space or ">".
 func (p Path) String() string {
 	var parts []string
@@ -48,7 +49,9 @@ func (p Path) String() string {
 	return strings.Join(parts, " > ")
 }
 
-// Proves describes what level i of a verified path proves, and who verified its signatures.
+// Proves describes what level i of a verified path proves, and who verified its signatures. The path leads down a tree
+// of federations to the ledger that has the entry. Each earlier level only has an anchor: an entry with its child's
+// certificate.
 func (p Path) Proves(i int) string {
 	guarantee := "valid: the signers replayed the entry"
 	verifiedBy := "verified here"
@@ -64,8 +67,10 @@ func (p Path) Proves(i int) string {
 	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), verifiedBy, guarantee)
 }
 
-// Path checks that each anchor was accepted and is included under the certificate above it, and returns the levels. It
-// does not verify the root's certificate, so anyone can forge a chain that passes. Use [VerifyBundle] for verification.
+// Path follows the chain down a tree of federations, and returns one level for each ledger. Each anchor, a parent's
+// entry that contains its child's certificate, must have been accepted and be included under the certificate above it.
+// Path does not verify the root's certificate, so anyone can forge a chain that passes. Use [VerifyBundle] for
+// verification.
 func (c *AnchorChain) Path() (Path, error) {
 	if len(c.Anchors) >= LevelsMax {
 		return nil, fmt.Errorf("the path has %d levels, which exceeds the limit of %d: "+
@@ -90,8 +95,8 @@ func (c *AnchorChain) Path() (Path, error) {
 	return path, nil
 }
 
-// Extend returns the chain of a child. The child's anchor must be included under the last checkpoint of
-// [AnchorChain.Path].
+// Extend returns the chain that leads one level further down a tree of federations, to a child. anchor is the parent's
+// entry that contains the child's certificate. It must be included under the last checkpoint of [AnchorChain.Path].
 func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	longer := &AnchorChain{c.Certificate, c.Documents, append(append([]Included{}, c.Anchors...), anchor)}
 	if _, err := longer.Path(); err != nil {
@@ -100,16 +105,18 @@ func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	return longer, nil
 }
 
-// Bundle returns the bundle for an entry that is included under the last checkpoint of [AnchorChain.Path]. It performs
-// no validation.
+// Bundle returns the bundle, the offline proof, for an entry that is included under the last checkpoint of
+// [AnchorChain.Path]. It performs no validation.
 func (c *AnchorChain) Bundle(entry Included) *Bundle {
 	return &Bundle{Certificate: c.Certificate, Documents: c.Documents, Anchors: c.Anchors, Entry: entry}
 }
 
-// Chain returns the upper part of the bundle.
+// Chain returns the part of the bundle that leads from the root federation's certificate to the certificate that covers
+// the entry.
 func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Documents, b.Anchors} }
 
-// Marshal returns the chain as canonical JSON. It returns an error if [ParseAnchorChain] would reject the result.
+// Marshal returns the chain, which links a root federation's certificate to a descendant's, as canonical JSON. It
+// returns an error if [ParseAnchorChain] would reject the result.
 func (c *AnchorChain) Marshal() ([]byte, error) {
 	text := append(c.appendCertificateAndDocuments(c.appendAnchors([]byte("{"))), '}')
 	if _, err := ParseAnchorChain(text); err != nil {
@@ -118,8 +125,8 @@ func (c *AnchorChain) Marshal() ([]byte, error) {
 	return text, nil
 }
 
-// ParseAnchorChain parses a chain, applying the same limits as for a bundle. It does not verify the chain; see
-// [AnchorChain.Path].
+// ParseAnchorChain parses the chain of entries that links a root federation's certificate to a descendant's. The chain
+// becomes part of a bundle, so it has the same limits. It does not verify the chain; see [AnchorChain.Path].
 func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
@@ -133,8 +140,9 @@ func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 	return c, nil
 }
 
-// readAnchor verifies an anchor under its parent's checkpoint, as it would a bundle's entry: its inclusion proof, its
-// position and its signature. It returns the child's level, whose certificate is the anchor's content.
+// readAnchor verifies an anchor, the entry in which a parent federation recorded a child's certificate, under the
+// parent's checkpoint: its inclusion proof, its position and its signature. It returns the child's level of the path,
+// parsed from that certificate.
 func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 	if err := in.verifyInclusion(parent); err != nil {
 		return Level{}, err
@@ -158,8 +166,10 @@ func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 // cosignerLine matches the start of a signature line. Its groups are the signer's federation and region.
 var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/[0-9]{1,16})? `)
 
-// readLevel parses a certificate of the named child without the child's federation document. It checks that the origin
-// signs first, followed by other regions of its federation in sorted order. It does not verify their signatures.
+// readLevel parses a certificate of the named child federation, as one level of a path through a tree of federations.
+// It checks that the origin, the region whose ledger is certified, signs first, followed by other regions of its
+// federation in sorted order. It does not verify their signatures: the caller lacks the child's keys, and relies on the
+// parent's check.
 func readLevel(child string, certificate []byte) (Level, error) {
 	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {

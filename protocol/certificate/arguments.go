@@ -17,8 +17,9 @@ var ErrLeftOut = errors.New("omitted from the bundle")
 // that wraps [ErrLeftOut] and explains why.
 type AttachmentsFunc func(index int64) ([]attachment.Attachment, error)
 
-// AddArguments adds the input and directories of the bundle's tool call, and the request text that its approver signed.
-// It does not add other attachments, such as outputs, prompts or memories.
+// AddArguments adds to the offline proof of a tool call the call's input and directories, and the request text that its
+// approver signed. These are attachments, of which the ledger has only digests. It does not add others, such as
+// outputs, prompts or memories.
 //
 // If the error wraps [ErrLeftOut], the bundle still contains the attachments that could be added.
 func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
@@ -26,6 +27,8 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 	if err != nil {
 		return fmt.Errorf("read the entry in the bundle: %w", err)
 	}
+
+	// The input of a request to a model is a prompt.
 	if !isToolCall(call) || call.Tool() == effect.ModelTool {
 		return nil
 	}
@@ -40,8 +43,9 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 	return nil
 }
 
-// addInput adds the attachments that hold the call's input and its directories, if the proof references any. The error
-// wraps [ErrLeftOut] if the input is no longer available or does not fit. Missing directories are not an error.
+// addInput adds a tool call's input and its directories to the bundle, if the proof has only their digests and the
+// texts are stored off-ledger as attachments. The error wraps [ErrLeftOut] if the input is no longer available or does
+// not fit. Missing directories are not an error.
 func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
 	data := call.Envelope.Payload.Data
 	inputDigest, isDetached := attachment.ParseDigest(data.At("input"))
@@ -62,8 +66,9 @@ func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) erro
 	return b.addAttachments(input, findAttachment(attachments, directoriesDigest))
 }
 
-// addRequest adds the text of the approval request whose digest the approver signed, if the bundle has an approval. The
-// error wraps [ErrLeftOut] if that text is no longer available, describes another call, or does not fit.
+// addRequest adds the text that a call's approver read and whose digest they signed, if the bundle has an approval. The
+// text is an attachment of the entry that requested the approval. The error wraps [ErrLeftOut] if that text is no
+// longer available, describes another call, or does not fit.
 func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
 	if b.Approval == nil {
 		return nil
@@ -102,8 +107,8 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	return b.addAttachments(&attachments[requestAt])
 }
 
-// addAttachments adds attachments to the bundle, skipping nil ones and duplicates. If the bundle would exceed a limit,
-// it adds none and returns an error that wraps [ErrLeftOut].
+// addAttachments adds attachments, the texts behind a proof's digests, to the bundle, skipping nil ones and duplicates.
+// If the bundle would exceed a limit, it adds none and returns an error that wraps [ErrLeftOut].
 func (b *Bundle) addAttachments(attachments ...*attachment.Attachment) error {
 	extended := *b
 	extended.Attachments = slices.Clone(b.Attachments)

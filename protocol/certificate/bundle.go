@@ -55,8 +55,8 @@ type Included struct {
 	Path  []merkle.Hash // RFC 6962 audit path in the tree of the certified size
 }
 
-// Marshal returns the bundle as a single line of canonical JSON. It returns an error if [ParseBundle] would reject the
-// result.
+// Marshal returns the bundle, the offline proof of a ledger entry, as a single line of canonical JSON. It writes the
+// fields by hand, in sorted order. It returns an error if [ParseBundle] would reject the result.
 func (b *Bundle) Marshal() ([]byte, error) {
 	data := b.Chain().appendAnchors([]byte("{"))
 	if b.Approval != nil {
@@ -89,7 +89,8 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	return data, nil
 }
 
-// appendAnchors appends the JSON field "anchors" and a comma. It appends nothing if the chain has no anchors.
+// appendAnchors appends the JSON field "anchors" and a comma. Anchors are the entries in which parent federations
+// recorded their children's certificates. It appends nothing if there are none.
 func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	if len(c.Anchors) == 0 {
 		return data
@@ -104,7 +105,8 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	return append(data[:len(data)-1], "],"...)
 }
 
-// appendCertificateAndDocuments appends the JSON fields "certificate" and "documents", without a trailing comma.
+// appendCertificateAndDocuments appends the JSON fields "certificate" and "documents", the chain of federation
+// documents that leads to the certificate's keys, without a trailing comma.
 func (c *AnchorChain) appendCertificateAndDocuments(data []byte) []byte {
 	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
 	data = append(data, `,"documents":[`...)
@@ -143,8 +145,8 @@ func appendMerklePath(data []byte, path []merkle.Hash) []byte {
 	return append(data, ']')
 }
 
-// ParseBundle parses a bundle, accepting any whitespace and field order. It does not verify the bundle; see
-// [VerifyBundle]. Any error wraps [ErrBundle].
+// ParseBundle parses a bundle, the offline proof of a ledger entry, accepting any whitespace and field order. It does
+// not verify the bundle; see [VerifyBundle]. Any error wraps [ErrBundle].
 func ParseBundle(data []byte) (*Bundle, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
@@ -176,12 +178,14 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	return b, nil
 }
 
-// readAnchorChain reads the fields "certificate", "documents" and "anchors", which bundles and anchor chains share. It
-// records errors in o.
+// readAnchorChain reads the root federation's "certificate", the federation "documents" that lead to its keys, and the
+// "anchors": the entries that link it to a descendant's certificate. It records errors in o.
 func readAnchorChain(o *pci.Object) *AnchorChain {
 	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
 	for _, e := range o.Array("documents", documentsMax) {
 		c.Documents = append(c.Documents, entry.ReadAdoption(o.Element("documents", e)))
+
+		// The regions sign the round's value, but not its JSON text.
 		rejectMinusZero(o, e, "round")
 	}
 
@@ -258,8 +262,9 @@ func readMerklePath(o *pci.Object, parentField string) (path []merkle.Hash) {
 	return path
 }
 
-// readSessionProof reads a bundle's "state" object, which proves a session's state after the entry at index. It records
-// errors in o, and does not verify the proof.
+// readSessionProof reads a bundle's "state" object, which proves a session's state after the entry at index. It has the
+// session's record, and a chunk of the bitmap that marks each session's latest entry, with the hashes that link that
+// chunk to the state commitment. It records errors in o, and does not verify the proof.
 func readSessionProof(o *pci.Object, index int64) *entry.SessionProof {
 	p := &entry.SessionProof{Index: index, Path: readMerklePath(o, "state")}
 	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(entry.ChunkBytes)))

@@ -62,8 +62,9 @@ type Approval struct {
 	Request string `json:"request,omitempty"`
 }
 
-// verifyRelatedEntry verifies the bundle's approval or result like its main entry: the inclusion proof under the same
-// checkpoint, the entry's position, and the signature of its proof. It returns the parsed entry.
+// verifyRelatedEntry verifies an entry that a bundle includes besides its tool call, the call's approval or its result,
+// like the main entry: the inclusion proof under the same checkpoint, the entry's position, and the signature of its
+// proof. It returns the parsed entry.
 func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) {
 	if err := in.verifyInclusion(v.report.Checkpoint); err != nil {
 		return nil, err
@@ -79,8 +80,8 @@ func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) 
 	return e, e.Envelope.Verify()
 }
 
-// checkApproval verifies that the bundle's approval is the approval.grant that its entry used, and sets v.grant. It
-// returns a summary for the report.
+// checkApproval verifies that the bundle's approval is the approval.grant entry under which its tool call was accepted,
+// and sets v.grant. It returns a summary for the report.
 func (v *bundleVerifier) checkApproval() (string, error) {
 	approval, err := v.verifyRelatedEntry(v.bundle.Approval)
 	if err != nil {
@@ -95,10 +96,11 @@ func (v *bundleVerifier) checkApproval() (string, error) {
 		approval.Index, approval.Envelope.Payload.Data.At("call").String(), approval.Envelope.Sender.PublicKey), nil
 }
 
-// checkApprovalWasUsed returns an error unless grant is the approval under which the entry used was accepted. It
-// repeats those of the region's checks that need no state. They hold even against a Byzantine quorum, which cannot sign
-// with the approver's key.
+// checkApprovalWasUsed returns an error unless approval is the entry with the signed approval under which the entry
+// approved was accepted. It repeats those of the region's checks that need no state. They hold even against a Byzantine
+// quorum, which cannot sign with the approver's key.
 func checkApprovalWasUsed(approval, approved *entry.Entry) error {
+	// Grant is the index of the approval that the entry's outcome says it used.
 	switch {
 	case approved.Grant() == 0:
 		return errors.New("the entry was not accepted with a signed approval")
@@ -124,7 +126,7 @@ func checkApprovalWasUsed(approval, approved *entry.Entry) error {
 	case ruling.Approver != approval.Envelope.Sender.AgentID || ruling.Approval != kind:
 		return errors.New("the outcome specifies a different approver or kind of approval")
 	case isStanding(approval):
-		// Expiry and input binding are checked only for the approval of a single call.
+		// A standing approval covers all calls under one rule, so it has no expiry and is not bound to an input.
 		return nil
 	}
 
@@ -134,9 +136,9 @@ func checkApprovalWasUsed(approval, approved *entry.Entry) error {
 	return checkBinding(signed, approved)
 }
 
-// checkBinding checks the "binding" field in the data that an approver signed. If the region received the call's input,
-// the field must be the binding of that input. Otherwise it must be missing or zero. See "A call in a bundle" in
-// docs/reference/protocol.md.
+// checkBinding checks that an approval was given for the arguments of the approved call. The approver signs a
+// "binding", a digest of the call's tool and input. If the region received the input, the binding must match it.
+// Otherwise it must be missing or zero. See "A call in a bundle" in docs/reference/protocol.md.
 func checkBinding(approvalData pci.Value, approved *entry.Entry) error {
 	var want [sha256.Size]byte
 	if hasReceivedInput(approved) {
@@ -150,7 +152,7 @@ func checkBinding(approvalData pci.Value, approved *entry.Entry) error {
 	return nil
 }
 
-// isStanding reports whether grant is a standing approval, which names a rule.
+// isStanding reports whether an entry is a standing approval, which covers all calls under the rule that it names.
 func isStanding(approval *entry.Entry) bool {
 	_, hasRule := approval.Envelope.Payload.Data.Get("rule")
 	return hasRule
@@ -162,7 +164,8 @@ func hasReceivedInput(call *entry.Entry) bool {
 }
 
 // isRequestAttachment reports whether candidate is the text of the approval request for a tool call. The approver signs
-// the digest of that text as the call ID. grant may be nil.
+// the digest of that text as the call ID. A standing approval, which covers a whole rule, has no such text. approval
+// may be nil.
 func isRequestAttachment(candidate *attachment.Attachment, approval, call *entry.Entry) bool {
 	if approval == nil || isStanding(approval) || !isToolCall(call) {
 		return false
@@ -178,7 +181,8 @@ func isToolCall(e *entry.Entry) bool {
 }
 
 // argumentsOf returns the input of a call, which is either inline in the proof or one of the attachments. It returns ""
-// if the call has no input or the attachment is missing. private is true if the agent signed only a keyed digest.
+// if the call has no input or the attachment is missing. private is true if the agent withheld the input, and signed
+// only a keyed digest of it.
 func argumentsOf(call *entry.Entry, attachments []attachment.Attachment) (arguments string, private bool) {
 	input := call.Envelope.Payload.Data.At("input")
 	if attachment.IsPrivate(input) {
@@ -206,9 +210,9 @@ func findAttachment(attachments []attachment.Attachment, digest attachment.Diges
 	return &attachments[at]
 }
 
-// checkRequest returns an error if the text of an approval request describes a different tool or different arguments
-// than the call. The agent wrote both, and the region does not compare them. If arguments is "" because the bundle
-// omits them, only the tool is compared.
+// checkRequest returns an error if the text of an approval request, which is what the approver read, describes a
+// different tool or different arguments than the call. The agent wrote both, and the region does not compare them. If
+// arguments is "" because the bundle omits them, only the tool is compared.
 func checkRequest(text string, call *entry.Entry, arguments string) error {
 	limits := pci.Limits{BytesMax: BundleBytesMax, DepthMax: pci.DepthMax}
 	request, err := pci.Parse([]byte(text), limits)
@@ -233,8 +237,8 @@ func checkRequest(text string, call *entry.Entry, arguments string) error {
 	return nil
 }
 
-// checkResult verifies that the bundle's result is the step that ended its call, and sets v.resultEntry. It returns a
-// summary for the report.
+// checkResult verifies that the bundle's result is the later step of the session that ended its tool call, and sets
+// v.resultEntry. It returns a summary for the report.
 func (v *bundleVerifier) checkResult() (string, error) {
 	resultEntry, err := v.verifyRelatedEntry(v.bundle.Result)
 	if err != nil {
@@ -250,7 +254,7 @@ func (v *bundleVerifier) checkResult() (string, error) {
 }
 
 // findDocumentByPolicy returns a federation document whose constitution has the given hash, or nil. The hash
-// authenticates the constitution, so any document in the bundle will do.
+// authenticates the constitution, so any document in the bundle will do, even an unverified one.
 func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Document {
 	if v.doc.Constitution.PolicyHash() == policyHash {
 		return v.doc
@@ -263,8 +267,8 @@ func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Doc
 	return nil
 }
 
-// provenCall returns what the bundle proves about the entry's call, or nil if the entry has none. All steps must have
-// passed.
+// provenCall returns what the bundle proves about the entry's tool call, or nil if the entry has none. All verification
+// steps must have passed.
 func (v *bundleVerifier) provenCall() *Call {
 	recorded := v.report.Entry
 	if !recorded.IsCall() {
@@ -282,7 +286,8 @@ func (v *bundleVerifier) provenCall() *Call {
 		call.Key = key.Text
 	}
 
-	// Report the policy only if the FATE gate ran. A proof that an earlier gate denied can claim any policy hash.
+	// Report the policy only if the region scored the call (FATE), which it does after checking the policy hash. A
+	// proof that was denied earlier can claim any policy hash.
 	if recorded.Outcome.Fate != nil {
 		call.PolicyHash = payload.PolicyHash
 		call.Document = v.findDocumentByPolicy(payload.PolicyHash)
@@ -304,13 +309,14 @@ func (v *bundleVerifier) provenCall() *Call {
 }
 
 // provenApproval returns what the bundle proves about the approval under which its entry was accepted, or nil if there
-// was none. All steps must have passed.
+// was none. All verification steps must have passed.
 func (v *bundleVerifier) provenApproval() *Approval {
 	recorded := v.report.Entry
 	ruling := recorded.Outcome.Ruling
 	switch {
 	case recorded.Outcome.Code != pci.Success || ruling == nil || ruling.Approval == "":
 		return nil
+	// A user's click in the agent's own interface is unsigned, so there is no approver to report.
 	case ruling.Approval == outcome.ApprovalClick:
 		return &Approval{Kind: outcome.ApprovalClick}
 	case v.approvalEntry == nil:
@@ -326,8 +332,9 @@ func (v *bundleVerifier) provenApproval() *Approval {
 		Bound:    !isStanding(v.approvalEntry) && hasReceivedInput(recorded),
 	}
 
-	// The approver of a bound call reviewed its actual input, whatever the request says. If the bundle omits that
-	// input, the request was not compared with it. Withhold the request then, or it could pass for the arguments.
+	// An approval is bound if its signature covers the call's input. The approver then reviewed that input, whatever
+	// the agent's request text says. If the bundle omits that input, the request was not compared with it. Withhold the
+	// request then, or it could pass for the arguments.
 	if arguments, _ := argumentsOf(recorded, v.report.Attachments); arguments != "" || !approval.Bound {
 		approval.Request = v.requestText
 	}

@@ -41,8 +41,8 @@ func CheckDocument(c *checkpoint.Checkpoint, doc *federation.Document) error {
 }
 
 // Policy returns the torchwood.VerifyCheckpoint policy for a region's certificates. It requires the region's origin
-// line, a signature by its log key, and cosignatures from enough other regions to complete a quorum. [Verify] is
-// stricter.
+// line, which names its ledger, a signature by its log key, and cosignatures from enough other regions to complete a
+// quorum. [Verify] is stricter.
 func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 	origin, known := doc.Region(region)
 	if !known {
@@ -78,9 +78,10 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 		torchwood.ThresholdPolicy(needed, others...)), nil
 }
 
-// Assemble builds a certificate from a checkpoint note and the other regions' cosignature lines, keyed by region. It
-// skips invalid lines, because a single one would invalidate the whole note. It includes exactly as many signatures as
-// a quorum requires, selected in order of region name, and returns [ErrNoQuorum] if there are too few.
+// Assemble builds a certificate from a checkpoint note, which the ledger's own region (the origin) has signed, and the
+// other regions' cosignature lines, keyed by region. It skips invalid lines, because a single one would invalidate the
+// whole note. It includes exactly as many signatures as a quorum requires, selected in order of region name, and
+// returns [ErrNoQuorum] if there are too few.
 func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Document) ([]byte, error) {
 	point, body, err := readBody(checkpointNote, doc)
 	if err != nil {
@@ -123,8 +124,8 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	return certificate, nil
 }
 
-// readBody parses the checkpoint in a signed note, and checks that it references doc. It returns the checkpoint and its
-// body, without verifying any signatures.
+// readBody parses the checkpoint in a signed note, and checks that it references the federation document doc. It
+// returns the checkpoint and its body, without verifying any signatures.
 func readBody(signed []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
 	c, err := checkpoint.ParseUnverified(signed)
 	if err != nil {
@@ -134,9 +135,10 @@ func readBody(signed []byte, doc *federation.Document) (*checkpoint.Checkpoint, 
 	return c, body, CheckDocument(c, doc)
 }
 
-// Verify verifies a certificate against the federation document. The certificate must contain the origin's signature,
-// followed by exactly quorum-1 cosignatures from distinct regions sorted by name, and nothing else. Verify returns the
-// checkpoint and the names of the cosigning regions. Any error wraps [ErrCertificate] or [ErrOtherDocument].
+// Verify verifies a certificate against the federation document. The certificate must contain the signature of the
+// origin, the region whose ledger it covers, followed by exactly quorum-1 cosignatures from distinct regions sorted by
+// name, and nothing else. Verify returns the checkpoint and the names of the cosigning regions. Any error wraps
+// [ErrCertificate] or [ErrOtherDocument].
 //
 // Verify is intended for votes under the active document. To decide whether to trust a peer's data, use a [Client].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
@@ -151,11 +153,12 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 	return c, cosigners, nil
 }
 
-// VerifyKeys verifies that a certificate belongs to the region's current generation and was signed by a quorum using
-// the keys in doc. Unlike [Verify], it accepts a certificate that references a different version of the document, and
-// ignores signatures by other keys. Any error wraps [ErrCertificate].
+// VerifyKeys verifies that a certificate belongs to the region's current generation, its ledger since the last
+// recovery, and was signed by a quorum using the keys in doc. Unlike [Verify], it accepts a certificate that references
+// a different version of the document, and ignores signatures by other keys. Any error wraps [ErrCertificate].
 //
-// A region uses it to learn how much of its own ledger was attested, even if it has lost a document change.
+// A region uses it to learn how much of its own ledger was attested, even if it has lost the entries that changed the
+// federation document.
 func VerifyKeys(certificate []byte, doc *federation.Document, region string) (*checkpoint.Checkpoint, error) {
 	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {

@@ -67,9 +67,10 @@ type Client struct {
 	votingRegion votingRegion // set by ForVote
 }
 
-// NewClient returns a client with trusted as its initial document. The document must come from the user or from the
-// node's own state, never from the peer being verified. If trusted is nil, [Client.Begin] must be called first, and the
-// client trusts the document passed to it. In that case, verification shows only that a history is self-consistent.
+// NewClient returns a light client with trusted as its initial federation document. The document must come from the
+// user or from the node's own state, never from the peer being verified. If trusted is nil, [Client.Begin] must be
+// called first, and the client trusts the document passed to it. In that case, verification shows only that a history
+// is self-consistent.
 func NewClient(trusted *federation.Document) *Client {
 	if trusted == nil {
 		return &Client{}
@@ -90,8 +91,9 @@ func (c *Client) Latest() Document { return c.trusted[len(c.trusted)-1] }
 // Documents returns the trusted documents, from the initial one to the latest. The caller must not modify the slice.
 func (c *Client) Documents() []Document { return slices.Clip(c.trusted) }
 
-// Begin starts a history at an untrusted document, such as the first one in a ledger. It must be called before
-// [Client.Adopt], which verifies each step of that history. The client trusts only successors of its initial document.
+// Begin starts a history, a chain of federation document versions, at an untrusted document, such as the first one in a
+// ledger. It must be called before [Client.Adopt], which verifies each step of that history. The client trusts only
+// successors of its initial document, the one given to [NewClient]. If it has none, first takes that role.
 func (c *Client) Begin(first *federation.Document) error {
 	if len(c.trusted) == 0 {
 		c.trusted = []Document{{document: first}}
@@ -99,15 +101,16 @@ func (c *Client) Begin(first *federation.Document) error {
 	return c.advanceHistory(first, nil)
 }
 
-// Reached reports whether the history includes the client's initial document. It returns true if [Client.Begin] was not
-// called.
+// Reached reports whether the chain of federation documents that [Client.Begin] started has arrived at the client's
+// initial, trusted document. It returns true if [Client.Begin] was not called.
 func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.historyEnd == c.Latest().document }
 
-// Adopt verifies the next document version in the history. On failure, the client is unchanged and the error matches
-// [ErrAdoption]. The error also matches [entry.ErrRestart] if the change may be legitimate but cannot be verified.
+// Adopt verifies the next version of the federation document with the signatures in a, and appends it to the client's
+// history. On failure, the client is unchanged and the error matches [ErrAdoption]. The error also matches
+// [entry.ErrRestart] if the change may be legitimate but cannot be verified.
 func (c *Client) Adopt(a *entry.Adoption) error {
-	// Each document contains the digest of its predecessor, so the initial document vouches for all versions up to its
-	// own. Only there may the history contain a restart, which no quorum has signed.
+	// Each document contains the digest of its predecessor, so the initial, trusted document pins all versions up to
+	// its own. Only there may the history contain a restart, which removes lost regions without a quorum's signatures.
 	isPinned := c.historyEnd.Version < c.trusted[0].Version
 
 	next, err := a.CheckStep(c.historyEnd, isPinned)
@@ -117,8 +120,10 @@ func (c *Client) Adopt(a *entry.Adoption) error {
 	return c.advanceHistory(next, a)
 }
 
-// advanceHistory makes next the last document of the history. If its adoption follows a trusted document, next becomes
-// the latest trusted one. It returns an error if next conflicts with the initial document.
+// advanceHistory appends next to the chain of federation documents that the client has followed. That chain may start
+// before the initial document, which the client was given to trust. Once it has reached that document, each successor
+// with an adoption, the signatures that activated it, becomes trusted too. It returns an error if next conflicts with
+// the initial document.
 func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adoption) error {
 	initial := c.trusted[0].document
 	switch {
@@ -136,8 +141,9 @@ func (c *Client) advanceHistory(next *federation.Document, adoption *entry.Adopt
 	return nil
 }
 
-// Follow adopts documents from source, up to the given version. On failure, the client retains the documents that it
-// has already verified. The error either comes from source or matches [ErrAdoption].
+// Follow fetches each later version of the federation document from source and verifies it, up to the given version. On
+// failure, the client retains the documents that it has already verified. The error either comes from source or matches
+// [ErrAdoption].
 func (c *Client) Follow(ctx context.Context, source Source, version int64) error {
 	for c.historyEnd.Version < version {
 		next := c.historyEnd.Version + 1
@@ -164,7 +170,8 @@ type Ledger interface {
 	Adoptions(visit func(*entry.Adoption) bool) error
 }
 
-// FollowLedger is like [Client.Follow] but adopts all later documents that ledger has activated.
+// FollowLedger is like [Client.Follow] but reads from a local ledger. It verifies and adopts, oldest first, each later
+// version of the federation document that the ledger has activated.
 func (c *Client) FollowLedger(ledger Ledger) error {
 	var latestFirst []*entry.Adoption
 	err := ledger.Adoptions(func(a *entry.Adoption) bool {
@@ -186,20 +193,19 @@ func (c *Client) FollowLedger(ledger Ledger) error {
 	return nil
 }
 
-// FollowRestoredChain returns a client for the alternate chain of a single-region federation that was restored from an
-// older backup, or nil. That chain starts at the same initial document, and is fetched from source up to the given
-// version.
+// FollowRestoredChain returns a client for another chain of federation documents, or nil. Such a chain arises when a
+// federation's only region is restored from an older backup, and loses versions. It starts at the same initial
+// document, and is fetched from source up to the given version.
 //
-// This is the only way to switch chains. The alternate chain must contain a recovery that the current chain's latest
-// operators signed after every adoption in the current chain. Otherwise, a removed operator could fork the chain, for
-// example by reusing the proof from a restore drill.
+// This is the only way to switch chains. The alternate chain must contain a region.recover proof that the current
+// chain's latest operators signed later than every document change in the current chain. Otherwise, a removed operator
+// could fork the chain, for example by reusing the proof from a restore drill.
 func (c *Client) FollowRestoredChain(ctx context.Context, source Source, version int64) *Client {
 	latest := c.Latest()
 	if len(latest.Regions) > 1 {
 		return nil
 	}
 
-	// Wherever the source ends or lies, the documents before that point are verified.
 	alternate := NewClient(c.trusted[0].document)
 
 	// Ignore the error. If the source stops or lies at some version, the documents before it are still verified.
@@ -218,7 +224,8 @@ func (c *Client) FollowRestoredChain(ctx context.Context, source Source, version
 	return alternate
 }
 
-// latestRecovery returns the latest region.recover proof that adopted a trusted document, or nil.
+// latestRecovery returns the latest region.recover proof, by which operators recovered a region, that activated one of
+// the trusted federation documents. It returns nil if there is none.
 func (c *Client) latestRecovery() *pci.Envelope {
 	for _, d := range slices.Backward(c.trusted[1:]) {
 		if proof := d.adoption.Proof; proof != nil && proof.Payload.Action == action.RegionRecover {
@@ -228,8 +235,8 @@ func (c *Client) latestRecovery() *pci.Envelope {
 	return nil
 }
 
-// ParseAdoption parses the output of [entry.Adoption.AppendCanonical] without verifying it. Any error matches
-// [ErrAdoption].
+// ParseAdoption parses a federation document with the signatures that activated it, as written by
+// [entry.Adoption.AppendCanonical]. It does not verify them. Any error matches [ErrAdoption].
 func ParseAdoption(text []byte) (*entry.Adoption, error) {
 	value, err := pci.Parse(text, pci.Limits{BytesMax: adoptionBytesMax, DepthMax: adoptionDepthMax})
 	if err != nil {

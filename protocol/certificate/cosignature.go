@@ -31,6 +31,7 @@ var ErrCosignature = errors.New("invalid cosignature")
 
 // CosignVerifier returns a verifier for a region's cosign key. The key's name is <federation>/<region>.
 func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, error) {
+	// Get the verifier from a signer that has only the public key.
 	s, err := torchwood.NewCosignatureSigner(name, publicKeySigner(key))
 	if err != nil {
 		return nil, fmt.Errorf("cosign key of %q: %w", name, err)
@@ -63,8 +64,8 @@ func (s fixedTimeCosigner) Sign(body []byte) ([]byte, error) {
 }
 
 // Cosign returns a region's cosignature of a checkpoint body, as a note signature line including the trailing newline.
-// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation, region
-// must be <name>/<generation>, as in [federation.Document.Origin].
+// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation number,
+// because it joined later or was recovered, region must be <name>/<generation>, as in [federation.Document.Origin].
 func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -105,7 +106,8 @@ func CheckCosignature(body, line []byte, doc *federation.Document, region string
 }
 
 // checkCosignatureLine verifies that line is region's cosignature of checkpoint c, whose text is body, and returns its
-// timestamp in Unix seconds. The caller must have checked that c references doc.
+// timestamp in Unix seconds. The caller must have checked that c references the federation document doc. A region
+// cannot cosign its own checkpoint.
 func checkCosignatureLine(
 	c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string,
 ) (int64, error) {

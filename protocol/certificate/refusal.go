@@ -56,8 +56,10 @@ type SignedRefusal struct {
 // BodyDigest returns the SHA-256 digest of a checkpoint's body.
 func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 
-// validate returns an error that wraps [ErrRefusal] if a field is malformed, or if a region refuses its own checkpoint.
+// validate checks the form of a refusal, a region's statement of why it did not cosign another's checkpoint. It returns
+// an error that wraps [ErrRefusal] if a field is malformed, or if a region refuses its own checkpoint.
 func (r *SignedRefusal) validate() error {
+	// The origin line names the checkpoint's ledger, as <federation>/<region>.
 	name, _, _ := strings.Cut(r.Origin, "/")
 	origin := checkpoint.RegionOf(r.Origin)
 	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) &&
@@ -89,8 +91,8 @@ func (r *SignedRefusal) contentAndDigest() (content []byte, digest [32]byte, err
 	return content, blake3.Sum256(append([]byte(refusalDomain), content...)), nil
 }
 
-// Sign signs the refusal with the region's cosign key and returns its encoding: a version byte, a 64-byte signature and
-// the CBOR content.
+// Sign signs a region's refusal to cosign a checkpoint with its cosign key, and returns its encoding: a version byte, a
+// 64-byte signature and the CBOR content.
 func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 	content, digest, err := r.contentAndDigest()
 	if err != nil {
@@ -103,7 +105,8 @@ func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 	return append(append([]byte{refusalVersion}, sig[:]...), content...), nil
 }
 
-// OpenRefusal decodes a refusal and verifies its signature. Any error wraps [ErrRefusal] or [ErrOtherDocument].
+// OpenRefusal decodes a refusal, a region's statement of why it did not cosign a checkpoint, and verifies its signature
+// with the keys in the federation document doc. Any error wraps [ErrRefusal] or [ErrOtherDocument].
 func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) {
 	const headerBytes = 1 + ed25519.SignatureSize
 	if len(data) <= headerBytes || len(data) > RefusalBytesMax {

@@ -62,7 +62,8 @@ type BundleReport struct {
 // Valid reports whether every step passed.
 func (r *BundleReport) Valid() bool { return r.Err() == nil }
 
-// Attested reports whether the bundle is valid and no level of its path relies on a single region.
+// Attested reports whether the bundle is valid and each certificate on its path through the tree of federations has a
+// cosigner, so that none relies on a single region.
 func (r *BundleReport) Attested() bool {
 	return r.Valid() && !slices.ContainsFunc(r.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
 }
@@ -78,9 +79,10 @@ func (r *BundleReport) Err() error {
 	return nil
 }
 
-// VerifyBundle verifies a bundle for one of the federation's own entries, using only the federation document.
+// VerifyBundle verifies a bundle, an offline proof, for one of the federation's own entries, using only the federation
+// document.
 //
-// A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the
+// A valid bundle proves that the region recorded the entry with this outcome, and that a quorum of regions executed the
 // ledger up to the certificate with the same result. It trusts the regions to have checked that the key belongs to the
 // agent and that the proof passes every gate. The log time cannot be verified.
 //
@@ -89,12 +91,13 @@ func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
 	return VerifyBundleOf(data, doc, "")
 }
 
-// VerifyBundleOf is like [VerifyBundle] but accepts only entries from the expected ledger, which may belong to a
-// descendant federation. expected uses the format of [Path.String]. If it is empty, any of the federation's own ledgers
-// is accepted.
+// VerifyBundleOf verifies a bundle, the offline proof of an entry, and reports each check. Unlike [VerifyBundle], it
+// accepts only entries from the expected ledger, which may belong to a descendant in a tree of federations. expected
+// uses the format of [Path.String]. If it is empty, any of the federation's own ledgers is accepted.
 //
-// If the bundle has anchors, doc may belong to the root or to any federation on the path. Each parent's quorum has
-// verified its child's certificate and checked that it extends the previous one.
+// A descendant's bundle has anchors, the entries in which each parent recorded its child's certificate. doc may then
+// belong to the root or to any federation on the path. Each parent's quorum has verified its child's certificate and
+// checked that it extends the previous one.
 func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
 	verifier := &bundleVerifier{doc: doc, expectedLedger: expected, report: &BundleReport{}}
 	format := fmt.Sprintf("bundle format %d", bundleFormat)
@@ -198,8 +201,9 @@ func (v *bundleVerifier) runStep(name, checked, against string, run func() (stri
 	v.report.Steps = append(v.report.Steps, s)
 }
 
-// checkAnchors verifies the bundle's anchors from the root down, and selects the level whose certificate the next steps
-// verify: the first one that belongs to the trusted federation.
+// checkAnchors verifies the bundle's anchors, the entries in which each parent federation recorded its child's
+// certificate, from the root down. It then selects the level whose certificate the next steps verify: the first that
+// belongs to the federation whose document the caller trusts.
 func (v *bundleVerifier) checkAnchors() (string, error) {
 	path, err := v.bundle.Chain().Path()
 	if err != nil {
@@ -221,21 +225,22 @@ func (v *bundleVerifier) checkAnchors() (string, error) {
 		len(path), trustedLevel+1), nil
 }
 
-// isTrustedLevel reports whether a level of the path belongs to the federation of the trusted document.
+// isTrustedLevel reports whether l, one ledger on a bundle's path through a tree of federations, belongs to the
+// federation whose document the caller trusts (v.doc).
 func (v *bundleVerifier) isTrustedLevel(l Level) bool {
 	if !isEarlierWithSameKeys(l.Checkpoint, v.doc) {
 		return l.Checkpoint.DocumentDigest == v.doc.Digest()
 	}
 
-	// The digest of an earlier version is unknown, and any level can imitate the federation's name. Only the signatures
-	// identify the federation.
+	// l references an earlier version of the document, whose digest is unknown, and any level can imitate the
+	// federation's name. Only the signatures identify the federation.
 	_, err := l.Checkpoint.CheckQuorum(l.certificate, v.doc)
 	return err == nil
 }
 
 // checkLedgerPath checks that the entry is in the ledger that the caller expects, which by default is any of the
-// trusted federation's own. A single operator can add a child that has no rules and imitates all names of its parent,
-// so only the path tells the two apart.
+// trusted federation's own. A single operator can register a child federation that has no rules and imitates all names
+// of its parent, so only the path from the trusted federation tells the two apart.
 func (v *bundleVerifier) checkLedgerPath() (string, error) {
 	found := v.report.Path.String()
 	isOwn := len(v.levelsBelow) == 0
@@ -254,8 +259,8 @@ func (v *bundleVerifier) checkLedgerPath() (string, error) {
 		"and agents: if you trust it, specify it as the expected ledger (--ledger)", found)
 }
 
-// checkDocument checks that the certificate references the trusted document, a successor that the bundle proves, or an
-// earlier version with the same keys. It advances v.doc to that successor, if any.
+// checkDocument checks that the certificate references the federation document that the caller trusts, a successor that
+// the bundle proves, or an earlier version with the same keys. It advances v.doc to that successor, if any.
 func (v *bundleVerifier) checkDocument() (string, error) {
 	point, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
@@ -297,7 +302,8 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 }
 
 // checkCertificate verifies the quorum's signatures on the trusted federation's certificate. It sets the report's path,
-// and its checkpoint and cosigners, which are those of the last level.
+// and its checkpoint and cosigners, which are those of the entry's own ledger. That is a descendant federation's if
+// there are levels below the trusted one.
 func (v *bundleVerifier) checkCertificate() (string, error) {
 	c, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
@@ -339,7 +345,7 @@ func (in Included) verifyInclusion(c *checkpoint.Checkpoint) error {
 }
 
 // parseEntry parses the entry, and checks that its region, index and time agree with its position under checkpoint c.
-// If the entry reports a session head, that must be the digest of its proof.
+// If the entry reports a head, the hash of the session node that it created, that must be the digest of its proof.
 func (in Included) parseEntry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
 	e, err := entry.Parse(in.Data)
 	switch {
@@ -399,8 +405,9 @@ func (v *bundleVerifier) checkSignature() (string, error) {
 	return fmt.Sprintf("digest %x is signed by key %x", e.Envelope.Digest(), e.Envelope.Sender.PublicKey), nil
 }
 
-// checkAttachments verifies that each attachment matches a signed digest, and that the approval request, if included,
-// describes the entry's call. It adds the proof's attachments to the report, and sets v.requestText.
+// checkAttachments verifies that each attachment, an off-ledger text that the bundle discloses, matches a signed
+// digest, and that the request that the approver read, if included, describes the entry's call. It adds the proof's
+// attachments to the report, and sets v.requestText.
 func (v *bundleVerifier) checkAttachments() (string, error) {
 	recorded := v.report.Entry
 	if recorded.Envelope == nil {
@@ -432,7 +439,8 @@ func (v *bundleVerifier) checkAttachments() (string, error) {
 }
 
 // checkSessionState verifies the proof of the session's state against the certified state commitment, and adds the
-// session to the report.
+// session to the report. The summary lists the session's tips, the nodes that a step can extend. A session without any
+// has ended.
 func (v *bundleVerifier) checkSessionState() (string, error) {
 	c := v.report.Checkpoint
 	s, err := v.bundle.State.Verify(c.State, c.Size, v.report.Entry)

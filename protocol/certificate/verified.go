@@ -28,8 +28,8 @@ func (v Verified) Note() []byte { return v.note }
 // Cosigners returns the regions whose signatures were verified, excluding the origin.
 func (v Verified) Cosigners() []string { return v.cosigners }
 
-// Verify verifies a certificate against the regions and keys of the latest trusted document. The certificate must
-// reference that document, or an earlier version with the same regions and keys. External witness signatures are
+// Verify verifies a certificate against the regions and keys of the latest trusted federation document. The certificate
+// must reference that document, or an earlier version with the same regions and keys. External witness signatures are
 // ignored. Any error wraps [ErrCertificate] or [ErrOtherDocument], and may also wrap [ErrRetired].
 func (c *Client) Verify(served []byte) (Verified, error) {
 	point, err := checkpoint.ParseUnverified(served)
@@ -40,8 +40,9 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 	doc := c.Latest().document
 	err = checkKeys(point, doc)
 
-	// A client that votes (see ForVote) may accept a certificate under retired keys. Its signatures prove nothing, so
-	// enough regions must vouch for its state instead.
+	// A region that needs this state in order to cosign (see ForVote) may accept a certificate under retired keys.
+	// Those may have leaked, so its signatures prove nothing, and enough regions must confirm the state with their
+	// current keys instead.
 	if errors.Is(err, ErrRetired) && c.votingRegion.name != "" {
 		if stateErr := c.VerifyState(point); stateErr != nil {
 			return Verified{}, fmt.Errorf("%w; %w", err, stateErr)
@@ -63,8 +64,9 @@ func (c *Client) Verify(served []byte) (Verified, error) {
 	return Verified{point: point, note: note, cosigners: cosigners}, nil
 }
 
-// checkKeys returns an error unless a checkpoint references doc, or an earlier version with the same regions and keys.
-// The error wraps [ErrOtherDocument], and also [ErrRetired] if they have changed since that version.
+// checkKeys returns an error unless a checkpoint references the federation document doc, or an earlier version with the
+// same regions and keys. The error wraps [ErrOtherDocument], and also [ErrRetired] if they have changed since that
+// version.
 func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
 	isEarlier := point.Federation() == doc.Name && point.Document < doc.Version
 	if !isEarlier {

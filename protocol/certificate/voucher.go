@@ -34,8 +34,9 @@ type Voucher struct {
 	Signature []byte // signature of [VoucherText] by the region's cosign key
 }
 
-// VoucherText returns the message that a region signs in a [Voucher]. The message references a document, so a region
-// that missed a key change cannot vouch under the new keys.
+// VoucherText returns the message that a region signs in a [Voucher], its statement that a checkpoint has the correct
+// state. basis says whether it verified that under the active or the previous keys. The message includes the federation
+// document's digest, so a region that missed a key change cannot vouch under the new keys.
 func VoucherText(doc *federation.Document, basis Basis, point *checkpoint.Checkpoint) []byte {
 	return fmt.Appendf(nil, "bizra-voucher/v1\n%x\n%s\n%s", doc.Digest(), basis, point.Body())
 }
@@ -63,8 +64,9 @@ type votingRegion struct {
 	fetchVouchers   FetchVouchers
 }
 
-// ForVote configures the client to verify the state of a region's mirror. lastVote is the document version under which
-// that region last voted for the mirrored ledger, or 0.
+// ForVote configures the client for a region that must verify the state of its mirror, a copy of another region's
+// ledger, before it votes by cosigning that ledger's checkpoints. lastVote is the version of the federation document
+// under which it last did so, or 0. fetch asks the regions to confirm a state.
 //
 // [Client.Verify] then also accepts a certificate that predates the last key change, provided that [Client.VerifyState]
 // accepts its checkpoint. The signatures on such a note are ignored, so it must never be reported as a certificate.
@@ -72,8 +74,9 @@ func (c *Client) ForVote(region string, lastVote int64, fetch FetchVouchers) {
 	c.votingRegion = votingRegion{name: region, lastVoteVersion: lastVote, fetchVouchers: fetch}
 }
 
-// VerifyState verifies a checkpoint's state using vouchers under the latest document. [Client.ForVote] must be called
-// first. It returns an [*UnvouchedError] if verification could succeed with more vouchers.
+// VerifyState verifies a checkpoint's state with vouchers, the regions' signed statements that the state is correct,
+// under the latest federation document. [Client.ForVote] must be called first. It returns an [*UnvouchedError] if
+// verification could succeed with more vouchers.
 func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	doc := c.Latest().document
 	for _, name := range []string{c.votingRegion.name, point.Region()} {
@@ -84,7 +87,8 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 
 	vouched := map[string]Basis{}
 	c.votingRegion.fetchVouchers(doc.Version, point, func(voucher Voucher) bool {
-		// The voters of one region may vouch on different bases. Never downgrade ActiveKeys, which is the stronger one.
+		// The voters of one region may have verified the state under different keys, the active or the previous ones.
+		// Keep ActiveKeys, which is the stronger basis. Returning true stops the fetch.
 		if vouched[voucher.Region] != ActiveKeys && voucher.isValid(doc, point) {
 			vouched[voucher.Region] = voucher.Basis
 		}
@@ -97,8 +101,9 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	return nil
 }
 
-// isValid reports whether the voucher has a known basis, and is signed for this checkpoint with the cosign key that doc
-// lists for its region.
+// isValid reports whether the voucher, a region's statement that a checkpoint's state is correct, is signed for this
+// checkpoint with the cosign key that the federation document lists for that region. Its basis must say that the region
+// verified the state under the active or the previous keys.
 func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint) bool {
 	region, isListed := doc.Region(v.Region)
 	if !isListed || (v.Basis != ActiveKeys && v.Basis != PreviousKeys) {
@@ -107,14 +112,15 @@ func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint)
 	return ed25519.Verify(region.CosignKey[:], VoucherText(doc, v.Basis, point), v.Signature)
 }
 
-// hasEnoughVouchers reports whether the vouchers for a checkpoint must include one from an honest region that retired
-// keys cannot have deceived. vouched has the basis of each region with a valid voucher. See "Imported states" in
+// hasEnoughVouchers reports whether enough regions have signed that a checkpoint's state is correct. One of them must
+// be honest, and not deceived by a certificate forged with retired keys. vouched says for each of them whether it
+// verified the state under the active or the previous keys. Up to f regions may be Byzantine. See "Imported states" in
 // docs/design/safety.md for the thresholds.
 func (r votingRegion) hasEnoughVouchers(
 	vouched map[string]Basis, point *checkpoint.Checkpoint, doc *federation.Document,
 ) bool {
-	// A readmitted origin may have abandoned its checkpoints beyond the entries that it kept. Only the origin knows, so
-	// its own voucher is required for those.
+	// The ledger's own region, the origin, may have been recovered since this checkpoint, and have dropped the entries
+	// after the prefix that it keeps. Only the origin knows, so its own voucher is required for those.
 	origin, _ := doc.Region(point.Region())
 	mayBeAbandoned := point.Origin != doc.Origin(origin.Name) && point.Size > origin.Keeps.Entries
 	if mayBeAbandoned && vouched[origin.Name] != ActiveKeys {
@@ -136,7 +142,8 @@ func (r votingRegion) hasEnoughVouchers(
 		}
 	}
 
-	// One of f+1 regions is honest. This region's own voucher under the active keys counts as f+1.
+	// One of f+1 regions is honest. This region trusts itself, so its own voucher under the active keys is as good as
+	// f+1.
 	faults := federation.FaultsTolerated(len(doc.Regions))
 	if active > faults || vouched[r.name] == ActiveKeys {
 		return true

@@ -15,8 +15,8 @@ import (
 // ErrWitness indicates that a line is not a valid signature by an external witness.
 var ErrWitness = errors.New("invalid external witness signature")
 
-// CheckWitness verifies that a line is the witness's signature of the certificate's body. The witness must not have the
-// name of a region.
+// CheckWitness verifies that a line is a signature of the certificate's body by witness, a cosigner outside the
+// federation. The witness must not have the name of a region.
 func CheckWitness(certificate, line []byte, witness note.Verifier, doc *federation.Document) error {
 	_, body, err := readBody(certificate, doc)
 	if err != nil {
@@ -42,8 +42,9 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 	return append(bytes.Clone(certificate), bytes.Join(lines[:max(0, min(room, len(lines)))], nil)...)
 }
 
-// stripWitnesses returns a served certificate without the signatures of keys that are not in doc, such as those of
-// external witnesses. It returns an error unless the remaining signatures satisfy [Policy].
+// stripWitnesses returns a certificate, as a peer served it, without the signatures of keys that are not in the
+// federation document, such as those of outside witnesses. It returns an error unless the remaining signatures form a
+// quorum; see [Policy].
 func stripWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
 	if len(served) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrCertificate, len(served), NoteBytesMax)
