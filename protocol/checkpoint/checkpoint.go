@@ -42,7 +42,8 @@ type Checkpoint struct {
 // Starting with the region's second generation, the origin line has a third part; see [federation.Document.Origin].
 func Origin(federation, region string) string { return federation + "/" + region }
 
-// RegionOf returns the region in an origin line of any generation.
+// RegionOf returns the region in an origin line, which names a ledger as <federation>/<region> or
+// <federation>/<region>/<generation>.
 func RegionOf(origin string) string {
 	_, region, _ := strings.Cut(origin, "/")
 	region, _, _ = strings.Cut(region, "/")
@@ -60,7 +61,9 @@ func (c *Checkpoint) Federation() string {
 	return name
 }
 
-// Body returns the signed text, including the trailing newline.
+// Body returns the text that regions sign, including the trailing newline. It has the three lines of
+// c2sp.org/tlog-checkpoint, followed by the state commitment, the log time, and the federation document's version and
+// digest.
 func (c *Checkpoint) Body() []byte {
 	b64 := base64.StdEncoding
 	b := append(make([]byte, 0, BodyBytesMax), c.Origin...)
@@ -118,7 +121,9 @@ func (p *bodyParser) failf(format string, args ...any) {
 	}
 }
 
-// parseOrigin validates an origin line, <federation>/<region> with an optional /<generation>, and returns it unchanged.
+// parseOrigin validates a checkpoint's first line, which names its ledger, and returns it unchanged. The line is
+// <federation>/<region>, followed by /<generation> if the region joined later or was recovered. A generation is a
+// version of the federation document, from 2.
 func (p *bodyParser) parseOrigin(line string) string {
 	name, rest, _ := strings.Cut(line, "/")
 	region, generation, hasGeneration := strings.Cut(rest, "/")

@@ -45,13 +45,15 @@ type evidenceCBOR struct {
 	Proof  tlog.TreeProof
 }
 
-// Marshal encodes the evidence as a version byte followed by core deterministic CBOR.
+// Marshal encodes the evidence that a region signed two conflicting checkpoints, as a version byte followed by core
+// deterministic CBOR.
 func (e *Evidence) Marshal() ([]byte, error) {
 	enc, err := cbor.CoreDetEncOptions().EncMode()
 	if err != nil {
 		return nil, fmt.Errorf("encode evidence: %w", err)
 	}
 
+	// Use empty slices, because CBOR would encode nil ones as null.
 	encoded := evidenceCBOR{
 		First:  e.First,
 		Second: e.Second,
@@ -72,8 +74,9 @@ func (e *Evidence) Marshal() ([]byte, error) {
 	return append([]byte{evidenceVersion}, b...), nil
 }
 
-// ParseEvidence decodes evidence, accepting only the encoding that [Evidence.Marshal] produces. It does not verify the
-// evidence; use [Evidence.Check] for that. Any error wraps [ErrEvidence].
+// ParseEvidence decodes evidence that a region signed two conflicting checkpoints, accepting only the encoding that
+// [Evidence.Marshal] produces. It does not verify the evidence; use [Evidence.Check] for that. Any error wraps
+// [ErrEvidence].
 func ParseEvidence(data []byte) (*Evidence, error) {
 	if len(data) == 0 || len(data) > EvidenceBytesMax {
 		return nil, fmt.Errorf("%w: size is %d bytes, must be 1 to %d", ErrEvidence, len(data), EvidenceBytesMax)
@@ -110,8 +113,9 @@ func ParseEvidence(data []byte) (*Evidence, error) {
 	return e, nil
 }
 
-// Check returns nil if the evidence proves that the origin's log key signed two contradictory checkpoints. Otherwise
-// the error wraps [ErrEvidence], and the evidence proves nothing against the origin.
+// Check returns nil if the evidence proves that the origin, the region with this ledger name and log key, signed two
+// contradictory checkpoints. Otherwise the error wraps [ErrEvidence], and the evidence proves nothing against the
+// origin.
 func (e *Evidence) Check(origin string, logKey [32]byte) error {
 	first, err := Open(e.First, origin, logKey)
 	if err != nil {
@@ -150,8 +154,8 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 	return nil
 }
 
-// Contradiction returns the evidence for two checkpoint notes of one origin that have the same size but different
-// bodies. The order of the arguments does not matter.
+// Contradiction returns the evidence of equivocation for two signed checkpoints of one ledger that have the same size
+// but different bodies. It sorts them, so that the order of the arguments does not matter.
 func Contradiction(a, b []byte) *Evidence {
 	if bytes.Compare(a, b) > 0 {
 		a, b = b, a

@@ -17,8 +17,8 @@ const NoteBytesMax = BodyBytesMax + 512
 // ErrNote is wrapped by errors about a note that is not a valid checkpoint of the expected origin.
 var ErrNote = errors.New("invalid checkpoint note for origin")
 
-// Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin
-// line.
+// Verifier returns a verifier for the log key, with which a region signs its own checkpoints (signature type 0x01). The
+// key's name is origin, the checkpoint's first line, such as "acme/eu".
 func Verifier(origin string, logKey [32]byte) (note.Verifier, error) {
 	vkey, err := note.NewEd25519VerifierKey(origin, logKey[:])
 	if err != nil {
@@ -84,10 +84,12 @@ func CheckForm(signed []byte, n *note.Note) error {
 	return nil
 }
 
-// Signers returns the regions listed in a certificate, in order, starting with the origin. It omits external witnesses
-// and does not verify any signatures.
+// Signers returns the regions listed in a certificate, in order, starting with the one whose ledger it covers. It omits
+// witnesses outside the federation, and does not verify any signatures.
 func Signers(certificate string) []string {
 	regions := []string{}
+
+	// A certificate starts with <federation>/<region>, and a region's signature line with "— <federation>/<region>".
 	federation, _, _ := strings.Cut(certificate, "/")
 	for line := range strings.Lines(certificate) {
 		if rest, ok := strings.CutPrefix(line, "— "+federation+"/"); ok {
@@ -97,8 +99,8 @@ func Signers(certificate string) []string {
 	return regions
 }
 
-// Open parses a checkpoint note with the given origin line and verifies its signature. Any error wraps [ErrNote] or
-// [ErrBody].
+// Open parses a signed checkpoint of the ledger named origin, such as "acme/eu", and verifies its signature with that
+// region's log key. Any error wraps [ErrNote] or [ErrBody].
 func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if len(signed) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrNote, len(signed), NoteBytesMax)
@@ -122,7 +124,7 @@ func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 		return nil, err
 	}
 
-	// A region could sign the body of another origin with its own key.
+	// A region could sign a checkpoint of another ledger with its own key.
 	if c.Origin != origin {
 		return nil, fmt.Errorf("%w %q: the body belongs to %q", ErrNote, origin, c.Origin)
 	}

@@ -26,7 +26,7 @@ type TreeHead struct {
 // HeadOf returns the tree head of a checkpoint.
 func HeadOf(c *Checkpoint) TreeHead { return TreeHead{Size: c.Size, Root: c.Root} }
 
-// KeptHead returns the tree head of the entries that a region keeps in a new generation.
+// KeptHead returns the tree head of the ledger prefix that a recovered region keeps when it rejoins its federation.
 func KeptHead(kept federation.LedgerPrefix) TreeHead {
 	return TreeHead{Size: kept.Entries, Root: kept.Root}
 }
@@ -94,7 +94,8 @@ func (id StateID) String() string {
 	return fmt.Sprintf("%s:%x", id.Head, id.State)
 }
 
-// ParseStateID parses the non-empty output of [StateID.String]. It accepts no other encoding.
+// ParseStateID parses the non-empty output of [StateID.String], which identifies a ledger's entries and the resulting
+// state. It accepts no other encoding.
 func ParseStateID(text string) (StateID, error) {
 	var id StateID
 	colon := strings.LastIndexByte(text, ':')

@@ -29,7 +29,8 @@ func UnverifiedBody(signed []byte) ([]byte, error) {
 	return []byte(unverified.Note.Text), nil
 }
 
-// OriginNote returns the checkpoint note in a certificate: its body and its first signature, which is the origin's.
+// OriginNote strips the cosignatures from a certificate. It returns the checkpoint's body and its first signature,
+// which is by the origin, the region whose ledger it covers.
 func OriginNote(certificate []byte) []byte {
 	body, lines, _ := bytes.Cut(certificate, []byte("\n\n"))
 	line, _, _ := bytes.Cut(lines, []byte("\n"))
@@ -53,8 +54,9 @@ func ParseVerified(certificate []byte) (*Checkpoint, error) {
 	return ParseBody(certificate[:bodyBytes])
 }
 
-// DocumentVersion returns [Checkpoint.Document] of a certificate that the caller has verified, or 0 for an empty one.
-// Every node calls it for every certificate, so it parses only that line.
+// DocumentVersion returns the version of the federation document that a certificate references, or 0 for an empty
+// certificate. The caller must have verified it. Every node calls it for every certificate, so it parses only that
+// line.
 func DocumentVersion(certificate []byte) int64 {
 	_, line, _ := bytes.Cut(certificate, []byte("\nfederation "))
 	number, _, _ := bytes.Cut(line, []byte(" "))
