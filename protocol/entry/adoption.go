@@ -23,11 +23,13 @@ type Adoption struct {
 	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
 }
 
-// CheckStep verifies that the adoption's document is the legitimate successor of prev, and returns the new document. It
-// must have been chosen by a quorum of regions or adopted by a proof. CheckStep implements a single step for the light
-// client in package certificate, and for a parent that follows a child. It must not be called from anywhere else.
+// CheckStep verifies that the adoption's federation document is the legitimate successor of prev, and returns the new
+// document. A quorum of regions must have chosen it, or an operator must have adopted it with a signed proof. CheckStep
+// implements a single step for the light client in package certificate, and for a parent federation that follows a
+// child. It must not be called from anywhere else.
 //
-// vouched indicates that the caller has pinned this document or a later one. Otherwise, a restart returns [ErrRestart].
+// isPinned indicates that the caller already trusts this document or a later one. Otherwise, a restart, which removes
+// lost regions without a quorum, returns [ErrRestart].
 func (a *Adoption) CheckStep(prev *federation.Document, isPinned bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
@@ -60,8 +62,8 @@ func (a *Adoption) CheckStep(prev *federation.Document, isPinned bool) (*federat
 	return next, prev.CheckDecision(a.Decision)
 }
 
-// Parse returns the adoption's document, which must be exactly the bytes that its digest covers. In contrast,
-// [federation.Parse] also accepts other encodings, such as an empty field in place of a missing one.
+// Parse returns the adoption's federation document, which must be exactly the bytes that its digest covers. In
+// contrast, [federation.Parse] also accepts other encodings, such as an empty field in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
 	d, err := federation.Parse(a.Document)
 	if err == nil && !d.HasCanonicalForm(a.Document) {
@@ -70,7 +72,8 @@ func (a *Adoption) Parse() (*federation.Document, error) {
 	return d, err
 }
 
-// AppendCanonical appends the adoption as a JSON object.
+// AppendCanonical appends the adoption as a JSON object: the federation document, and either the regions' decision or
+// the operator's proof that activated it.
 func (a *Adoption) AppendCanonical(b []byte) []byte {
 	return pci.AppendObject(b, func(m *pci.Fields) {
 		m.Raw("document", &a.Document)
@@ -84,13 +87,15 @@ func (a *Adoption) AppendCanonical(b []byte) []byte {
 	})
 }
 
-// decisionFields reads or writes the JSON fields of a.Decision, which must not be nil.
+// decisionFields reads or writes the JSON fields of a.Decision, which must not be nil: the signatures of the regions
+// that chose the federation document, and the voting round.
 func (a *Adoption) decisionFields(m *pci.Fields) {
 	pci.List(m, "endorsements", &a.Decision.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
 	m.Int("round", &a.Decision.Round)
 }
 
-// ReadAdoption reads the output of [Adoption.AppendCanonical] without verifying it.
+// ReadAdoption reads a federation document with the signatures that activated it, either the regions' endorsements or
+// an operator's proof, as written by [Adoption.AppendCanonical]. It does not verify them, and records errors in o.
 func ReadAdoption(o *pci.Object) (a Adoption) {
 	a.readDocument(o)
 	if o.Has("endorsements") {
@@ -110,8 +115,8 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 	return a
 }
 
-// readDocument sets a.Document and a.Version from the field "document", without validating the document. It records
-// errors in o.
+// readDocument sets a.Document and a.Version from the field "document", without validating the federation document in
+// it. It records errors in o.
 func (a *Adoption) readDocument(o *pci.Object) {
 	document, _ := o.Any("document")
 	if document.Kind() != pci.ObjectKind {
@@ -123,9 +128,10 @@ func (a *Adoption) readDocument(o *pci.Object) {
 	}
 }
 
-// checkAdoptionProof verifies that an operator's proof activates next as the successor of prev. It applies the region's
-// rules, except for those that depend on the region's state or clock. If prev has several regions, it accepts only a
-// restart that is signed with a recovery key.
+// checkAdoptionProof verifies that an operator's proof activates next as the successor of the federation document prev.
+// It applies the region's rules, except for those that depend on the region's state or clock. If prev has several
+// regions, it accepts only a restart, which removes lost regions without a quorum, and which the remaining region's
+// recovery key must sign.
 func checkAdoptionProof(prev, next *federation.Document, proof *pci.Envelope) error {
 	checkSuccessor := prev.CheckSuccessor
 	switch proof.Payload.Action {

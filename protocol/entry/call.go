@@ -18,10 +18,12 @@ const (
 	resultUnknown = "unknown"
 )
 
-// IsCall reports whether the entry contains a call, which is so if and only if it has a verdict.
+// IsCall reports whether the entry contains a call of a tool or model, which is so if and only if the region gave it a
+// verdict, such as allowed or denied.
 func (e *Entry) IsCall() bool { return e.Outcome.Verdict != "" }
 
-// Tool returns the tool of the entry's call, which may be "". The entry must have an envelope.
+// Tool returns the tool of the entry's call, which may be "". Storing a memory counts as a call of the tool "memory".
+// The entry must have an envelope.
 func (e *Entry) Tool() string {
 	if e.Envelope.Payload.Action == action.MemoryStore {
 		return effect.MemoryTool
@@ -29,17 +31,18 @@ func (e *Entry) Tool() string {
 	return e.Envelope.Payload.Data.At("tool").String()
 }
 
-// Grant returns the index of the approval.grant entry that an accepted proof used, or 0.
+// Grant returns the index of the entry with the signed approval (approval.grant) under which this entry's proof was
+// accepted, or 0.
 func (e *Entry) Grant() int64 {
-	// A later gate can deny a proof after FATE has found its approval. That approval was not used.
+	// A later check, such as the budget, can deny a proof after its approval was found. That approval was not used.
 	if e.Outcome.Code != pci.Success || e.Outcome.Ruling == nil {
 		return 0
 	}
 	return e.Outcome.Ruling.Grant
 }
 
-// AwaitsResult reports whether the entry contains an accepted call whose result can only be reported by a later step. A
-// call that was recorded after it ran carries its own result.
+// AwaitsResult reports whether the entry contains an allowed tool call that is still running (computing), so that only
+// a later step of its session can report its result. A call that was recorded after it ran carries its own result.
 func (e *Entry) AwaitsResult() bool {
 	if e.Outcome.Verdict != outcome.Allowed || e.Outcome.State != session.Computing.String() {
 		return false
@@ -49,8 +52,9 @@ func (e *Entry) AwaitsResult() bool {
 	return ownResult != session.ResultDone && ownResult != session.ResultFailed
 }
 
-// Ends reports whether the entry is the step that ended call: an accepted, later step of the same session that consumed
-// the call's tip. A ledger has at most one such entry for each call.
+// Ends reports whether the entry is the step that ended a tool call: an accepted, later step of the same session that
+// took the place of the call's node (its Head) in the session's graph. A ledger has at most one such entry for each
+// call.
 func (e *Entry) Ends(call *Entry) bool {
 	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Index <= call.Index {
 		return false
@@ -66,13 +70,13 @@ func (e *Entry) Ends(call *Entry) bool {
 	case action.SessionMerge:
 		isCall := func(head pci.Value) bool { return head.String() == call.Outcome.Head }
 		return slices.ContainsFunc(payload.Data.At("heads").Elems(), isCall)
-	default: // a branch leaves the tip in place
+	default: // after a branch, the call's node can still be extended
 		return false
 	}
 }
 
 // ResultOf returns the result that the agent reported for a call: done, failed, refused, blocked, unknown, or "" if it
-// reported none. end is the entry that ends the call (see [Entry.Ends]), or nil.
+// reported none. end is the later step of the session that ends the call (see [Entry.Ends]), or nil.
 func ResultOf(call, end *Entry) string {
 	if end == nil || !call.AwaitsResult() {
 		return call.OwnResult()
@@ -80,7 +84,8 @@ func ResultOf(call, end *Entry) string {
 	return cmp.Or(end.ParentResult(), call.OwnResult())
 }
 
-// ParentResult returns the result that a step reports for the running call that it ends, or "" if it reports none.
+// ParentResult returns the result that a session's step reports for the preceding tool call, which it ends: in
+// data.previous, by the state that it moves to, or in data.meta. It returns "" if it reports none.
 func (e *Entry) ParentResult() string {
 	if e.Envelope.Payload.Action != action.SessionTransition {
 		return ""
@@ -101,7 +106,8 @@ func (e *Entry) ParentResult() string {
 	}
 }
 
-// OwnResult returns the result in the entry's data.meta, or "" if it is missing or not a value of [ResultOf].
+// OwnResult returns the result of a tool call that the sender reported in this entry's own data.meta, or "" if it is
+// missing or not a value of [ResultOf].
 func (e *Entry) OwnResult() string {
 	meta := e.Envelope.Payload.Data.At("meta")
 	switch result := meta.At("result").String(); result {
@@ -109,7 +115,7 @@ func (e *Entry) OwnResult() string {
 		return result
 	}
 
-	// The agent's own guard may have blocked a call that the region accepted.
+	// The guard, which checks calls on the agent's machine, may have blocked a call that the region accepted.
 	guardVerdict := meta.At("verdict").String()
 	isAccepted := e.IsCall() && e.Outcome.Code == pci.Success
 	if isAccepted && (guardVerdict == outcome.VerdictDenied || guardVerdict == outcome.VerdictWithheld) {

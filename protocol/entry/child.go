@@ -31,15 +31,15 @@ var ErrChildTooLarge = fmt.Errorf(
 	"A child's federation document is limited to %d regions and %d bytes. Reduce its size and register it again.",
 	ChildRegionsMax, ChildDocumentBytesMax)
 
-// FitsParent reports whether d is small enough to be a child's federation document. A parent cannot advance past a
-// larger version, so a federation with a parent must not adopt one.
+// FitsParent reports whether d is small enough for a federation that is a child in a tree. Its parent must record each
+// version of its federation document, and cannot advance past a larger one, so a child must not adopt that.
 func FitsParent(d *federation.Document) bool {
 	return len(d.Canonical()) <= ChildDocumentBytesMax && len(d.Regions) <= ChildRegionsMax
 }
 
-// ChildAgent returns the ID of the SAT agent under which a child's region signs proofs with its cosign key. A region
-// never looks up such an agent by key, so its tokens cannot read the data available to the region's own agents, such as
-// team memories.
+// ChildAgent returns the ID of the system agent under which a region of a child federation signs proofs to its parent,
+// with its cosign key. The parent never looks up such an agent by key, so the child cannot use that key to read what
+// the parent's own agents can, such as team memories.
 func ChildAgent(child, region string) string { return ChildAgentPrefix + child + "/" + region }
 
 // IsChildAgent reports whether id is reserved for the regions of child federations.
@@ -55,7 +55,9 @@ type ChildAction struct {
 	Patterns    []outcome.ListedPattern // for child.report
 }
 
-// ReadChildAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
+// ReadChildAction reads the payload.data of the named child.* action. These register or remove a child federation, or
+// submit its next federation document, its shared patterns, or a certificate to record (anchor). It reports errors with
+// [pci.Object.Failf].
 func ReadChildAction(name string, o *pci.Object) ChildAction {
 	var c ChildAction
 	c.Name = o.Text("child", 63)
@@ -84,7 +86,8 @@ func ReadChildAction(name string, o *pci.Object) ChildAction {
 	return c
 }
 
-// RegisterChildData returns the payload.data for child.register, or [ErrChildTooLarge].
+// RegisterChildData returns the payload.data for child.register, by which a region's operators add the federation with
+// document d as a child. It returns [ErrChildTooLarge] if d exceeds the limits.
 func RegisterChildData(region, child string, d *federation.Document) (map[string]any, error) {
 	if !FitsParent(d) {
 		return nil, ErrChildTooLarge
@@ -93,7 +96,8 @@ func RegisterChildData(region, child string, d *federation.Document) (map[string
 	return map[string]any{"region": region, "child": child, "document": document}, err
 }
 
-// AdoptChildData returns the payload.data for child.adopt, or [ErrChildTooLarge].
+// AdoptChildData returns the payload.data for child.adopt, by which a child federation submits its next federation
+// document to its parent. It returns [ErrChildTooLarge] if that exceeds the limits.
 func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	if len(a.Document) > ChildDocumentBytesMax {
 		return nil, ErrChildTooLarge
@@ -102,8 +106,8 @@ func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	return map[string]any{"region": region, "child": child, "adoption": adoption}, err
 }
 
-// AnchorData returns the payload.data for child.anchor. proof is the consistency proof from the previous anchor, and is
-// empty for the first anchor.
+// AnchorData returns the payload.data for child.anchor, by which a child federation records a certificate in its
+// parent's ledger. proof is the consistency proof from the previously recorded certificate, and is empty for the first.
 func AnchorData(region, child string, certificate []byte, proof []merkle.Hash) map[string]any {
 	hashes := make([]string, len(proof))
 	for i, h := range proof {
@@ -112,7 +116,8 @@ func AnchorData(region, child string, certificate []byte, proof []merkle.Hash) m
 	return map[string]any{"region": region, "child": child, "certificate": string(certificate), "proof": hashes}
 }
 
-// ReadAnchor returns the child's name and its certificate, if the entry is an accepted anchor.
+// ReadAnchor returns a child federation's name and certificate, if e is an anchor: an accepted proof that records that
+// certificate in the parent's ledger.
 func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
 	if !e.Accepted(action.ChildAnchor) {
 		return "", nil, false

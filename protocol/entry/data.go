@@ -68,8 +68,8 @@ func CheckAgentID(id string) error {
 	return nil
 }
 
-// CheckStandalone validates a proof whose action does not build on a session tip. It records an error in data unless
-// data.region equals region and payload.state_hash is empty.
+// CheckStandalone validates a proof whose action does not extend a session, and so must name its region instead of a
+// previous step. It records an error in data unless data.region equals region and payload.state_hash is empty.
 func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
 	CheckRegion(data, region)
 
@@ -81,13 +81,14 @@ func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
 
 // readStandalone parses the payload.data of a proof that was sent to region. read parses the fields that are specific
 // to the action. readStandalone makes the same checks as the state machine, in the same order. The action must not
-// build on a session's tip, and must not be region.voter.
+// extend a session. Nor may it be region.voter, for which data.op determines whether there are cosigners.
 func readStandalone[T any](env *pci.Envelope, region string, read func(name string, data *pci.Object) T) (T, error) {
 	name := env.Payload.Action
 	data := pci.ReadObject(env.Payload.Data)
 	parsed := read(name, data)
 
-	// Such a proof may have cosigners. Reading the field validates it, and keeps Done from rejecting it as unknown.
+	// Such a proof may carry the signatures of further operators in "cosigners". Reading the field validates it, and
+	// keeps Done from rejecting it as unknown.
 	if action.ChangesRegion(name, "") {
 		federation.ReadCosigners(data)
 	}
@@ -96,8 +97,8 @@ func readStandalone[T any](env *pci.Envelope, region string, read func(name stri
 	return parsed, data.Done()
 }
 
-// ReadReason reads data.reason, which is either a string or an [attachment.Digest]. It returns the string or the
-// digest's string form, or "" if the field is missing.
+// ReadReason reads data.reason, which is either a string or the [attachment.Digest] of an erasable, off-ledger text. It
+// returns the string or the digest's string form, or "" if the field is missing.
 func ReadReason(o *pci.Object) string {
 	const name = "reason"
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {

@@ -38,12 +38,14 @@ type RecoverAction struct {
 	Kept     int64          // how many of those entries predate the recovery
 }
 
-// ReadDocumentAction reads the payload.data of the named action. It reports errors with [pci.Object.Failf].
+// ReadDocumentAction reads the payload.data of an action that names a federation document: federation.adopt,
+// federation.approve or region.recover. It reports errors with [pci.Object.Failf].
 func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	var parsed DocumentAction
 	isRecovery := name == action.RegionRecover
 
-	// A recovery references a document only if its region is the federation's only one.
+	// A recovery references a document only if its region is the federation's only one. Otherwise, the other regions
+	// choose the next document.
 	if !isRecovery || o.Has("digest") {
 		parsed.Version = o.Int("version")
 		if !pci.DecodeHex(parsed.Digest[:], o.Text("digest", 64)) {
@@ -52,11 +54,14 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 		parsed.Removals = readRemovals(o)
 	}
 
+	// A restart removes lost regions without a quorum.
 	if name == action.FederationAdopt && o.Has(FieldRestart) {
 		if parsed.Restart = o.Bool(FieldRestart); !parsed.Restart {
 			o.Failf("data.restart must be true or omitted")
 		}
 	}
+
+	// With drops_up_to, operators accept that a recovered region loses attested entries up to that ledger size.
 	if name == action.FederationApprove && o.Has(FieldDropsUpTo) {
 		if parsed.DropsUpTo = o.Int(FieldDropsUpTo); parsed.DropsUpTo < 1 {
 			o.Failf("data.drops_up_to must be positive or omitted")
@@ -69,8 +74,9 @@ func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
 	return parsed
 }
 
-// readRecoverAction reads the payload.data fields that are specific to region.recover, and records errors in o.
-// data.kept defaults to data.entries.
+// readRecoverAction reads the payload.data fields that are specific to region.recover, and records errors in o. They
+// name the surviving voter, and the size and root of the ledger with which the region continues. data.kept, the number
+// of those entries that predate the recovery, defaults to all.
 func readRecoverAction(o *pci.Object) *RecoverAction {
 	survivor, err := federation.ParseKey(o.Text("survivor", 64))
 	if err != nil {
@@ -94,8 +100,8 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
-// CheckScope returns an error if next removes the region or gives it a new ledger. Only a quorum of regions, or a
-// recovery, can activate such a document.
+// CheckScope returns an error if the next federation document, which an operator's proof adopts, removes the region or
+// gives it a new ledger. Only a quorum of regions, or a recovery, can activate such a document.
 func (a *DocumentAction) CheckScope(region string, prev, next *federation.Document) error {
 	if a.Recovery == nil && !prev.SameLedger(next, region) {
 		return fmt.Errorf("region %s would be removed or start a new ledger", region)
@@ -103,8 +109,9 @@ func (a *DocumentAction) CheckScope(region string, prev, next *federation.Docume
 	return nil
 }
 
-// CheckRestart validates a restart without a quorum. The action must reference next, and next must differ from prev
-// only by removing one or more regions other than region.
+// CheckRestart validates a restart, by which region goes on without lost regions although no quorum can agree to that.
+// The action must reference the federation document next, and next must differ from prev only by removing one or more
+// regions other than region.
 func (a *DocumentAction) CheckRestart(region string, prev, next *federation.Document) error {
 	if a.Version != next.Version || a.Digest != next.Digest() {
 		return errors.New("the proof references a different federation document")
@@ -149,22 +156,26 @@ type DocumentStep struct {
 	Report [32]byte
 }
 
-// Vote returns the prepare or commit vote for the step's document in the given round.
+// Vote returns a region's vote for the step's federation document in the given round, for the prepare or the commit
+// phase.
 func (s *DocumentStep) Vote(round int64, commit bool) federation.Vote {
 	return federation.Vote{Version: s.Version, Round: round, Commit: commit, Digest: s.Digest}
 }
 
-// Decision returns the decision that a [StepAdopt] claims, without verifying it.
+// Decision returns the quorum's commit votes for the next federation document that a [StepAdopt] contains, without
+// verifying them.
 func (s *DocumentStep) Decision() *federation.Decision {
 	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
 }
 
-// fields reads or writes the step as the outcome of an entry, in canonical order.
+// fields reads or writes a region's step in choosing the next federation document, such as a prepare or commit vote, as
+// the outcome of an entry, in canonical order.
 func (s *DocumentStep) fields(m *pci.Fields) {
 	m.Hex("digest", s.Digest[:])
 	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
 
-	// This function both writes and reads the field, which is empty in steps without a report.
+	// Only StepReport has a report: the digest of the checkpoints that the region is locked on. The field is empty in
+	// other steps. This code both writes and reads it.
 	report := ""
 	if s.Step == StepReport {
 		report = hex.EncodeToString(s.Report[:])
@@ -190,7 +201,7 @@ func (e *Entry) NamesDocument() bool {
 	switch e.Envelope.Payload.Action {
 	case action.FederationAdopt, action.FederationApprove:
 		return true
-	case action.RegionRecover: // references a document only if there are no other regions
+	case action.RegionRecover: // names the next document only if there are no other regions to choose it
 		_, hasDigest := e.Envelope.Payload.Data.Get("digest")
 		return hasDigest
 	}
@@ -198,14 +209,17 @@ func (e *Entry) NamesDocument() bool {
 	return false
 }
 
-// NamedDocument returns the digest of the document that the proof references, if [Entry.NamesDocument] is true.
+// NamedDocument returns the digest of the federation document that the proof references, if [Entry.NamesDocument] is
+// true.
 func (e *Entry) NamedDocument() (digest [32]byte) {
 	// Ignore the result. If the digest is malformed, replaying the entry rejects the proof.
 	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
 	return digest
 }
 
-// RequiredDocument returns the digest of the document or lock report required to replay the entry, if any.
+// RequiredDocument returns the digest of the text that is stored beside the ledger and needed to replay the entry, if
+// any. That is a federation document, or a lock report: the list of checkpoints that a region is locked on when the
+// document changes.
 func (e *Entry) RequiredDocument() (digest [32]byte, ok bool) {
 	if e.Kind == KindDocument && e.Outcome.Step.Step == StepReport {
 		return e.Outcome.Step.Report, true
@@ -222,16 +236,19 @@ func (e *Entry) Activates() (digest [32]byte, ok bool) {
 	case e.Kind == KindGenesis:
 		ok = pci.DecodeHex(digest[:], e.Outcome.DocumentDigest)
 		return digest, ok
+	// Of a region's steps in choosing a document, only the last one activates it.
 	case e.Kind == KindDocument:
 		return e.Outcome.Step.Digest, e.Outcome.Step.Step == StepAdopt
+	// An operator's approval only proposes the document to the regions.
 	case e.NamesDocument():
 		return e.NamedDocument(), e.Envelope.Payload.Action != action.FederationApprove
 	}
 	return digest, false
 }
 
-// Adoption returns the adoption by which the entry activated a document; see [Entry.Activates]. It must not be called
-// on the first entry.
+// Adoption returns a federation document together with the signatures by which the entry activated it: the regions'
+// decision, or an operator's proof. See [Entry.Activates]. It must not be called on the first entry, whose document has
+// no signatures.
 func (e *Entry) Adoption(document []byte) *Adoption {
 	if e.Kind == KindDocument {
 		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.Decision()}

@@ -38,10 +38,12 @@ type Entry struct {
 	Outcome     Outcome
 }
 
-// ClockMillis returns the time on the leader's clock when the entry was created, in Unix milliseconds.
+// ClockMillis returns the time on the leader's clock when the entry was created, in Unix milliseconds. That can be
+// behind the entry's log time, which never decreases.
 func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
 
 // OpensSession reports whether the entry created a session's first node, through session.open or a first transition.
+// Such an entry has a new node (Head), but no previous state (From).
 func (e *Entry) OpensSession() bool { return e.Outcome.Head != "" && e.Outcome.From == "" }
 
 // Accepted reports whether the entry contains an accepted proof of the given action.
@@ -49,8 +51,9 @@ func (e *Entry) Accepted(action string) bool {
 	return e.Kind == KindProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
 }
 
-// Effects returns the effects that the rules evaluated for the entry's call: those that the agent signed and those that
-// the region added. The entry must have an envelope.
+// Effects returns the description of what the entry's tool call does, as the rules evaluated it: the effects that the
+// agent signed and those that the region added. For storing a memory, they follow from its scope. The entry must have
+// an envelope.
 func (e *Entry) Effects() []effect.Effect {
 	data := e.Envelope.Payload.Data
 	if e.Envelope.Payload.Action == action.MemoryStore {
@@ -61,8 +64,9 @@ func (e *Entry) Effects() []effect.Effect {
 	return effect.Union(signed, e.Outcome.Added)
 }
 
-// ClaimedConditions returns the sorted IDs of the conditions that the sender has signed as false, and that the leader
-// has not evaluated. The entry must have an envelope.
+// ClaimedConditions returns the sorted IDs of the rule conditions that the sender has signed as false ("cleared"), and
+// that the leader has found neither false (Cleared) nor true (Held). The call was exempt from those rules on the
+// sender's word alone. The entry must have an envelope.
 func (e *Entry) ClaimedConditions() (ids []string) {
 	for _, signed := range e.Envelope.Payload.Data.At("cleared").Elems() {
 		id := signed.String()
@@ -93,6 +97,7 @@ func (e *Entry) AppendChecked(b []byte) ([]byte, error) {
 // fields reads or writes the entry's JSON fields in canonical order. The envelope passes through as raw JSON, which the
 // caller encodes or decodes. The outcome is skipped unless withOutcome is set.
 func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
+	// "ahead" is how far log time was ahead of the leader's clock. It is written if set, and read if present.
 	if e.AheadMillis != 0 || m.Has("ahead") {
 		m.Int("ahead", &e.AheadMillis)
 	}
@@ -116,13 +121,14 @@ const jsonNull = "null"
 // Parse parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
 func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
 
-// ParseForReplay is like [Parse] but is intended for a state machine that replays the entry. For a transition, it
-// leaves the outcome empty and does not check the canonical form, because the state machine recomputes the whole entry
-// and compares it with data byte for byte.
+// ParseForReplay is like [Parse] but is intended for a state machine that replays the entry. For a session's
+// transition, the most common entry, it leaves the outcome empty and does not check the canonical form, because the
+// state machine recomputes the whole entry and compares it with data byte for byte.
 func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false) }
 
-// cutEnvelope decodes the envelope of an entry, and returns the rest of the entry with null in the envelope's place.
-// That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole entry.
+// cutEnvelope decodes the signed envelope in an entry's JSON, and returns the rest of the entry with null in the
+// envelope's place. That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole
+// entry.
 func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	const name = `"envelope":`
 	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
@@ -136,8 +142,9 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	return envelope, slices.Concat(before, []byte(name+jsonNull), after)
 }
 
-// parseEntry implements [Parse] and [ParseForReplay]. If needsOutcome is false and the entry is a transition, it
-// neither decodes the outcome nor checks that data is canonical.
+// parseEntry implements [Parse] and [ParseForReplay]. If needsOutcome is false and the entry is a session's transition,
+// it neither decodes the outcome nor checks that data is canonical, because a replay recomputes the entry and compares
+// the bytes.
 func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	envelope, rest := cutEnvelope(data)
 	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})

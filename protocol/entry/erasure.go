@@ -27,7 +27,8 @@ type MemoryAttachment struct {
 	Text   [32]byte
 }
 
-// ReadErasure reads the payload.data of attachment.erase. It reports errors with [pci.Object.Failf].
+// ReadErasure reads the payload.data of attachment.erase, which selects the off-ledger texts to erase by their digests,
+// by session or by agent. It reports errors with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
 	var erasure Erasure
 	selectors := 0
@@ -56,12 +57,12 @@ func ReadErasure(data *pci.Object) Erasure {
 	if selectors != 1 || isEmptyList {
 		data.Failf("attachment.erase requires exactly one of data.attachments, data.session and data.agent_id")
 	}
-	ReadReason(data)
+	ReadReason(data) // only validates the field
 	return erasure
 }
 
-// Erasure returns the attachments that the entry erased with attachment.erase. ok is false for other entries; see also
-// [Entry.ForgottenMemory].
+// Erasure returns the attachments (off-ledger texts) that the entry erased with attachment.erase. ok is false for other
+// entries; see also [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	if !e.Accepted(action.AttachmentErase) {
 		return erased, false

@@ -27,10 +27,12 @@ type Removal struct {
 // Keeps reports whether the grants pass to a successor.
 func (r *Removal) Keeps() bool { return r.Successor != federation.Key{} }
 
-// KeepsEntry reports whether a permission that the operator granted in the entry at index passes to the successor.
+// KeepsEntry reports whether a permission that a removed operator granted in the entry at index passes to its
+// successor. Only those before AsOf can, because the signers of the removal reviewed no later ones.
 func (r *Removal) KeepsEntry(index int64) bool { return r.Keeps() && index < r.AsOf }
 
-// SetRemovals adds removals to payload.data of a [DocumentAction], if there are any.
+// SetRemovals adds removals to payload.data of a [DocumentAction], if there are any. Each says whether the permissions
+// that a removed operator granted are revoked, or pass to a successor.
 func SetRemovals(data map[string]any, removals []Removal) {
 	var list []any
 	for _, removal := range removals {
@@ -48,7 +50,8 @@ func SetRemovals(data map[string]any, removals []Removal) {
 	}
 }
 
-// readRemovals reads the optional array data.removes, and records errors in data.
+// readRemovals reads the optional array data.removes, which says what happens to the permissions that each removed
+// operator has granted. It records errors in data.
 func readRemovals(data *pci.Object) (removals []Removal) {
 	if !data.Has(removalsField) {
 		return nil
@@ -62,8 +65,9 @@ func readRemovals(data *pci.Object) (removals []Removal) {
 	return removals
 }
 
-// readRemoval reads one element of data.removes, and records errors in item. The fields "successor" and "as_of" are
-// required if the operator's grants are kept.
+// readRemoval reads one element of data.removes, and records errors in item. The permissions that the removed operator
+// granted are either revoked, or kept. To keep them, "successor" must name the operator who inherits them, and "as_of"
+// the ledger size up to which the signers reviewed them.
 func readRemoval(item *pci.Object) (removal Removal) {
 	if !pci.DecodeHex(removal.Operator[:], item.Text("operator", 64)) {
 		item.Failf("data.removes: operator must be a public key in 64 lowercase hexadecimal digits")

@@ -18,8 +18,8 @@ type RegionRules struct {
 	Previous string   // digest of the proof that this one replaced, or ""
 }
 
-// ParseRegionRules parses a region.rules proof for the given region and verifies the sender's signature. Use
-// [federation.Document.CheckOperators] to check that the sender is authorized.
+// ParseRegionRules parses a region.rules proof, which sets the rules that a region adds to the federation's, and
+// verifies the sender's signature. Use [federation.Document.CheckOperators] to check that the sender is authorized.
 func ParseRegionRules(proof []byte, region string) (*RegionRules, error) {
 	env, err := pci.Decode(proof)
 	if err != nil {
@@ -31,7 +31,8 @@ func ParseRegionRules(proof []byte, region string) (*RegionRules, error) {
 	return RegionRulesIn(env, region)
 }
 
-// RegionRulesIn is like [ParseRegionRules] but takes a decoded proof and does not verify its signature.
+// RegionRulesIn returns the region's own rules in a decoded region.rules proof. Unlike [ParseRegionRules], it does not
+// verify the signature.
 func RegionRulesIn(env *pci.Envelope, region string) (*RegionRules, error) {
 	if env.Payload.Action != action.RegionRules {
 		return nil, fmt.Errorf("the proof's action is %s, not %s", action.Clip(env.Payload.Action), action.RegionRules)
@@ -56,7 +57,9 @@ func (r *RegionRules) ID() string {
 	return hex.EncodeToString(digest[:])
 }
 
-// ReadRegionRules reads the payload.data of region.rules, leaving Proof nil. It reports errors with [pci.Object.Failf].
+// ReadRegionRules reads the payload.data of region.rules: the rules that a region adds to the federation's ("layer"),
+// and the digests of the proof that they replace and of the active federation document. It leaves Proof nil. It reports
+// errors with [pci.Object.Failf].
 func ReadRegionRules(data *pci.Object) *RegionRules {
 	rules := &RegionRules{Previous: data.Text("previous", 64)}
 	if !pci.DecodeHex(rules.Document[:], data.Text("document", 64)) {

@@ -15,7 +15,8 @@ type Seal struct {
 	DocumentDigest [32]byte
 }
 
-// Checkpoint returns the checkpoint that the region signs for this seal.
+// Checkpoint returns the checkpoint that the region signs for this seal, its replicated record of the ledger's size,
+// root and state.
 func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
 	return &checkpoint.Checkpoint{
 		Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,

@@ -20,13 +20,14 @@ const ChunkBytes = 256
 // ChunkEntries is the number of entries in a chunk of the activity map.
 const ChunkEntries = 8 * ChunkBytes
 
-// ChunkBit returns the bit for the entry at index, given the activity map chunk that contains it.
+// ChunkBit reports whether the entry at index is the latest to have changed its session. chunk is the part of the
+// activity map, a bitmap with one bit per entry, that contains its bit.
 func ChunkBit(chunk *[ChunkBytes]byte, index int64) bool {
 	return chunk[index%ChunkEntries/8]>>(index%8)&1 == 1
 }
 
-// StateHash computes the state commitment from the root of the activity map, which covers the sessions, and the root of
-// the prefix tree over the rest of the state.
+// StateHash computes the state commitment from the root of the activity map, the bitmap that marks each session's
+// latest entry, and the root of the prefix tree over the rest of the state.
 func StateHash(activity, rest [32]byte) [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), activity[:], rest[:]))
 }
@@ -55,14 +56,15 @@ type SessionProof struct {
 	Rest   [32]byte         // root of the prefix tree over the rest of the state
 }
 
-// Verify checks the proof against the state commitment of a ledger with size entries, and returns the session. The
-// caller must have verified that e is the entry at Index of that ledger.
+// Verify checks the proof of a session's current state against the state commitment of a ledger with size entries, and
+// returns the session. The caller must have verified that e is the entry at Index of that ledger.
 func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Session, error) {
 	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hex.EncodeToString(hash[:]) {
 		return nil, errors.New("the session's record does not match the hash in the entry")
 	}
 
-	// The entry's bit in the activity map is set only while no later entry has changed its session.
+	// The activity map is a Merkle tree over a bitmap with one bit per entry. The bit is set only while no later entry
+	// has changed its session.
 	if p.Index < 0 || p.Index >= size || !ChunkBit(&p.Chunk, p.Index) {
 		return nil, fmt.Errorf("entry %d of %d is not the last entry that changed its session", p.Index, size)
 	}
