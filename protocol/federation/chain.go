@@ -10,12 +10,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// DigestOf returns the digest of a document in canonical form, without parsing it.
+// DigestOf returns the digest of a federation document in canonical form, without parsing it.
 func DigestOf(canonical []byte) [32]byte {
 	return blake3.Sum256(append([]byte(documentDomain), canonical...))
 }
 
-// Next returns a copy of d as its next version. The caller may modify the copy.
+// Next returns a copy of the federation document d as its next version, linked to d by its digest. The caller may
+// modify the copy.
 func (d *Document) Next() *Document {
 	next := &Document{
 		Version:      d.Version + 1,
@@ -41,7 +42,8 @@ func (d *Document) Next() *Document {
 	return next
 }
 
-// SetKeys assigns new keys to a region, which continues its existing ledger. d must be the result of [Document.Next].
+// SetKeys assigns new keys to a region, which continues its existing ledger. It records the old log key, so that
+// earlier checkpoints can still be verified. d must be the result of [Document.Next].
 func (d *Document) SetKeys(r *Region, log, cosign Key) {
 	r.FormerLogKeys = append(r.FormerLogKeys, FormerKey{r.LogKey, d.Version - 1})
 	r.LogKey = log
@@ -54,8 +56,9 @@ func (d *Document) RemoveRegion(name string) {
 	d.LastRemoval = d.Version
 }
 
-// KeysSince returns the first version that had the same regions, generations, log keys and cosign keys as this one.
-// A quorum under any version since then is also a quorum under this one.
+// KeysSince returns the first version of the federation document that had the same regions and signing keys as this
+// one: the last that removed a region, or in which a region joined or got new keys. A quorum under any version since
+// then is also a quorum under this one.
 func (d *Document) KeysSince() int64 {
 	since := max(d.LastRemoval, 1)
 	for i := range d.Regions {
@@ -64,9 +67,11 @@ func (d *Document) KeysSince() int64 {
 	return since
 }
 
-// CheckSuccessor checks that next is a valid successor to d. It must be the next version of the same federation. It may
-// change the constitution, and each region's operators, voter addresses and market parameters. In addition, it may do
-// one of the following to a single region: add it, remove it, replace its keys, or start its next generation.
+// CheckSuccessor checks that next is a valid successor to the federation document d. It must be the next version of the
+// same federation. It may change the constitution, and each region's operators, voter addresses and market parameters.
+// In addition, it may do one of the following to a single region: add it, remove it, replace its keys, or start its
+// next generation, in which it is replaced or rejoins after a recovery. A generation's number is the version that
+// starts it.
 func (d *Document) CheckSuccessor(next *Document) error {
 	switch {
 	case next.Name != d.Name:
@@ -111,7 +116,7 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		}
 	}
 
-	// New keys count toward this limit, because the other regions cannot know who holds them.
+	// New keys count like a new region toward this limit, because the other regions cannot know who holds them.
 	if len(renewed)+len(removed) > 1 {
 		return fmt.Errorf("it adds, replaces or rekeys regions %q and removes %q: "+
 			"each version can make such a change to only one region", renewed, removed)
@@ -130,8 +135,9 @@ func (d *Document) CheckSuccessor(next *Document) error {
 	return nil
 }
 
-// checkNewGeneration validates a region that starts a generation in the given document version. prev is its previous
-// generation, or nil if the region is joining. The region needs new keys, and can keep entries only if prev exists.
+// checkNewGeneration validates a region that joins, is replaced or rejoins after a recovery in the given version of the
+// federation document. That version becomes its generation. prev is the region as it was before, or nil if it is
+// joining. The region needs new keys, and can keep a prefix of its ledger (Keeps) only if prev exists.
 func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 	if r.Generation != version {
 		return fmt.Errorf("region %q is new, so its generation must be %d, the version of the federation document",
@@ -149,7 +155,7 @@ func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 		return fmt.Errorf("region %q is new, so it cannot keep entries of an earlier ledger", r.Name)
 	}
 
-	// The region continues its ledger, so owners still hold their credits and licenses.
+	// The region continues its ledger, so owners still hold their credits and licenses in its compute market.
 	if err := prev.checkMarketChange(r, true); err != nil {
 		return fmt.Errorf("region %q: %w", r.Name, err)
 	}
@@ -159,9 +165,9 @@ func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 // isSameVoter reports whether two voters have the same name and key. Their addresses may differ.
 func isSameVoter(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }
 
-// checkContinuation validates the changes from r to next, for a region that stays in the same generation. version is
-// the version of the document that contains r. If the region replaces its keys, it must replace both, and append the
-// old log key to its former keys.
+// checkContinuation validates the changes from r to next, for a region that stays in the same generation: it is neither
+// replaced nor recovered. version is the version of the federation document that contains r. If the region replaces its
+// keys, it must replace both the log key and the cosign key, and append the old log key to its former keys.
 func (r *Region) checkContinuation(next *Region, version int64) error {
 	wantFormerKeys := r.FormerLogKeys
 	if next.LogKey != r.LogKey || next.CosignKey != r.CosignKey {
@@ -187,7 +193,7 @@ func (r *Region) checkContinuation(next *Region, version int64) error {
 }
 
 // checkMarketChange returns an error if the change from r to next could take away what owners hold in the region's
-// market, by removing the market or, in a multi-region federation, by lowering its supply.
+// compute market, by removing the market or, in a multi-region federation, by lowering its supply of credits.
 func (r *Region) checkMarketChange(next *Region, isMultiRegion bool) error {
 	switch {
 	case r.Market == nil:
@@ -201,8 +207,9 @@ func (r *Region) checkMarketChange(next *Region, isMultiRegion bool) error {
 	return nil
 }
 
-// Readmitted returns the region that starts a generation in this version while retaining entries from its ledger, or
-// nil. [Document.CheckSuccessor] allows at most one such region.
+// Readmitted returns the region that this version of the federation document readmits after a recovery, or nil. Such a
+// region has this version as its generation, and keeps a prefix of its ledger. [Document.CheckSuccessor] allows at most
+// one.
 func (d *Document) Readmitted() *Region {
 	for i := range d.Regions {
 		if r := &d.Regions[i]; r.Generation == d.Version && r.Keeps.Entries > 0 {
@@ -212,8 +219,8 @@ func (d *Document) Readmitted() *Region {
 	return nil
 }
 
-// ChangedRegions returns the regions that continue under next with different operators, addresses, keys or market
-// rules.
+// ChangedRegions returns the regions that keep their ledger under the next federation document, but get different
+// operators, addresses, keys or market rules. Each of them must approve that document itself.
 func (d *Document) ChangedRegions(next *Document) []string {
 	var names []string
 	for i := range d.Regions {
@@ -230,7 +237,8 @@ func (d *Document) ChangedRegions(next *Document) []string {
 }
 
 // CheckRecovery is like [Document.CheckSuccessor] but for a single-region federation that is recovering from the disk
-// of one surviving voter. In next, the region must have new keys, and its generation must equal the document version.
+// of one surviving voter. In next, the region must have new keys, and its generation, the version of the federation
+// document at which it starts anew, must be that of next.
 func (d *Document) CheckRecovery(next *Document) error {
 	if len(d.Regions) != 1 || len(next.Regions) != 1 {
 		return fmt.Errorf("a region can be recovered this way only if it is the federation's only region, " +
@@ -269,8 +277,9 @@ func (d *Document) CheckRecovery(next *Document) error {
 	})
 }
 
-// Without returns the next version of d with the named regions removed and nothing else changed. This is the document
-// of a restart. Its digest does not depend on the order of the names.
+// Without returns the next version of the federation document with the named regions removed and nothing else changed.
+// The remaining regions restart with it if too many are lost to form a quorum. Its digest does not depend on the order
+// of the names.
 func (d *Document) Without(regions ...string) *Document {
 	next := d.Next()
 	for _, name := range regions {
@@ -279,8 +288,9 @@ func (d *Document) Without(regions ...string) *Document {
 	return next
 }
 
-// CheckRelated returns an error if other cannot be an earlier or later version of d: if it belongs to a different
-// federation, lists conflicting keys for the region, or is a different document with the same version.
+// CheckRelated returns an error if other cannot be an earlier or later version of the federation document d: if it
+// belongs to a different federation, lists conflicting keys for the region, or is a different document with the same
+// version.
 func (d *Document) CheckRelated(other *Document, region string) error {
 	ours, ok1 := d.Region(region)
 	theirs, ok2 := other.Region(region)
@@ -298,6 +308,8 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 		return fmt.Errorf("it belongs to federation %q, but this node's own document belongs to %q", other.Name, d.Name)
 	case !ok1 || !ok2:
 		return fmt.Errorf("one of the two documents has no region %q", region)
+	// A region lists its former keys only since it last joined or was recovered, so keys can be compared only within
+	// one such generation.
 	case theirs.Generation == ours.Generation && !later.hadKeysOf(earlier, earlierVersion):
 		return fmt.Errorf("its keys for region %q differ from those in this node's own federation document", region)
 	case other.Version == d.Version && other.Digest() != d.Digest():
@@ -308,8 +320,9 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 	return nil
 }
 
-// hadKeysOf reports whether r's key history agrees with earlier, which is the same region in document version
-// earlierVersion. Either r still has both of those keys, or it lists that log key as the former key for that version.
+// hadKeysOf reports whether r's key history agrees with earlier, which is the same region in version earlierVersion of
+// the federation document. Either r still has the same log key and cosign key, or it lists that log key as the former
+// key for that version.
 func (r *Region) hadKeysOf(earlier *Region, earlierVersion int64) bool {
 	return r.LogKeyAt(earlierVersion) == earlier.LogKey &&
 		(r.LogKey != earlier.LogKey || r.CosignKey == earlier.CosignKey)

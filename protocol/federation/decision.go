@@ -33,12 +33,13 @@ type Decision struct {
 	Endorsements []Endorsement // sorted by region, without duplicates
 }
 
-// DecisionQuorum returns how many of n regions must agree on the next document: ⌊(n+f)/2⌋+1 with f = [FaultsTolerated].
-// Any two such quorums share an honest region.
+// DecisionQuorum returns how many of n regions must agree on the next federation document: ⌊(n+f)/2⌋+1 with f =
+// [FaultsTolerated]. Any two such quorums share an honest region.
 func DecisionQuorum(n int) int { return (n+FaultsTolerated(n))/2 + 1 }
 
-// VoteText returns the message that a region signs to vote on the successor to d. The message includes d's digest, so
-// the vote is invalid here if retired keys were used to lead the region onto a forged chain.
+// VoteText returns the message that a region signs to vote on the successor to the federation document d, in the
+// prepare or the commit phase of a round. The message includes d's digest, so a region that was deceived by a forged
+// predecessor cannot cast a vote that counts here.
 func (d *Document) VoteText(v Vote) []byte {
 	step := "prepare"
 	if v.Commit {
@@ -48,12 +49,15 @@ func (d *Document) VoteText(v Vote) []byte {
 		d.Name, d.Digest(), v.Version, v.Round, step, v.Digest)
 }
 
-// ReportText returns the message that a region signs for its lock report under d. digest is the report's digest.
+// ReportText returns the message that a region signs for its lock report, which it publishes after adopting the
+// federation document d. The report, identified by digest, lists the size and root of each ledger that the region has
+// committed to.
 func (d *Document) ReportText(digest [32]byte) []byte {
 	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\ndocument %x\n%x\n", d.Name, d.Digest(), digest)
 }
 
-// IsReportSigned reports whether list contains exactly one signature: the region's signature over its lock report.
+// IsReportSigned reports whether list contains exactly one signature: the region's, over the lock report with the given
+// digest. That report lists the size and root of each ledger that the region had committed to when it adopted d.
 func (d *Document) IsReportSigned(region string, digest [32]byte, list []Endorsement) bool {
 	r, ok := d.Region(region)
 	if !ok || len(list) != 1 || list[0].Region != region {
@@ -62,7 +66,8 @@ func (d *Document) IsReportSigned(region string, digest [32]byte, list []Endorse
 	return ed25519.Verify(r.CosignKey[:], d.ReportText(digest), list[0].Signature[:])
 }
 
-// CheckEndorsement verifies a region's signature over a vote.
+// CheckEndorsement verifies a region's signature over its vote for the next federation document, with the cosign key
+// that d lists.
 func (d *Document) CheckEndorsement(v Vote, e *Endorsement) error {
 	r, ok := d.Region(e.Region)
 	if !ok {
@@ -74,7 +79,8 @@ func (d *Document) CheckEndorsement(v Vote, e *Endorsement) error {
 	return nil
 }
 
-// CheckQuorum checks that a quorum of this document's regions has signed a vote. The list must be sorted by region.
+// CheckQuorum checks that a quorum of d's regions has signed v, a vote for the next federation document. The list must
+// be sorted by region.
 func (d *Document) CheckQuorum(v Vote, list []Endorsement) error {
 	if need := DecisionQuorum(len(d.Regions)); len(list) < need {
 		return fmt.Errorf("%d regions have endorsed version %d, but %d of %d are required",
@@ -95,7 +101,8 @@ func (d *Document) CheckQuorum(v Vote, list []Endorsement) error {
 	return nil
 }
 
-// CheckDecision verifies that a decision is for the next version and is signed by a quorum of d's regions.
+// CheckDecision verifies that a quorum of d's regions has signed commit votes, in one round, for the next version of
+// the federation document.
 func (d *Document) CheckDecision(decision *Decision) error {
 	if decision.Version != d.Version+1 {
 		return fmt.Errorf("the decision is for version %d, but version %d must be followed by version %d",

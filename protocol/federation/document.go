@@ -55,7 +55,8 @@ type Key [32]byte
 // String returns the key as 64 lowercase hexadecimal digits.
 func (k Key) String() string { return hex.EncodeToString(k[:]) }
 
-// NameSuffix returns a hyphen and the first five bytes of the key in base32. The ID of an instance ends with it.
+// NameSuffix returns a hyphen and the first five bytes of the key in base32. It distinguishes the IDs of an agent's
+// running copies, as in pods-x7k2m4ab.
 func (k Key) NameSuffix() string {
 	return "-" + base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").EncodeToString(k[:5])
 }
@@ -158,7 +159,8 @@ func (d *Document) Region(name string) (*Region, bool) {
 	return nil, false
 }
 
-// SameLedger reports whether a region has the same ledger under both documents: both list it, with the same generation.
+// SameLedger reports whether a region has the same ledger under both federation documents: both list it with the same
+// generation, so it was neither replaced nor recovered in between.
 func (d *Document) SameLedger(other *Document, region string) bool {
 	x, ok1 := d.Region(region)
 	y, ok2 := other.Region(region)
@@ -180,7 +182,8 @@ func (d *Document) RegionNames() (names []string) {
 }
 
 // Origin returns the origin line, which identifies a region's ledger in signed messages: <federation>/<region>, or
-// <federation>/<region>/<generation> if the generation is not 0.
+// <federation>/<region>/<generation> if the region joined later or was recovered. The generation is the version of the
+// federation document in which that happened.
 func (d *Document) Origin(region string) string {
 	origin := d.Name + "/" + region
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
@@ -192,8 +195,8 @@ func (d *Document) Origin(region string) string {
 // IsRecoveryKey reports whether the key is the region's recovery key.
 func (r *Region) IsRecoveryKey(key Key) bool { return key == r.RecoveryKey && key != Key{} }
 
-// LogKeyAt returns the key that the region used to sign checkpoints under the given document version. The version must
-// belong to the region's current generation.
+// LogKeyAt returns the key that the region used to sign checkpoints under the given version of the federation document.
+// The version must not predate the region's current generation, which began when it last joined or was recovered.
 func (r *Region) LogKeyAt(version int64) Key {
 	for _, f := range r.FormerLogKeys {
 		if version <= f.Until {
@@ -203,12 +206,14 @@ func (r *Region) LogKeyAt(version int64) Key {
 	return r.LogKey
 }
 
-// KeysSince returns the document version that introduced the region's current log and cosign keys, or 0 if they are
-// unchanged since the first version.
+// KeysSince returns the version of the federation document that introduced the region's current log and cosign keys, or
+// 0 if they are unchanged since the first version.
 func (r *Region) KeysSince() int64 {
 	if n := len(r.FormerLogKeys); n > 0 {
 		return r.FormerLogKeys[n-1].Until + 1
 	}
+
+	// The keys are those with which the region joined or was recovered.
 	return r.Generation
 }
 
@@ -224,7 +229,7 @@ func (r *Region) Keys() []Key {
 // IsOperator reports whether key belongs to one of the region's operators.
 func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, key) }
 
-// Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
+// Digest returns the federation document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
 func (d *Document) Digest() [32]byte {
 	// A copy of a parsed document shares its cache pointer, but may have been modified.
 	if d.cache != nil && d.cache.owner == d {
@@ -233,8 +238,10 @@ func (d *Document) Digest() [32]byte {
 	return DigestOf(d.Canonical())
 }
 
-// Canonical returns the document as canonical JSON, as defined by package pci. The caller must not modify the result.
+// Canonical returns the federation document as canonical JSON, as defined by package pci. The caller must not modify
+// the result.
 func (d *Document) Canonical() []byte {
+	// A copy of a parsed document shares its cache pointer, but may have been modified.
 	if d.cache != nil && d.cache.owner == d {
 		return d.cache.canonical
 	}
@@ -242,10 +249,13 @@ func (d *Document) Canonical() []byte {
 	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
 }
 
-// fields reads or writes the document's JSON fields in canonical order. The constitution passes through as raw
-// canonical JSON, which the caller encodes or decodes.
+// fields reads or writes the federation document's JSON fields in canonical order. An optional field is written if it
+// is set, and read if it is present. The constitution passes through as raw canonical JSON, which the caller encodes or
+// decodes.
 func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
 	fields.Raw("constitution", constitutionJSON)
+
+	// This is the value to write. When reading, Int overwrites it, and it is checked once the regions are known.
 	format := d.requiredFormat()
 	fields.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
@@ -280,7 +290,9 @@ func (d *Document) HasCanonicalForm(canonical []byte) bool {
 	return d.cache != nil && d.cache.owner == d && bytes.Equal(d.cache.canonical, canonical)
 }
 
-// historyFields reads or writes the optional JSON fields about a region's earlier keys and ledgers.
+// historyFields reads or writes the optional JSON fields about a region's past: its former log keys, its generation
+// (the document version in which it joined or was recovered), and the prefix of its earlier ledger that it keeps. Each
+// is written if it is set, and read if it is present.
 func (r *Region) historyFields(m *pci.Fields) {
 	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
 		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).fields)
@@ -376,8 +388,8 @@ func (v *Voter) fields(m *pci.Fields) {
 	m.Text("name", &v.Name, voterNameBytesMax)
 }
 
-// Parse parses a document and validates it as [Document.Check] does. It accepts any JSON whitespace and field order.
-// The digest is always computed over the canonical form.
+// Parse parses a federation document and validates it as [Document.Check] does. It accepts any JSON whitespace and
+// field order. The digest is always computed over the canonical form.
 func Parse(data []byte) (*Document, error) {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
 	if err != nil {
@@ -410,7 +422,7 @@ func Parse(data []byte) (*Document, error) {
 // VotersMax is the maximum number of voters in a region.
 const VotersMax = 5
 
-// Check validates the document. The error identifies the region and the violated rule. The rules include:
+// Check validates the federation document. The error identifies the region and the violated rule. The rules include:
 //   - There are 1 to [RegionsMax] regions with distinct names, sorted by name.
 //   - Each region has 1, 3 or 5 bootstrap voters.
 //   - No key appears twice, because each key must have only one role.
@@ -463,8 +475,8 @@ func (d *Document) checkExceptConstitution() error {
 	return nil
 }
 
-// validate checks one region of a document with the given version. keyRoles and voterNames hold the keys and voter
-// names that the document has used so far, which must not repeat. validate adds the region's own to both.
+// validate checks one region of a federation document with the given version. keyRoles and voterNames hold the keys and
+// voter names that the document has used so far, which must not repeat. validate adds the region's own to both.
 func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map[string]bool) error {
 	if !IsName(r.Name) {
 		return fmt.Errorf(nameRuleFormat, nameBytesMax)
@@ -481,6 +493,8 @@ func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map
 		keyRoles[k] = role
 		return nil
 	}
+
+	// The generation is the version in which the region joined or was recovered, and 0 for the first version.
 	if r.Generation < 0 || r.Generation == 1 || r.Generation > version {
 		return fmt.Errorf("generation %d: "+generationRuleFormat, r.Generation)
 	}
@@ -503,8 +517,9 @@ func (r *Region) validate(version int64, keyRoles map[Key]string, voterNames map
 // claimKeyFunc assigns a role to a key. It returns an error if the key is zero or already has a role in the document.
 type claimKeyFunc func(key Key, role string) error
 
-// checkSigningKeys claims the region's log key, cosign key and former log keys. It checks that the former keys were
-// retired in order, within the current generation and before the given document version.
+// checkSigningKeys passes the region's log key, cosign key and former log keys to claim, which rejects a key that has
+// another role. It checks that the former keys were retired in order, after the region last joined or was recovered
+// (Generation), and before the given version of the federation document.
 func (r *Region) checkSigningKeys(version int64, claim claimKeyFunc) error {
 	if err := claim(r.LogKey, "log_key"); err != nil {
 		return err
@@ -531,8 +546,9 @@ func (r *Region) checkSigningKeys(version int64, claim claimKeyFunc) error {
 	return nil
 }
 
-// checkOperatorKeys claims the region's operator keys and recovery key. It checks that the operators are sorted and
-// within the limit, and that there are at least OperatorsNeeded of them.
+// checkOperatorKeys passes the region's operator keys and recovery key to claim, which rejects a key that has another
+// role. It checks that the operators are sorted and within the limit, and that there are at least as many as must sign
+// a change (OperatorsNeeded).
 func (r *Region) checkOperatorKeys(claim claimKeyFunc) error {
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
 		return fmt.Errorf("has %d operators, but must have 1 to %d", len(r.Operators), OperatorsMax)
@@ -560,8 +576,9 @@ func (r *Region) checkOperatorKeys(claim claimKeyFunc) error {
 	return nil
 }
 
-// checkLogins claims the keys of the region's logins, and checks that no operator has more than one. It allows the
-// login of a former operator, because later versions keep the list. Such a login grants nothing.
+// checkLogins checks the keys with which the region's operators connect to it. No operator may have more than one, and
+// claim rejects a key that has another role. It allows the login of a former operator, because later versions of the
+// federation document keep the list. Such a login grants nothing.
 func (r *Region) checkLogins(claim claimKeyFunc) error {
 	if len(r.Logins) > OperatorsMax {
 		return fmt.Errorf("%d logins exceeds the limit of %d", len(r.Logins), OperatorsMax)
@@ -583,8 +600,8 @@ func (r *Region) checkLogins(claim claimKeyFunc) error {
 	return nil
 }
 
-// checkVoters validates the region's 1, 3 or 5 bootstrap voters. It claims their keys, and adds their names to
-// voterNames.
+// checkVoters validates the region's 1, 3 or 5 bootstrap voters. It passes their keys to claim, which rejects a key
+// that has another role, and adds their names to voterNames.
 func (r *Region) checkVoters(voterNames map[string]bool, claim claimKeyFunc) error {
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("has %d voters, but a region must be created with 1, 3 or 5", n)

@@ -22,6 +22,7 @@ const (
 func (d *Document) CheckpointGap() time.Duration {
 	millis := d.Constitution.Limits.CheckpointGapMillis
 	if millis == 0 {
+		// Choose the gap so that all other regions together ask one region for at most votesPerSecond cosignatures.
 		others := int64(len(d.Regions) - 1)
 		millis = (others*1000 + votesPerSecond - 1) / votesPerSecond
 		millis = min(max(millis, constitution.CheckpointGapMillisMin), defaultGapMillisMax)

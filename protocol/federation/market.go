@@ -10,7 +10,8 @@ import (
 // exactIntegerMax is the largest integer that every JSON parser reads exactly.
 const exactIntegerMax = 1 << 53
 
-// marketFields reads or writes the JSON fields of a region's market rules. It omits resources that have no capacity.
+// marketFields reads or writes the JSON fields of a region's compute market: each resource's capacity and unit price,
+// and the supply of credits. It omits resources that have no capacity.
 func marketFields(rules *market.Rules, m *pci.Fields) {
 	m.Object("resources", func(m *pci.Fields) {
 		for _, r := range market.ResourcesByName() {
@@ -29,8 +30,8 @@ func marketFields(rules *market.Rules, m *pci.Fields) {
 	m.Int("supply_micro", &rules.Supply)
 }
 
-// validateMarket checks that a market's rules are valid, that its supply is in range, and that it offers at least one
-// resource. rules is nil if the region has no market.
+// validateMarket checks that the parameters of a region's compute market are valid, that its supply of credits is in
+// range, and that it offers at least one resource. rules is nil if the region has no market.
 func validateMarket(rules *market.Rules) error {
 	if rules == nil {
 		return nil
@@ -58,8 +59,8 @@ func validateMarket(rules *market.Rules) error {
 	return nil
 }
 
-// requiredFormat returns the lowest format number that supports the document's content. A market raises it, so that
-// binaries without market support reject the document.
+// requiredFormat returns the lowest format number that supports the federation document's content. A region's compute
+// market raises it, so that binaries without market support reject the document.
 func (d *Document) requiredFormat() int64 {
 	for i := range d.Regions {
 		if d.Regions[i].Market != nil {

@@ -41,9 +41,9 @@ func (c *Cosigners) Expired(millis int64) bool {
 // clockSkewMillis is how far an operator's clock may be ahead.
 const clockSkewMillis = 5 * 60_000
 
-// CosignText returns the message that cosigners sign: the region's origin line, the time, the action, and the digest of
-// the proof's data without the "cosigners" field. A reason is left out too: it changes nothing, and the submitter
-// replaces it with a salted digest.
+// CosignText returns the message that further operators sign to support a proof that needs several: the name of the
+// region's ledger, the time, the action, and the digest of the proof's data without the "cosigners" field. A reason is
+// left out too: it changes nothing, and the submitter replaces it with a salted digest.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	signedData := []byte("{")
 	for _, field := range data.Fields() { // in canonical order
@@ -62,7 +62,8 @@ func (d *Document) CosignText(region, action string, data pci.Value, atMillis in
 		d.Origin(region), atMillis, action, blake3.Sum256(append(signedData, '}')))
 }
 
-// ReadCosigners reads the "cosigners" field of a proof's data. It returns nil if the field is missing.
+// ReadCosigners reads the "cosigners" field of a proof's data: the signatures of operators other than the sender. It
+// returns nil if the field is missing.
 func ReadCosigners(o *pci.Object) *Cosigners {
 	if !o.Has(cosignersField) {
 		return nil
@@ -81,8 +82,8 @@ func (c *Cosigners) fields(m *pci.Fields) {
 	})
 }
 
-// Cosign signs a region's action with additional operator keys. It appends the signatures to any that c already holds,
-// and stores all of them in data.
+// Cosign signs an action that needs several of a region's operators with the given keys. It appends the signatures to
+// any that c already holds, and stores all of them in the "cosigners" field of data, the proof's payload.
 func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigners, keys ...pci.Signer) error {
 	delete(data, cosignersField)
 	data["region"] = region
@@ -104,7 +105,8 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 	return err
 }
 
-// ValidCosigners returns the distinct operators of a region who have validly signed the action.
+// ValidCosigners returns the distinct operators of a region whose signatures of the action in c are valid. It ignores
+// all other signatures.
 func (d *Document) ValidCosigners(region, action string, data pci.Value, c *Cosigners) (operators []Key) {
 	r, ok := d.Region(region)
 	if !ok || c == nil {
@@ -125,9 +127,10 @@ func (d *Document) ValidCosigners(region, action string, data pci.Value, c *Cosi
 // ErrTooFewOperators is returned if too few operators of a region have signed a change.
 var ErrTooFewOperators = errors.New("not enough of the region's operators have signed it")
 
-// CheckOperators returns an error unless a proof that changes the document or a region's voters is signed by enough
-// operators or by the region's recovery key. next is the document that the proof references, or nil. Only the holder of
-// the recovery key can change that key. Use [Cosigners.Expired] to check whether the signatures have expired.
+// CheckOperators returns an error unless a proof that changes the federation document or a region's voters is signed by
+// enough operators or by the region's recovery key, which can act in their place. next is the document that the proof
+// references, or nil. Only the holder of the recovery key can change that key. Use [Cosigners.Expired] to check whether
+// the signatures have expired.
 func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Document) error {
 	current, ok := d.Region(region)
 	if !ok {
@@ -164,8 +167,8 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	return nil
 }
 
-// RemovedOperators returns the operators that next removes from a region, in sorted order. It returns none if the
-// region's ledger ends because the region leaves the federation or is replaced.
+// RemovedOperators returns the operators that the next federation document removes from a region, in sorted order. It
+// returns none if the region's ledger ends because the region leaves the federation or is replaced.
 func (d *Document) RemovedOperators(next *Document, region string) []Key {
 	before, listed := d.Region(region)
 	after, stays := next.Region(region)
@@ -173,8 +176,9 @@ func (d *Document) RemovedOperators(next *Document, region string) []Key {
 		return nil
 	}
 
-	// A new generation without kept entries starts a new ledger. The exception is a federation's only region, which
-	// continues its ledger after a recovery although the document has no keeps.
+	// A region whose generation changes is replaced, with a new ledger, unless it keeps entries of the old one. The
+	// exception is a federation's only region, which continues its ledger after a recovery although the document lists
+	// no kept entries.
 	isReplaced := after.Generation != before.Generation && after.Keeps.Entries == 0 && len(next.Regions) > 1
 	if isReplaced {
 		return nil
@@ -182,7 +186,8 @@ func (d *Document) RemovedOperators(next *Document, region string) []Key {
 	return slices.DeleteFunc(slices.Clone(before.Operators), after.IsOperator)
 }
 
-// String encodes the signatures for a command line. See [ParseCosigners].
+// String encodes the operators' signatures in base64, so that one operator can pass them to the next on a command line.
+// See [ParseCosigners].
 func (c *Cosigners) String() string {
 	b := binary.BigEndian.AppendUint64(nil, uint64(c.AtMillis)) //nolint:gosec // read again as an int64
 	for _, s := range c.Signatures {
@@ -191,7 +196,7 @@ func (c *Cosigners) String() string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// ParseCosigners decodes the result of [Cosigners.String].
+// ParseCosigners decodes the operators' signatures that [Cosigners.String] encoded for a command line.
 func ParseCosigners(text string) (*Cosigners, error) {
 	const (
 		timeBytes      = 8

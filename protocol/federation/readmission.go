@@ -36,7 +36,8 @@ func (r *Readmission) fields(m *pci.Fields) {
 	m.Object("signed", r.Signed.fields)
 }
 
-// unsignedFields reads or writes the JSON fields that the signatures cover: all but the signatures themselves.
+// unsignedFields reads or writes the JSON fields of a recovered region's request to rejoin, without the signatures: its
+// new keys, the prefix of its ledger that it keeps, and its only voter.
 func (r *Readmission) unsignedFields(m *pci.Fields) {
 	m.Hex("cosign_key", r.CosignKey[:])
 	m.Object("keeps", func(m *pci.Fields) {
@@ -51,7 +52,8 @@ func (r *Readmission) unsignedFields(m *pci.Fields) {
 // Canonical returns the request as canonical JSON.
 func (r *Readmission) Canonical() []byte { return pci.AppendObject(nil, r.fields) }
 
-// ParseReadmission parses the output of [Readmission.Canonical]. Use [Document.Readmit] to verify the request.
+// ParseReadmission parses a recovered region's request to rejoin its federation, as written by [Readmission.Canonical].
+// Use [Document.Readmit] to verify the request.
 func ParseReadmission(data []byte) (*Readmission, error) {
 	value, err := pci.Parse(data, pci.Limits{BytesMax: ReadmissionBytesMax})
 	if err != nil {
@@ -67,15 +69,16 @@ func ParseReadmission(data []byte) (*Readmission, error) {
 	return request, nil
 }
 
-// readmissionText returns the message that operators sign for a readmission request. It includes the origin line of the
-// generation that is ending, so the request cannot be replayed after the next readmission.
+// readmissionText returns the message that operators sign for a recovered region's request to rejoin. It includes the
+// region's current origin line, the ledger name that each readmission changes, so the request cannot be replayed later.
 func (d *Document) readmissionText(r *Readmission) []byte {
 	unsigned := pci.AppendObject(nil, r.unsignedFields)
 	return fmt.Appendf(nil, "bizra-readmission/v1\n%s\nat %d\n%x\n",
 		d.Origin(r.Region), r.Signed.AtMillis, blake3.Sum256(unsigned))
 }
 
-// SignReadmission replaces the signatures on a request. keys must be operator keys or the recovery key.
+// SignReadmission replaces the signatures on a recovered region's request to rejoin its federation. keys must be
+// operator keys or the recovery key.
 func (d *Document) SignReadmission(r *Readmission, nowMillis int64, keys ...pci.Signer) error {
 	r.Signed = Cosigners{AtMillis: nowMillis}
 	text := d.readmissionText(r)
@@ -117,8 +120,9 @@ func (r *Region) CheckSigners(keys []Key) error {
 	return nil
 }
 
-// Readmit verifies a request against the region's keys in d, and returns the next version, in which the region rejoins.
-// All callers with the same document get the same result. Callers can test for [ErrTooFewOperators] and
+// Readmit verifies a recovered region's request to rejoin against its operators' keys in the federation document d. It
+// returns the next version, in which the region has new keys and one voter, and keeps a prefix of its ledger. All
+// callers with the same document get the same result. Callers can test for [ErrTooFewOperators] and
 // [ErrReadmissionExpired].
 func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, error) {
 	prev, ok := d.Region(request.Region)
@@ -148,8 +152,8 @@ func (d *Document) Readmit(request *Readmission, nowMillis int64) (*Document, er
 	return next, nil
 }
 
-// verifyReadmission checks that the request's signers can authorize a change of the region, and that all of its
-// signatures are valid. It does not check whether they have expired.
+// verifyReadmission checks that the signers of a recovered region's request to rejoin can authorize a change of the
+// region, and that all of its signatures are valid. It does not check whether they have expired.
 func (d *Document) verifyReadmission(region *Region, request *Readmission) error {
 	if err := region.CheckSigners(request.Signers()); err != nil {
 		return err
@@ -164,8 +168,9 @@ func (d *Document) verifyReadmission(region *Region, request *Readmission) error
 	return nil
 }
 
-// BeginGeneration starts the named region's next generation with new keys, and returns the region. d must be the result
-// of [Document.Next] and must list the region.
+// BeginGeneration gives the named region a fresh start in this version of the federation document, as after a recovery:
+// new keys, no former keys, and no kept entries (Keeps) until the caller sets them. It returns the region. d must be
+// the result of [Document.Next] and must list the region.
 func (d *Document) BeginGeneration(name string, log, cosign Key) *Region {
 	region, _ := d.Region(name)
 	region.Generation = d.Version
