@@ -62,7 +62,8 @@ const (
 	Recovery    Role = "recovery" // reads the mirror of the region in [Grant.Owner], and nothing else
 )
 
-// Roles returns the roles that an operator can assign to a new grant of this kind.
+// Roles returns the roles that an operator can assign to a new credential of this kind: an invitation, a key or a
+// token.
 func (k Kind) Roles() []Role {
 	switch k {
 	case KindInvitation:
@@ -163,7 +164,8 @@ type Grant struct {
 	Agents    []string // IDs of the agents that end with it; the first uses Key, unless Key is a login
 }
 
-// StateAt returns the grant's state at the given time.
+// StateAt returns the state of the grant, an invitation, key or token, at the given time. It adds the states that are
+// not stored: an invitation with no uses left, a lease that was not renewed (Lapsed), and any other expiry.
 func (g *Grant) StateAt(nowMillis int64) State {
 	isPastExpiry := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
 	switch {
@@ -180,14 +182,16 @@ func (g *Grant) StateAt(nowMillis int64) State {
 	}
 }
 
-// RoleAt returns the holder's role at the given time, or "" if it has no role. An invitation never has a role. [Voter]
-// means only that the node may follow the ledger; the voter list determines which nodes vote.
+// RoleAt returns the role that the grant's key or token has at the given time, or "" if it has none. An invitation has
+// none, and nor does a request to join the federation ([Region]). [Voter] means only that the node may follow the
+// ledger; the voter list determines which nodes vote.
 func (g *Grant) RoleAt(nowMillis int64) Role {
 	switch state := g.StateAt(nowMillis); {
 	case g.Kind == KindInvitation || g.Role == Region:
 		return ""
 	case state == Active:
 		return g.Role
+	// A future voter that an operator has accepted may already follow the ledger.
 	case state == Pending && g.Role == Voter && g.Accepted:
 		return ReadReplica
 	default:
@@ -195,20 +199,23 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 	}
 }
 
-// OutlivesIssuers reports whether the grant belongs to an active voter or region. Only a change to the voters or the
-// federation document can revoke such a grant, because losing a vote could break the quorum.
+// OutlivesIssuers reports whether the grant stays valid when the operator who issued it is removed. That is so for an
+// active voter or region. Only a change to the voters or the federation document can revoke such a grant, because
+// losing a vote could break the quorum.
 func (g *Grant) OutlivesIssuers() bool {
 	return g.Kind == KindKey && g.State == Active && (g.Role == Voter || g.Role == Region)
 }
 
-// IsLogin reports whether a user connects with the grant's key. A workstation's approver key is not a login, because it
-// could then approve calls on its own.
+// IsLogin reports whether a user connects to the region with the grant's key. An approver's key is a login only if a
+// separate key signs the approvals. A workstation's approver key signs them itself, so as a login it could approve
+// calls on its own.
 func (g *Grant) IsLogin() bool {
 	_, hasSeparateApproverKey := g.Keys[ApproverKey]
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && hasSeparateApproverKey)
 }
 
-// DenialReason returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].
+// DenialReason returns the reason that the grant, an invitation, key or token, is invalid at the given time, or "" if
+// it is active. See [Explain].
 func (g *Grant) DenialReason(nowMillis int64) string {
 	state := g.StateAt(nowMillis)
 	switch {
@@ -234,11 +241,13 @@ func PreviousName(name string) string { return name + previousSuffix }
 // IsPreviousName reports whether a name is a result of [PreviousName].
 func IsPreviousName(name string) bool { return strings.HasSuffix(name, previousSuffix) }
 
-// IssuedName returns the name under which an invitation was issued. Its agents keep that name after a rotation.
+// IssuedName returns the name under which an invitation was issued. An invitation is renamed when a new one takes over
+// its name, but its agents keep the original.
 func (g *Grant) IssuedName() string { return strings.TrimSuffix(g.Name, previousSuffix) }
 
-// HolderName returns the name that an invitation assigns to an invitee. A single-use invitation passes on its own name.
-// The name is also the ID of an agent or a workstation. Voters are numbered by the state machine instead.
+// HolderName returns the name that an invitation assigns to an invitee. A single-use invitation passes on its own name,
+// and any other adds a suffix from the invitee's key. The name is also the ID of an agent or a workstation. Voters are
+// numbered by the state machine instead.
 func (g *Grant) HolderName(key federation.Key) string {
 	if g.IsSingleUse() {
 		return g.Name

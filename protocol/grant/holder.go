@@ -17,13 +17,15 @@ type Consent struct {
 	Signature [64]byte
 }
 
-// consentMessage returns the bytes that a [Consent] signs. It names the proof's sender, the holder and the purpose, so
-// that the consent cannot be reused for another invitation, holder or purpose.
+// consentMessage returns the bytes that a key signs to consent to being given a role. They name the proof's sender,
+// usually an invitation, the holder who joins with it, and the key's purpose, so that the [Consent] cannot be reused
+// for others.
 func consentMessage(sender, holder federation.Key, purpose Purpose) []byte {
 	return fmt.Appendf(nil, "bizra-consent/v1\n%v\n%v\n%s\n", sender, holder, purpose)
 }
 
-// SignConsent signs consent for holder to present key, for the given purpose, when it redeems the invitation.
+// SignConsent signs with key that holder, an invitee, may present that key for the given purpose when it redeems the
+// invitation. Without such consent, an invitee could assign a role to someone else's key.
 func SignConsent(key pci.Signer, invitation, holder federation.Key, purpose Purpose) (Consent, error) {
 	signature, err := key.Sign(consentMessage(invitation, holder, purpose))
 	if err != nil {
@@ -51,7 +53,8 @@ type Invitee struct {
 	Addresses []string               // multiaddrs without /p2p
 }
 
-// JoinDraft returns an unsigned access.join proof. It must be signed with the invitation's key.
+// JoinDraft returns an unsigned access.join proof, which redeems an invitation. It must be signed with the invitation's
+// key. Each of the invitee's keys signs its consent, so that nobody can enroll someone else's key.
 func JoinDraft(d *federation.Document, region string, invitation federation.Key, invitee Invitee) (pci.Draft, error) {
 	holder, err := SignConsent(invitee.Key, invitation, invitee.Key.Public(), holderKey)
 	if err != nil {
@@ -80,18 +83,21 @@ func JoinDraft(d *federation.Document, region string, invitation federation.Key,
 	return newDraft(d, action.AccessJoin, invitation, data)
 }
 
-// RenewDraft returns an unsigned proof that extends a lease to [LeaseMillis] from now. The holder must sign it.
+// RenewDraft returns an unsigned proof that extends a lease, the temporary access that a reusable invitation gives, to
+// [LeaseMillis] from now. The lease's holder must sign it.
 func RenewDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
 	return newDraft(d, action.AccessRenew, holder, basePayload(d, region))
 }
 
-// ReleaseDraft returns an unsigned proof that releases a lease. The holder must sign it.
+// ReleaseDraft returns an unsigned proof that gives up a lease, the temporary access that a reusable invitation gives.
+// The lease's holder must sign it.
 func ReleaseDraft(d *federation.Document, region string, holder federation.Key) (pci.Draft, error) {
 	return newDraft(d, action.AccessRelease, holder, basePayload(d, region))
 }
 
-// RegisterDraft returns an unsigned proof that registers an additional PAT agent for a workstation. The workstation
-// must sign it. The agent ID must start with [AgentPrefix].
+// RegisterDraft returns an unsigned proof that registers an additional personal agent for a workstation, a user's
+// machine. The workstation must sign it, and it includes the consent of the agent's key. The agent ID must start with
+// [AgentPrefix].
 func RegisterDraft(
 	d *federation.Document, region string, workstation federation.Key, id string, agent pci.Signer,
 ) (pci.Draft, error) {
@@ -106,8 +112,9 @@ func RegisterDraft(
 	return newDraft(d, action.AccessRegister, workstation, data)
 }
 
-// ApproverDraft returns an unsigned proof that adds an approver key to a workstation that has already joined. The
-// workstation must sign it. The key remains pending until an operator accepts it.
+// ApproverDraft returns an unsigned proof that adds an approver key, which signs approvals of tool calls, to a
+// workstation that has already joined the region. The workstation must sign it. The key remains pending until an
+// operator accepts it.
 func ApproverDraft(
 	d *federation.Document, region string, workstation federation.Key, approver pci.Signer,
 ) (pci.Draft, error) {
@@ -121,7 +128,8 @@ func ApproverDraft(
 	return newDraft(d, action.AccessRegister, workstation, data)
 }
 
-// newDraft returns an unsigned proof for the named access.* action, to be signed by sender, an invitation or a holder.
+// newDraft returns an unsigned proof for the named access.* action, to be signed by sender, the key of an invitation or
+// of someone whom it admitted. It signs as a system agent, and claims full scores so that no minimum rejects it.
 func newDraft(d *federation.Document, name string, sender federation.Key, data map[string]any) (pci.Draft, error) {
 	value, err := pci.FromGo(data)
 	return pci.Draft{

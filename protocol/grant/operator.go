@@ -6,8 +6,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Ledger returns the value of data.ledger, which prevents a proof from being replayed in another federation, region or
-// generation. It includes the log key, because two federations can have the same name and the same operator.
+// Ledger returns the value of data.ledger, which prevents an access.* proof from being replayed in another federation
+// or region, or after a recovery. It includes the log key, because two federations can have the same name and the same
+// operator.
 func Ledger(d *federation.Document, region string) string {
 	r, ok := d.Region(region)
 	if !ok {
@@ -53,7 +54,7 @@ type Invite struct {
 	HoldMillis  int64          // see [Grant.HoldMillis]
 }
 
-// Data returns the payload.data for the given region.
+// Data returns the payload.data of access.invite, by which an operator creates an invitation to the given region.
 func (i Invite) Data(d *federation.Document, region string) map[string]any {
 	data := basePayload(d, region)
 	data["name"] = cmp.Or(i.Name, NameFor(string(i.Role), i.Key))
@@ -81,7 +82,8 @@ type Item struct {
 	ValidMillis int64          // 0 means until it is revoked
 }
 
-// toPayload returns the item as an element of data.add, with the default name and kind filled in.
+// toPayload returns a key or token that an operator admits as an element of data.add in access.grant, with the default
+// name and kind filled in.
 func (i Item) toPayload() map[string]any {
 	data := map[string]any{
 		"name": cmp.Or(i.Name, NameFor(string(i.Role), i.Key)),
@@ -106,7 +108,7 @@ type Ref struct {
 	Teams []string
 }
 
-// toPayload returns the reference as an element of data.accept or data.grants.
+// toPayload returns the reference to a grant, an invitation, key or token, as an element of data.accept or data.grants.
 func (r Ref) toPayload() map[string]any {
 	data := map[string]any{"name": r.Name, "key": r.Key.String()}
 	if len(r.Teams) > 0 {
@@ -123,7 +125,8 @@ type Batch struct {
 	Accept []Ref
 }
 
-// Data returns the payload.data for the given region.
+// Data returns the payload.data of access.grant, by which an operator admits keys and tokens to the given region, and
+// accepts pending ones.
 func (b Batch) Data(d *federation.Document, region string) map[string]any {
 	data := basePayload(d, region)
 	setList(data, "add", b.Add)

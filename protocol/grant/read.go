@@ -27,8 +27,8 @@ type Request struct {
 	Register Registration
 }
 
-// Read parses the payload of an access.* action, except for data.region, and fills in defaults. It reports errors with
-// [pci.Object.Failf] and does not verify signatures.
+// Read parses the payload of an access.* action, which manages invitations, keys and tokens, except for data.region,
+// and fills in defaults. It reports errors with [pci.Object.Failf] and does not verify signatures.
 func Read(name string, data *pci.Object) *Request {
 	const ledgerBytesMax = 256
 	r := &Request{Ledger: data.Text("ledger", ledgerBytesMax)}
@@ -55,8 +55,8 @@ func Read(name string, data *pci.Object) *Request {
 	return r
 }
 
-// CheckName validates an operator-chosen name. The name must not contain a dot, so that one workstation's prefix cannot
-// fall within another's.
+// CheckName validates an operator-chosen name. The name must not contain a dot, because a workstation may register any
+// agent whose ID starts with its name and a dot. One workstation's prefix could otherwise fall within another's.
 func CheckName(name string) error {
 	if !federation.IsName(name) || strings.Contains(name, ".") || name[0] == '-' {
 		return errors.New("a name must be 1 to 63 lowercase letters, digits or hyphens, and cannot start with a hyphen")
@@ -67,7 +67,8 @@ func CheckName(name string) error {
 // HasAgents reports whether an invitee with this role becomes a registered agent.
 func (r Role) HasAgents() bool { return r == Agent || r == Workstation }
 
-// readInvite reads and validates the payload of access.invite, and fills in its defaults. Errors are recorded in data.
+// readInvite reads and validates the payload of access.invite, which creates an invitation, and fills in its defaults.
+// Errors are recorded in data.
 func readInvite(data *pci.Object) Invite {
 	invite := Invite{
 		Name:        readName(data),
@@ -81,6 +82,8 @@ func readInvite(data *pci.Object) Invite {
 		HoldMillis:  readDuration(data, "hold_ms"),
 	}
 
+	// Max limits the uses of an invitation. A reusable one has no limit, and its invitees renew short leases instead.
+	// HoldMillis is how long any other invitee keeps its role.
 	switch {
 	case invite.Reusable && data.Has("max"):
 		data.Failf("data.max is not allowed for a reusable invitation")
@@ -131,7 +134,8 @@ func readItem(data *pci.Object) Item {
 		item.Operator = readKey(data, "operator")
 	}
 
-	// A recovery key can read a region's whole mirror, so it must name that region and expire soon.
+	// A key with the role Recovery can read this region's whole copy of another region's ledger, so it must name that
+	// region as its owner, and expire soon.
 	isValidRecovery := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
 	if item.Role == Recovery && !isValidRecovery {
 		data.Failf("role %s requires a region as its owner and a valid_ms of at most %d", Recovery, RecoveryMillis)
@@ -139,13 +143,14 @@ func readItem(data *pci.Object) Item {
 	return item
 }
 
-// readRef reads a reference to an existing grant. It allows names longer than [NameBytesMax], because an agent's ID is
-// also the name of its grant.
+// readRef reads a reference to an existing grant: an invitation, key or token. It allows names longer than
+// [NameBytesMax], because an agent's ID is also the name of its grant.
 func readRef(data *pci.Object) Ref {
 	return Ref{Name: data.Text("name", pci.AgentIDBytesMax), Key: readKey(data, "key")}
 }
 
-// readAcceptRef reads one element of data.accept in access.grant: a reference with optional teams.
+// readAcceptRef reads one element of data.accept in access.grant: a reference to a pending key that an operator
+// accepts, with optional teams.
 func readAcceptRef(data *pci.Object) Ref {
 	ref := readRef(data)
 	ref.Teams = effect.ReadTeams(data)
@@ -169,8 +174,8 @@ type purposedConsent struct {
 	purpose Purpose
 }
 
-// VerifyConsents verifies the consent signature of every key in the request, and reports whether all of them cover this
-// invitation and this holder.
+// VerifyConsents reports whether every key in a request to join has signed its consent to being presented with this
+// invitation, by this invitee. Otherwise, an invitee could assign a role to someone else's key.
 func (j *Join) VerifyConsents(invitation federation.Key) bool {
 	return !slices.ContainsFunc(j.consents, func(c purposedConsent) bool {
 		return !c.verify(invitation, j.Key, c.purpose)
@@ -193,7 +198,9 @@ func (r Role) keyPurposes() (required, optional []Purpose) {
 	}
 }
 
-// readJoin reads the payload of access.join. It does not verify the consents; see [Join.VerifyConsents].
+// readJoin reads the payload of access.join, by which an invitee redeems an invitation. The label is the name of a
+// joining region, or a voter's preferred name. It does not verify the signatures of the invitee's keys; see
+// [Join.VerifyConsents].
 func readJoin(data *pci.Object) Join {
 	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
 	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
@@ -211,8 +218,8 @@ func readJoin(data *pci.Object) Join {
 	return join
 }
 
-// readKeys reads data.keys: the holder's own key, and the additional keys for j.Role, each with its consent. All keys
-// must be distinct. Errors are recorded in keys.
+// readKeys reads data.keys: the invitee's own key, and the additional keys for j.Role, each with its consent, a
+// signature by that key. All keys must be distinct. Errors are recorded in keys.
 func (j *Join) readKeys(keys *pci.Object) {
 	holder := readConsent(keys, holderKey)
 	j.Key = holder.Key
@@ -251,7 +258,8 @@ func (r *Registration) VerifyConsent(workstation federation.Key) bool {
 	return r.consent.verify(workstation, workstation, r.consent.purpose)
 }
 
-// readRegistration reads the payload of access.register: either an approver key, or an agent's key and ID.
+// readRegistration reads the payload of access.register, by which a workstation adds either a key that signs approvals,
+// or an agent's key and ID.
 func readRegistration(data *pci.Object) Registration {
 	if data.Has(string(ApproverKey)) {
 		consent := readConsent(data, ApproverKey)
@@ -262,8 +270,8 @@ func readRegistration(data *pci.Object) Registration {
 	return Registration{AgentID: data.Text("agent_id", pci.AgentIDBytesMax), Key: consent.Key, consent: consent}
 }
 
-// readConsent reads the {key, signature} object in the field of outer that is named after purpose. It does not verify
-// the signature.
+// readConsent reads the {key, signature} object in the field of outer that is named after purpose. The signature, by
+// that key, shows that it consents to this use. readConsent does not verify it.
 func readConsent(outer *pci.Object, purpose Purpose) purposedConsent {
 	data := outer.Object(string(purpose))
 	consent := Consent{Key: readKey(data, "key")}
