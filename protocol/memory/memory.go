@@ -41,12 +41,14 @@ const untilMillisMax = 253_402_300_799_999
 // search terms and their index.
 const storageAmplification = 16
 
-// StoredBytes returns the number of bytes that a memory's text counts against its author's quota.
+// StoredBytes returns the number of bytes that the text of a memory, an agent's note, counts against its author's
+// quota. That is a multiple of its size, because a voter also stores a copy, its search terms and their index.
 func StoredBytes(digest attachment.Digest) int64 {
 	return storageAmplification * min(digest.BytesMax(), TextMax)
 }
 
-// CheckAttachments returns a [*pci.Reject] if a memory.store attachment is too large.
+// CheckAttachments returns a [*pci.Reject] if a text that was sent with memory.store is too large for a memory. The
+// leader calls it, because the state machine sees only the text's length in code points.
 func CheckAttachments(attachments []attachment.Attachment) error {
 	for _, a := range attachments {
 		if len(a.Text) > TextMax {
@@ -62,7 +64,8 @@ func CheckAttachments(attachments []attachment.Attachment) error {
 // IsTeam reports whether scope is a team scope.
 func IsTeam(scope string) bool { return strings.HasPrefix(scope, TeamPrefix) }
 
-// CheckScope returns an error if scope is malformed.
+// CheckScope returns an error if scope, which says who shares an agent's memory, is not "person", "project:ID" or
+// "team:NAME".
 func CheckScope(scope string) error {
 	kind, name, _ := strings.Cut(scope, ":")
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
@@ -75,8 +78,9 @@ func CheckScope(scope string) error {
 		"digits, '.', '_' or '-' after the colon", scope, NameBytesMax)
 }
 
-// Effects returns the effects of storing a memory in scope. The constitution's rules evaluate these effects, and an
-// approval lists them.
+// Effects describes storing a memory, an agent's note, in the vocabulary that the constitution's rules match. The place
+// stands for the memory's scope: home for a person, remote for a team, and otherwise the project. An approval lists
+// these effects.
 func Effects(scope string) []effect.Effect {
 	where := effect.InProject
 	if scope == Person {
@@ -97,15 +101,17 @@ type Store struct {
 	Until    int64             // when it expires, in Unix milliseconds; 0 for never
 }
 
-// Call returns the call ID that an approver approves and that data.approval then references. The ID covers every field,
-// so the approved proof must use the same text and salt as the proof that was pending.
+// Call returns the ID under which storing this memory is approved, like a tool call. The approver signs it, and the
+// proof then references it in data.approval. The ID covers every field, so the approved proof must use the same text
+// and salt as the proof that was pending.
 func (s *Store) Call() string {
 	fields := fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
 		s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)
 	return fmt.Sprintf("%x", sha256.Sum256(fields))
 }
 
-// ReadStore reads the fields of a [Store]. Errors are recorded in data.
+// ReadStore reads the payload of memory.store, which saves an agent's note: its scope, the digest of its text, the
+// memory that it replaces, the proofs that it came from, and its expiry. Errors are recorded in data.
 func ReadStore(data *pci.Object) Store {
 	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
 	if err := CheckScope(store.Scope); err != nil {
