@@ -55,11 +55,12 @@ const (
 	GapUnreadable Gap = "unreadable" // the input is empty, or is not unambiguous JSON
 )
 
-// Complete reports whether the effects cover the whole input.
+// Complete reports whether the effects cover the call's whole input. That includes [GapDisk], because the analysis then
+// assumes that the statements it cannot see change data and services.
 func (a *Analysis) Complete() bool { return a.Gap == "" || a.Gap == GapDisk }
 
-// ProvesChange reports whether the input shows that the call writes, deletes or sends data. Assumed effects do not
-// count.
+// ProvesChange reports whether a tool call's input shows that it writes, deletes or sends data. Two kinds of effects
+// prove nothing: guesses from a name, and those assumed for database statements that the leader cannot see ([GapDisk]).
 func (a *Analysis) ProvesChange() bool {
 	return slices.ContainsFunc(a.Effects, func(found effect.Effect) bool {
 		assumed := a.Gap == GapDisk && (found.What == effect.Data || found.What == effect.Service)
@@ -79,7 +80,8 @@ const InvalidAmount = -1
 // Valid reports whether the amount is between 0 and [effect.AmountMax], inclusive.
 func (a Amount) Valid() bool { return a.Millionths >= 0 && a.Millionths <= effect.AmountMax }
 
-// Fields reads or writes the analysis in a ledger entry. Empty fields are omitted.
+// Fields reads or writes the leader's analysis of a tool call's input in a ledger entry. An optional field is written
+// if it is set, and read if it is present.
 func (a *Analysis) Fields(m *pci.Fields) {
 	if len(a.Amounts) > 0 || m.Has("amounts") {
 		pci.List(m, "amounts", &a.Amounts, amountsMax, func(amount *Amount, m *pci.Fields) {
@@ -105,8 +107,10 @@ func (a *Analysis) Fields(m *pci.Fields) {
 	}
 }
 
-// Check returns the encoded size of the analysis in an entry, in bytes, or an error if the analysis is malformed.
+// Check returns the encoded size in bytes of the leader's analysis of a tool call's input, or an error if the analysis
+// is malformed.
 func (a *Analysis) Check() (size int, err error) {
+	// Gap is the reason that a part of the input was not analyzed, if any.
 	if !slices.Contains([]Gap{"", GapDirectories, GapDisk, GapUnreadable}, a.Gap) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
 	}
@@ -116,6 +120,8 @@ func (a *Analysis) Check() (size int, err error) {
 		return 0, errors.New("a string is not valid UTF-8")
 	}
 
+	// Amounts are the arguments that count toward limits. InvalidAmount marks one that the call lacks or that is
+	// unusable.
 	for i, amount := range a.Amounts {
 		inOrder := i == 0 || a.Amounts[i-1].Argument < amount.Argument
 		inRange := amount.Valid() || amount.Millionths == InvalidAmount
@@ -129,7 +135,8 @@ func (a *Analysis) Check() (size int, err error) {
 	return len(encoded), err
 }
 
-// hasOnlyValidUTF8 reports whether the versions, condition IDs and argument names in a are valid UTF-8.
+// hasOnlyValidUTF8 reports whether the strings in a, which are the analyzer's version (Guard), the policy ID, the
+// condition IDs (Cleared, Held) and the argument names, are valid UTF-8.
 func (a *Analysis) hasOnlyValidUTF8() bool {
 	invalid := func(text string) bool { return !utf8.ValidString(text) }
 	if invalid(a.Guard) || invalid(a.Policy) {
@@ -141,7 +148,8 @@ func (a *Analysis) hasOnlyValidUTF8() bool {
 	return !slices.ContainsFunc(a.Amounts, func(amount Amount) bool { return invalid(amount.Argument) })
 }
 
-// conditionIDsField reads or writes a list of condition IDs, which must be sorted. An empty list is omitted.
+// conditionIDsField reads or writes a list of the IDs of rules' conditions, which must be sorted. An empty list is
+// omitted.
 func conditionIDsField(m *pci.Fields, name string, ids *[]string) {
 	if len(*ids) == 0 && !m.Has(name) {
 		return

@@ -21,7 +21,9 @@ const (
 	tradeLicensesMax = 2 * market.LicensesMax
 )
 
-// Fields reads or writes the outcome of a proof entry. Market fields are omitted in a region without a market.
+// Fields reads or writes the outcome of a proof in its ledger entry, in canonical order. [Details] describes the
+// fields. An optional field is written if it is set, and read if it is present. Market fields are omitted in a region
+// without a market.
 func (p *Proof) Fields(fields *pci.Fields) {
 	effectsField(fields, "added", &p.Added, effect.Max+1)
 	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
@@ -32,6 +34,8 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	pci.Nullable(fields, "budget", &p.Budget, (*Budget).fields)
 	code := int64(p.Code)
 	fields.Int("code", &code)
+
+	// 104 is the highest code, pci.RejectADLDustAmount.
 	if code < 0 || code > 104 {
 		fields.Failf("outcome.code %d is not a reject code", code)
 		code = 0
@@ -71,13 +75,16 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	}
 }
 
+// fields reads or writes a call's signal-to-noise ratio in a ledger entry, with the number of its targets from
+// untrusted input (noise) and of the others (signal).
 func (r *Rating) fields(m *pci.Fields) {
 	m.Float("measured_snr", &r.MeasuredSNR)
 	m.Int("noise", &r.Noise)
 	m.Int("signal", &r.Signal)
 }
 
-// fields reads or writes the status in a ledger entry. It omits Until, which is set only for denials that get no entry.
+// fields reads or writes an agent's owner, reputation and circuit breaker in a ledger entry. Closes is when an open
+// breaker will close. It omits Until, the end of an exhausted quota, which is set only for denials that get no entry.
 func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
 	if s.Closes != 0 || m.Has("closes") {
@@ -87,13 +94,16 @@ func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Float("reputation", &s.Reputation)
 }
 
+// fields reads or writes a session's budget in a ledger entry: the tool calls so far, their limit, and the tier that
+// sets it.
 func (b *Budget) fields(m *pci.Fields) {
 	m.Int("calls", &b.Calls)
 	m.Int("limit", &b.Limit)
 	m.Token("tier", &b.Tier)
 }
 
-// fateDecisionFields reads or writes the result of the FATE gate in a ledger entry.
+// fateDecisionFields reads or writes a tool call's four FATE scores in a ledger entry, with their product (composite)
+// and whether it reached the threshold.
 func fateDecisionFields(d *fate.Decision, m *pci.Fields) {
 	m.Float("composite", &d.Composite)
 	m.Bool("passed", &d.Passed)
@@ -106,7 +116,8 @@ func fateDecisionFields(d *fate.Decision, m *pci.Fields) {
 	m.Float("threshold", &d.Threshold)
 }
 
-// scoreField reads or writes one FATE score as the named object. An unmeasured value is null.
+// scoreField reads or writes one of a tool call's scores as the named object, with who established it and why. An
+// unmeasured value is null.
 func scoreField(m *pci.Fields, name string, score *fate.Score) {
 	m.Object(name, func(m *pci.Fields) {
 		m.Token("by", &score.By)
@@ -115,14 +126,17 @@ func scoreField(m *pci.Fields, name string, score *fate.Score) {
 	})
 }
 
+// ntuFields reads or writes the three values by which a session's NTU, a sliding-window filter, summarizes its reported
+// results.
 func ntuFields(s *ntu.State, m *pci.Fields) {
 	m.Float("belief", &s.Belief)
 	m.Float("entropy", &s.Entropy)
 	m.Float("potential", &s.Potential)
 }
 
-// fields reads or writes the "ruling" of a ledger entry. The fields approval, approver, decision and rule are always
-// present, and the others only if set.
+// fields reads or writes the "ruling" of a ledger entry: the rule that decided a tool call, any limit that the call
+// exceeded ("above"), and its approval. The fields approval, approver, decision and rule are always present, and the
+// others only if set.
 func (r *RuleDecision) fields(fields *pci.Fields) {
 	pci.Optional(fields, "above", &r.Above, func(e *Excess, fields *pci.Fields) {
 		fields.NullableInt("asked", &e.Asked)
@@ -159,8 +173,8 @@ func (r *RuleDecision) fields(fields *pci.Fields) {
 	fields.Text("rule", &r.Rule, ruleBytesMax)
 }
 
-// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it includes every field except an
-// empty origin.
+// EffectFields reads or writes an effect, one thing that a tool call does, in an entry's outcome. Unlike an effect in a
+// proof, it includes every field except an empty origin.
 func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), tokenBytesMax)
 	labelsField(&e.Labels, m)
@@ -189,6 +203,8 @@ func labelsField(labels *effect.Labels, m *pci.Fields) {
 	*labels = parsed
 }
 
+// fields reads or writes the result of a market action in a ledger entry: the license, the payment and the tax in
+// micro-credits, and the licenses that had lapsed or were revoked.
 func (t *Trade) fields(m *pci.Fields) {
 	m.Ints("lapsed", &t.Lapsed, tradeLicensesMax)
 	m.NullableInt("license", &t.License)
@@ -197,6 +213,8 @@ func (t *Trade) fields(m *pci.Fields) {
 	m.Int("tax_micro", &t.Tax)
 }
 
+// fields reads or writes why a call was denied a compute resource: the units that it asked for, those that its owner
+// holds licenses for, and those that other calls have reserved.
 func (u *Unlicensed) fields(m *pci.Fields) {
 	m.Int("asked", &u.Asked)
 	m.Int("held", &u.Held)
@@ -205,7 +223,8 @@ func (u *Unlicensed) fields(m *pci.Fields) {
 	m.Token("resource", &u.Resource)
 }
 
-// Fields reads or writes the outcome of an epoch entry.
+// Fields reads or writes the outcome of an epoch entry, the hourly settlement of the compute market. Amounts are in
+// micro-credits, and Gini coefficients in millionths (ppm).
 func (e *Epoch) Fields(m *pci.Fields) {
 	m.Int("declared_micro", &e.Declared)
 	m.Int("each_micro", &e.Each)

@@ -32,8 +32,9 @@ type RuleDecision struct {
 	Request int64 `json:"request,omitempty"`
 }
 
-// Because returns a clause such as ", because it would move money". It returns "" for a rule that matches only on
-// agents or tools.
+// Because returns a clause that explains why a rule applied to a call, such as ", because it would move money": the
+// limit that the call exceeded (Above), or else what it does. It returns "" for a rule that matches only on agents or
+// tools.
 func (r *RuleDecision) Because() string {
 	switch {
 	case r.Above != nil:
@@ -59,6 +60,8 @@ type Excess struct {
 	Resets Time   `json:"resets"` // when the next period begins
 }
 
+// String explains how a call exceeds a rule's limit per period, either on the number of calls or on the sum of the
+// argument named Sum. Asked is the call's own amount.
 func (e *Excess) String() string {
 	used := effect.FormatAmount(e.Used) + " of " + effect.FormatAmount(e.Limit)
 	period := "in this period"

@@ -137,13 +137,16 @@ type Details struct {
 	Beyond *Overrun `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
 }
 
-// HasUnknownTool reports whether neither the guard nor the constitution nor the sender has said what a call does.
+// HasUnknownTool reports whether nobody has said what a tool call does: neither the leader's analysis, nor the
+// constitution, nor the sender. The region then leaves the call's ethics score unmeasured, or adds the effect "unknown
+// tool".
 func (d *Details) HasUnknownTool() bool {
 	isUnmeasured := d.Fate != nil && d.Fate.Scores.Ethics.Reason == fate.ReasonUnknownTool
 	return isUnmeasured || slices.Contains(d.Added, effect.UnknownTool())
 }
 
-// HiddenEffect returns the most severe change that the region added to a call, or the zero effect if there is none.
+// HiddenEffect returns the most severe change that the region found a tool call to make, but that its sender did not
+// sign. It returns the zero effect if there is none.
 func (d *Details) HiddenEffect() (worst effect.Effect) {
 	for _, added := range d.Added {
 		if added.Changes() && (!worst.Changes() || effect.BySeverity(added, worst) < 0) {
