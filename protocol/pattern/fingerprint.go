@@ -52,8 +52,8 @@ func Words(text string) iter.Seq[string] {
 	}
 }
 
-// slidingFingerprints returns an iterator over the fingerprints of every window of [FingerprintWords] consecutive
-// words. It uses constant memory.
+// slidingFingerprints returns an iterator over the fingerprints, or truncated hashes, of every window of
+// [FingerprintWords] consecutive words. It uses constant memory.
 func slidingFingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	return func(yield func(Fingerprint) bool) {
 		var window []byte // the current words, each followed by a space
@@ -74,8 +74,9 @@ func slidingFingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
 	}
 }
 
-// passageStatement returns the pattern statement for a passage: [passageMarker] followed by its fingerprints in
-// hexadecimal. It contains none of the injected text, because agents read patterns.
+// passageStatement returns the text under which a known prompt injection (a passage) is published: [passageMarker]
+// followed by its fingerprints, the hashes of its word windows, in hexadecimal. It contains none of the injected text,
+// because agents read what is published.
 func passageStatement(prints []Fingerprint) string {
 	statement := []byte(passageMarker)
 	for _, fingerprint := range prints {
@@ -84,13 +85,15 @@ func passageStatement(prints []Fingerprint) string {
 	return string(statement)
 }
 
-// passageName derives a passage's name from its fingerprints, so that everyone who finds it gives it the same name.
+// passageName derives the name of a known prompt injection (a passage) from the hashes of its words, so that everyone
+// who finds it gives it the same name.
 func passageName(prints []Fingerprint) string {
 	sum := sha256.Sum256([]byte(passageStatement(prints)))
 	return fmt.Sprintf("injected-%x", sum[:4])
 }
 
-// ParseStatement returns the fingerprints in a passage's statement, or nil for any other statement.
+// ParseStatement returns the fingerprints, or hashes of word windows, in a published pattern that describes a prompt
+// injection; see [passageStatement]. It returns nil for any other statement.
 func ParseStatement(statement string) (prints []Fingerprint) {
 	list, marked := strings.CutPrefix(statement, passageMarker+" ")
 	if !marked {

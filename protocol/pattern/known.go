@@ -26,7 +26,9 @@ type Known struct {
 	Fingerprints []Fingerprint `json:"fingerprints"`
 }
 
-// Select returns the current passages among a node's patterns. finders lists the finder keys in the constitution.
+// Select returns the unexpired passages, which are known prompt injections to scan for, among the patterns that a node
+// has received. finders lists the keys that the constitution trusts to report them. A match of their passages requires
+// approval (Asks), while any other only warns.
 func Select(patterns []outcome.Pattern, finders []string, nowMillis int64) (known []Known) {
 	warnings := 0
 	for i := range patterns {
@@ -77,7 +79,9 @@ type Set struct {
 	approvalIndex, warningIndex map[Fingerprint]*Known
 }
 
-// NewSet returns a set of the passages in known that have not expired.
+// NewSet returns a detector for the known prompt injections (passages) that have not expired. It indexes them by
+// fingerprint, the hash of a window of words. Those whose matches require approval (Asks) have their own index, so that
+// a passage that only warns cannot shadow them.
 func NewSet(known []Known, nowMillis int64) *Set {
 	set := &Set{approvalIndex: map[Fingerprint]*Known{}, warningIndex: map[Fingerprint]*Known{}}
 	for _, passage := range known {
@@ -100,8 +104,9 @@ func NewSet(known []Known, nowMillis int64) *Set {
 	return set
 }
 
-// Match reports whether text contains two known fingerprints, and returns the passage that the second belongs to. It
-// prefers a passage that requires approval. It computes one SHA-256 hash per word and uses constant memory.
+// Match scans text for known prompt injections (passages). It reports whether the hashes of two windows of its words
+// are known fingerprints, and returns the passage that the second belongs to. It prefers a passage that requires
+// approval over one that only warns. It computes one SHA-256 hash per word and uses constant memory.
 func (s *Set) Match(text string) (passage Known, found bool) {
 	if s == nil || len(s.approvalIndex)+len(s.warningIndex) == 0 {
 		return Known{}, false
@@ -125,7 +130,8 @@ func (s *Set) Match(text string) (passage Known, found bool) {
 // distinctHits collects the distinct known fingerprints found in one text.
 type distinctHits []Fingerprint
 
-// add records a hit, and reports whether there are now enough distinct ones for a match.
+// add records a known fingerprint that was found in a text, and reports whether there are now enough distinct ones for
+// a match.
 func (h *distinctHits) add(hit Fingerprint) (enough bool) {
 	if !slices.Contains(*h, hit) {
 		*h = append(*h, hit)

@@ -20,7 +20,8 @@ const (
 	ReportInterval = time.Minute
 )
 
-// ID identifies a pattern in a tree. Two patterns are the same if they have the same name and statement.
+// ID identifies a pattern, a named statement that an agent shares, across a tree of federations. Two patterns are the
+// same if they have the same name and statement.
 func ID(name, statement string) string {
 	sum := sha256.Sum256(quoteNameAndStatement(name, statement))
 	return hex.EncodeToString(sum[:])
@@ -31,7 +32,8 @@ func quoteNameAndStatement(name, statement string) []byte {
 	return pci.AppendString(pci.AppendString(nil, name), statement)
 }
 
-// Fit returns the first items that fit in a list, skipping invalid and duplicate items.
+// Fit returns the first items that fit in a list of patterns, the named statements that parent and child federations
+// exchange. It skips invalid and duplicate items, and those that exceed the remaining bytes.
 func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
 	bytesLeft := ListBytesMax
 	for _, item := range items {
@@ -54,7 +56,8 @@ func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
 	return list
 }
 
-// ReadList reads the list in the named field of o. Errors are recorded in o.
+// ReadList reads the named field of o: a list of patterns, the named statements that parent and child federations
+// exchange. Errors are recorded in o.
 func ReadList(o *pci.Object, field string) (list []outcome.ListedPattern) {
 	for _, v := range o.Array(field, ListMax) {
 		e := o.Element(field, v)
@@ -74,7 +77,8 @@ func ReadList(o *pci.Object, field string) (list []outcome.ListedPattern) {
 	return list
 }
 
-// ListData returns a list as a field of payload.data, for signing.
+// ListData returns a list of the patterns that a child federation reports to its parent as a field of payload.data, for
+// signing.
 func ListData(list []outcome.ListedPattern) []any {
 	data := []any{}
 	for _, x := range list {

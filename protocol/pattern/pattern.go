@@ -31,7 +31,9 @@ type Pattern struct {
 	Observations int64 // 1 or more
 }
 
-// Read reads payload.data, excluding the region. Errors are recorded in o and returned by o.Done.
+// Read reads the payload.data of a pattern, a named statement that an agent shares, excluding the region. The agent
+// rates it with a belief, its uncertainty (entropy), and a potential that must follow from the two. Errors are recorded
+// in o and returned by o.Done.
 func Read(o *pci.Object) Pattern {
 	p := Pattern{
 		Name:         o.Text("name", NameBytesMax),
@@ -57,7 +59,8 @@ func Read(o *pci.Object) Pattern {
 	return p
 }
 
-// ReadData reads payload.data, including the region. Any error is a [*pci.Reject] with code [pci.RejectSchema].
+// ReadData reads the payload.data of a pattern, a named statement that an agent shares, including the region. Any error
+// is a [*pci.Reject] with code [pci.RejectSchema].
 func ReadData(v pci.Value) (Pattern, error) {
 	o := pci.ReadObject(v)
 	p := Read(o)
@@ -68,7 +71,7 @@ func ReadData(v pci.Value) (Pattern, error) {
 	return p, o.Done()
 }
 
-// Data returns the payload.data of the pattern, for signing.
+// Data returns the payload.data of the pattern, a named statement that an agent shares, for signing.
 func (p *Pattern) Data() map[string]any {
 	data := map[string]any{
 		"region": p.Region, "name": p.Name, "statement": p.Statement, "belief": p.Belief, "entropy": p.Entropy,
@@ -80,7 +83,8 @@ func (p *Pattern) Data() map[string]any {
 	return data
 }
 
-// Impact returns potential·ln(1 + observations) in nats, in the range [0, 21). See the package documentation.
+// Impact returns the score by which nodes rank patterns: potential·ln(1 + observations) in nats, in the range [0, 21).
+// See the package documentation.
 func (p *Pattern) Impact() float64 {
 	return exact.Mul(p.Potential, exact.Log(float64(1+p.Observations)))
 }

@@ -29,8 +29,8 @@ const (
 	PassagesMax = 16                 // per search; also the most that nodes retain per finder
 )
 
-// ReadReport validates the payload.data of pattern.report, excluding the region. Errors are recorded in o. No field
-// accepts free text, because the ledger cannot be erased.
+// ReadReport validates the payload.data of pattern.report, by which a user flags a prompt injection, excluding the
+// region. Errors are recorded in o. No field accepts free text, because the ledger cannot be erased.
 func ReadReport(o *pci.Object) {
 	if !pci.DecodeHex(make([]byte, ConversationBytes), o.Text("conversation", 2*ConversationBytes)) {
 		o.Failf("data.conversation must be %d lowercase hexadecimal digits", 2*ConversationBytes)
@@ -64,7 +64,8 @@ type Passage struct {
 	state     ntu.State
 }
 
-// Pattern returns the passage as a pattern to publish, without a region. Each report counts as one observation.
+// Pattern returns the passage, text that several reports of prompt injections share, as a pattern to publish to other
+// nodes. It has only hashes of the text, and no region. Each report counts as one observation.
 func (p *Passage) Pattern() Pattern {
 	return Pattern{
 		Name:         p.Name,
@@ -76,7 +77,8 @@ func (p *Passage) Pattern() Pattern {
 	}
 }
 
-// Known returns the passage as a [Known], for the machine whose own reports contain it.
+// Known returns the passage, text that several reports of prompt injections share, in the form to scan for. It is for
+// the machine whose own reports contain it, so a match requires approval (Asks).
 func (p *Passage) Known(nowMillis int64) Known {
 	return Known{
 		Name:         p.Name,
@@ -87,15 +89,16 @@ func (p *Passage) Known(nowMillis int64) Known {
 	}
 }
 
-// Find returns the current passages shared by the latest [ReportsMax] reports, starting with those that have the most
-// owners and sessions. It omits any passage that an earlier one already matches, so that variants do not crowd out
-// other results.
+// Find returns the unexpired passages, or word sequences, that the latest [ReportsMax] reports of prompt injections
+// have in common. Those reported by the most owners and sessions come first, and each needs ownersMin owners. It omits
+// any passage that an earlier one already matches, so that variants do not crowd out other results.
 func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	reports = slices.SortedStableFunc(slices.Values(reports), func(a, b Report) int {
 		return cmp.Compare(a.TimeMillis, b.TimeMillis)
 	})
 	reports = reports[max(0, len(reports)-ReportsMax):]
 
+	// A fingerprint is the hash of FingerprintWords consecutive words. Compute one for each position in each report.
 	texts := make([]ntu.Text, len(reports))
 	reportPrints := make([][]Fingerprint, len(reports))
 	for i, report := range reports {
@@ -131,7 +134,8 @@ func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	return found
 }
 
-// isAlreadyMatched reports whether enough of prints are in known for [Set.Match] to detect the passage already.
+// isAlreadyMatched reports whether enough of prints, the hashes of a passage's word windows, are in known for
+// [Set.Match] to detect that passage already.
 func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
 	var hits distinctHits
 	return slices.ContainsFunc(prints, func(fingerprint Fingerprint) bool {
@@ -139,9 +143,9 @@ func isAlreadyMatched(known map[Fingerprint]bool, prints []Fingerprint) bool {
 	})
 }
 
-// rankPassages converts each repeat to a [Passage] with its counts of distinct sessions and owners, and sorts them by
-// owners, sessions and length, highest first. At most [reportWordsMax] repeats start at any word, so counting is linear
-// in the number of words.
+// rankPassages converts each repeat, a word sequence that recurs in reports of prompt injections, to a [Passage] with
+// the number of distinct sessions and owners that reported it, and sorts them by owners, sessions and length, highest
+// first. At most [reportWordsMax] repeats start at any word, so counting is linear in the number of words.
 func rankPassages(repeats []ntu.Repeat, reports []Report) []Passage {
 	passages := make([]Passage, len(repeats))
 	lastCountedRepeat := make([]int, len(reports)) // per report: 1 + the index of the last repeat that counted it
@@ -172,8 +176,9 @@ func rankPassages(repeats []ntu.Repeat, reports []Report) []Passage {
 	return passages
 }
 
-// passageNTUState returns the state of an NTU that has observed each report in order: 1 if the report contains the
-// passage, and 0 otherwise.
+// passageNTUState rates how consistently a passage of text occurs in the reports of prompt injections. It feeds each
+// report in order to an NTU, a sliding-window filter: 1 if the report contains the passage, and 0 otherwise. The
+// resulting state is published with the passage.
 func passageNTUState(positions []ntu.Position, reportCount int) ntu.State {
 	observations := make([]float64, reportCount)
 	for _, at := range positions {
