@@ -168,7 +168,8 @@ func (i Issue) apply(st *step, by Actor) error {
 
 	st.head.Next++
 	st.head.Licenses++
-	return st.checkGiniGate(buyer, i.Resource, giniBefore, false)
+	const sellerEmptied = false // free units have no seller
+	return st.checkGiniGate(buyer, i.Resource, giniBefore, sellerEmptied)
 }
 
 // apply sets a new declared price on one of the actor's licenses, and renews the license. The holder pays tax on that
@@ -256,7 +257,8 @@ func (b Buy) apply(st *step, by Actor) error {
 	if err := b.transfer(st, seller, buyer); err != nil {
 		return err
 	}
-	return st.checkGiniGate(buyer, license.Resource, giniBefore, seller.holder.Units[license.Resource] == 0)
+	sellerEmptied := seller.holder.Units[license.Resource] == 0
+	return st.checkGiniGate(buyer, license.Resource, giniBefore, sellerEmptied)
 }
 
 // transfer moves the licensed units to the buyer and their cost to the seller. The buyer's license gets the price that

@@ -127,7 +127,8 @@ func (s *step) loadAllAccounts() error {
 		if len(h.Licenses) == 0 {
 			return nil
 		}
-		_, err := s.addAccount(h, true)
+		const isStored = true
+		_, err := s.addAccount(h, isStored)
 		return err
 	})
 	if err != nil {
@@ -200,7 +201,7 @@ func (a *account) licenseIndex(number int64) int {
 func (s *step) retireLicense(l *License) {
 	s.head.Issued[l.Resource] -= l.Quantity
 	s.head.Licenses--
-	s.writes = append(s.writes, licenseWrite{*l, true})
+	s.writes = append(s.writes, licenseWrite{license: *l, isDelete: true})
 }
 
 // putLicense assigns a license to an account, replacing any with the same number, and stages the write.
