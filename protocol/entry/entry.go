@@ -91,7 +91,8 @@ func (e *Entry) AppendChecked(b []byte) ([]byte, error) {
 	if e.Envelope != nil {
 		envelope = e.Envelope.Canonical()
 	}
-	return pci.AppendCheckedObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
+	const withOutcome = true
+	return pci.AppendCheckedObject(b, func(m *pci.Fields) { e.fields(m, &envelope, withOutcome) })
 }
 
 // fields reads or writes the entry's JSON fields in canonical order. The envelope passes through as raw JSON, which the
