@@ -105,7 +105,8 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		if err := prev.checkContinuation(region, d.Version); err != nil {
 			return fmt.Errorf("region %q: %w", prev.Name, err)
 		}
-		if err := prev.checkMarketChange(region, len(d.Regions) > 1); err != nil {
+		isMultiRegion := len(d.Regions) > 1
+		if err := prev.checkMarketChange(region, isMultiRegion); err != nil {
 			return fmt.Errorf("region %q: %w", prev.Name, err)
 		}
 	}
@@ -156,7 +157,8 @@ func (r *Region) checkNewGeneration(prev *Region, version int64) error {
 	}
 
 	// The region continues its ledger, so owners still hold their credits and licenses in its compute market.
-	if err := prev.checkMarketChange(r, true); err != nil {
+	const isMultiRegion = true // only other regions readmit one with kept entries
+	if err := prev.checkMarketChange(r, isMultiRegion); err != nil {
 		return fmt.Errorf("region %q: %w", r.Name, err)
 	}
 	return nil
