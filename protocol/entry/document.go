@@ -40,36 +40,36 @@ type RecoverAction struct {
 
 // ReadDocumentAction reads the payload.data of an action that names a federation document: federation.adopt,
 // federation.approve or region.recover. It reports errors with [pci.Object.Failf].
-func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
+func ReadDocumentAction(name string, data *pci.Object) DocumentAction {
 	var parsed DocumentAction
 	isRecovery := name == action.RegionRecover
 
 	// A recovery references a document only if its region is the federation's only one. Otherwise, the other regions
 	// choose the next document.
-	if !isRecovery || o.Has("digest") {
-		parsed.Version = o.Int("version")
-		if !pci.DecodeHex(parsed.Digest[:], o.Text("digest", 64)) {
-			o.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
+	if !isRecovery || data.Has("digest") {
+		parsed.Version = data.Int("version")
+		if !pci.DecodeHex(parsed.Digest[:], data.Text("digest", 64)) {
+			data.Failf("data.digest must be the federation document's digest (64 lowercase hexadecimal digits)")
 		}
-		parsed.Removals = readRemovals(o)
+		parsed.Removals = readRemovals(data)
 	}
 
 	// A restart removes lost regions without a quorum.
-	if name == action.FederationAdopt && o.Has(FieldRestart) {
-		if parsed.Restart = o.Bool(FieldRestart); !parsed.Restart {
-			o.Failf("data.restart must be true or omitted")
+	if name == action.FederationAdopt && data.Has(FieldRestart) {
+		if parsed.Restart = data.Bool(FieldRestart); !parsed.Restart {
+			data.Failf("data.restart must be true or omitted")
 		}
 	}
 
 	// With drops_up_to, operators accept that a recovered region loses attested entries up to that ledger size.
-	if name == action.FederationApprove && o.Has(FieldDropsUpTo) {
-		if parsed.DropsUpTo = o.Int(FieldDropsUpTo); parsed.DropsUpTo < 1 {
-			o.Failf("data.drops_up_to must be positive or omitted")
+	if name == action.FederationApprove && data.Has(FieldDropsUpTo) {
+		if parsed.DropsUpTo = data.Int(FieldDropsUpTo); parsed.DropsUpTo < 1 {
+			data.Failf("data.drops_up_to must be positive or omitted")
 		}
 	}
 
 	if isRecovery {
-		parsed.Recovery = readRecoverAction(o)
+		parsed.Recovery = readRecoverAction(data)
 	}
 	return parsed
 }
