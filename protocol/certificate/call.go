@@ -81,7 +81,7 @@ func (v *bundleVerifier) verifyRelatedEntry(in *Included) (*entry.Entry, error) 
 }
 
 // checkApproval verifies that the bundle's approval is the approval.grant entry under which its tool call was accepted,
-// and sets v.grant. It returns a summary for the report.
+// and sets v.approvalEntry. It returns a summary for the report.
 func (v *bundleVerifier) checkApproval() (string, error) {
 	approval, err := v.verifyRelatedEntry(v.bundle.Approval)
 	if err != nil {

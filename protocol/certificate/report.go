@@ -180,7 +180,7 @@ type bundleVerifier struct {
 
 	// Each of these is set by the step that verifies it.
 	approvalEntry *entry.Entry
-	requestText   string       // the approval request whose digest grant signs
+	requestText   string       // the approval request whose digest the approver signed
 	resultEntry   *entry.Entry // the step that ended the call
 }
 
