@@ -10,7 +10,7 @@ func invariantMutants() []mutant {
 			name: "1. one chain of documents: the light client adopts any document",
 			edits: []edit{{
 				"protocol/certificate/client.go",
-				"a.CheckStep(c.last, vouched)",
+				"a.CheckStep(c.historyEnd, isPinned)",
 				"a.Parse()",
 			}},
 			tests: []string{"./protocol/certificate"},
@@ -81,7 +81,7 @@ func invariantMutants() []mutant {
 			name: "7. a mirror is a cache: a snapshot is not compared with the lock",
 			edits: []edit{{
 				"consensus/follow/syncbounds.go",
-				"if f.cfg.lock != nil {",
+				"if f.cfg.attestationLock != nil {",
 				"if false {",
 			}},
 			tests: []string{"./consensus/follow", "./sim", "./sim/twins", "-run", "Lock|Snapshot|Away"},
