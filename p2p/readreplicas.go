@@ -142,6 +142,7 @@ func (pm *PeerManager) Refusal() error {
 	return pm.refusal
 }
 
+// setRefusal records why a voter has refused this node, for [PeerManager.Refusal]. nil means that it was accepted.
 func (pm *PeerManager) setRefusal(reason error) {
 	pm.mu.Lock()
 	defer pm.mu.Unlock()

@@ -64,7 +64,7 @@ func (f *Feed) subscribe(s *sender) (unsubscribe func()) {
 	}
 }
 
-// Size returns the size from the last Advance.
+// Size returns the number of entries in the ledger, as last announced with [Feed.Advance].
 func (f *Feed) Size() int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -105,6 +105,7 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 		return err
 	}
 
+	// size is the number of entries whose state the certificate or the vouchers confirm.
 	size, err := v.verifySeal(ctx, doc)
 	if err != nil {
 		return err

@@ -139,7 +139,8 @@ func (r *submitRequest) splitParts() ([]*submitRequest, error) {
 	return requests, nil
 }
 
-// sliceProofs returns a copy of the request with only Proofs[first:end] and their traces.
+// sliceProofs extracts one submission from a request that combines several, which Parts lists. It returns a copy with
+// only Proofs[first:end], and with the trace spans whose first proof is among them.
 func (r *submitRequest) sliceProofs(first, end int) *submitRequest {
 	sliced := *r
 	sliced.Proofs = r.Proofs[first:end]

@@ -212,6 +212,7 @@ func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int6
 // auditHolder checks that a holder's record is in range and agrees with its licenses. It adds their units to issued,
 // which is indexed by resource.
 func (m *Market) auditHolder(holder Holder, issued []int64) error {
+	// Tax cannot be paid beyond the last step, and a step deletes the record of a holder who has nothing left.
 	validTime := holder.TaxedMillis >= 0 && holder.TaxedMillis <= m.head.TimeMillis
 	validLicenses := len(holder.Licenses) <= LicensesMax && slices.IsSorted(holder.Licenses)
 	isEmpty := holder.Balance == 0 && len(holder.Licenses) == 0

@@ -224,9 +224,10 @@ func (u *Unit) variance() float64 {
 	return scaled / float64(n*n) / (1 << (2 * fixedBits))
 }
 
-// temporalScore rates how the observations in the window develop over time, in [0, 1]. It is high if they have a low
-// variance and move in one direction.
+// temporalScore returns one of the three terms of the belief, in [0, 1]. It is high if the values in the window have a
+// low variance and move in one direction. The formula and its constants are in the package comment.
 func (u *Unit) temporalScore() float64 {
+	// A single value has no trend, so it gets the middle score.
 	if u.count < 2 {
 		return 0.5
 	}
@@ -234,6 +235,8 @@ func (u *Unit) temporalScore() float64 {
 	// signs is the number of increases between successive observations, minus the number of decreases.
 	steadiness := expNeg(float64(4 * u.variance()))
 	trend := float64(u.signs) / float64(u.count-1)
+
+	// The conversions prevent fused multiply-add, whose result differs between CPUs.
 	return float64(0.7*steadiness) + float64(0.3*math.Abs(trend))
 }
 
