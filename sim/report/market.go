@@ -43,10 +43,8 @@ func (r *Report) Market() string {
 	case len(r.Epochs) > 0:
 	case !r.OK(), r.Count(StatusBroken) > 0:
 		return trades + " The run ended before its audit, so Gini has no verdict."
-	case r.Scenario == "market":
-		return trades + " No epoch ended, so Gini has no verdict; use a longer --duration."
 	default:
-		return trades + " No epoch ended, so Gini has no verdict; use --scenario market."
+		return trades + " No epoch ended, so Gini has no verdict; use --scenario market or a longer --duration."
 	}
 
 	var largest float64
