@@ -1,8 +1,10 @@
-package federation
+package federation_test
 
 import (
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 func TestCheckpointGap(t *testing.T) {
@@ -15,11 +17,11 @@ func TestCheckpointGap(t *testing.T) {
 		{4, 0, 5 * time.Millisecond},
 		{10, 0, 15 * time.Millisecond},
 		{33, 0, 50 * time.Millisecond},
-		{RegionsMax, 0, 50 * time.Millisecond},
+		{federation.RegionsMax, 0, 50 * time.Millisecond},
 		{4, 250, 250 * time.Millisecond},
 		{33, 10, 10 * time.Millisecond},
 	} {
-		doc := &Document{Regions: make([]Region, c.regions)}
+		doc := &federation.Document{Regions: make([]federation.Region, c.regions)}
 		doc.Constitution.Limits.CheckpointGapMillis = c.setting
 		if got := doc.CheckpointGap(); got != c.want {
 			t.Errorf("%d regions with checkpoint_gap_ms %d: got %v, want %v", c.regions, c.setting, got, c.want)

@@ -1,9 +1,10 @@
-package federation
+package federation_test
 
 import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -28,8 +29,8 @@ func naiveFaultsTolerated(n int) int {
 // TestQuorum_MatchesCounting checks for every number of regions that two quorums with the smallest overlap share more regions than
 // may lie, and that the honest regions form a quorum.
 func TestQuorum_MatchesCounting(t *testing.T) {
-	for n := 1; n <= RegionsMax; n++ {
-		q, f := Quorum(n), FaultsTolerated(n)
+	for n := 1; n <= federation.RegionsMax; n++ {
+		q, f := federation.Quorum(n), federation.FaultsTolerated(n)
 		if q != naiveQuorum(n) || f != naiveFaultsTolerated(n) {
 			t.Fatalf("%d regions: quorum %d and %d faults, counting gives %d and %d",
 				n, q, f, naiveQuorum(n), naiveFaultsTolerated(n))
@@ -53,8 +54,8 @@ func TestQuorum_MatchesCounting(t *testing.T) {
 		}
 	}
 	// With 6 regions, a quorum of 2f+1 = 3 is not safe, because two quorums of 3 may not overlap.
-	if Quorum(4) != 3 || Quorum(6) != 5 || Quorum(3) != 3 || FaultsTolerated(3) != 0 || Quorum(RegionsMax) != 100 {
-		t.Errorf("the quorums are not those of the design: %d of 4, %d of 6, %d of 3", Quorum(4), Quorum(6), Quorum(3))
+	if federation.Quorum(4) != 3 || federation.Quorum(6) != 5 || federation.Quorum(3) != 3 || federation.FaultsTolerated(3) != 0 || federation.Quorum(federation.RegionsMax) != 100 {
+		t.Errorf("the quorums are not those of the design: %d of 4, %d of 6, %d of 3", federation.Quorum(4), federation.Quorum(6), federation.Quorum(3))
 	}
 }
 
@@ -64,9 +65,9 @@ func TestQuorum_RandomPairsShareHonestRegion(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	equivocations := 0 // cases in which both quorums had Byzantine regions
 	for range 50_000 {
-		n := 1 + rng.IntN(RegionsMax)
-		one, two, byzantine := rng.Perm(n)[:Quorum(n)], rng.Perm(n)[:Quorum(n)], map[int]bool{}
-		for _, i := range rng.Perm(n)[:FaultsTolerated(n)] {
+		n := 1 + rng.IntN(federation.RegionsMax)
+		one, two, byzantine := rng.Perm(n)[:federation.Quorum(n)], rng.Perm(n)[:federation.Quorum(n)], map[int]bool{}
+		for _, i := range rng.Perm(n)[:federation.FaultsTolerated(n)] {
 			byzantine[i] = true
 		}
 
