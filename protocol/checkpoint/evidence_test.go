@@ -147,6 +147,8 @@ func TestEvidence_RejectsInvalidClaims(t *testing.T) {
 			e.Proof = append(e.Proof, tlog.Hash{})
 		}),
 		"a proof from the first checkpoint": newRewriteEvidence(t, honest, honest, 7, 20),
+		"a forged first signature":          with(func(e *checkpoint.Evidence) { e.First = fsmtest.ForgeNote(e.First) }),
+		"a forged second signature":         with(func(e *checkpoint.Evidence) { e.Second = fsmtest.ForgeNote(e.Second) }),
 		"a note that nobody signed": with(func(e *checkpoint.Evidence) {
 			e.First = bytes.Replace(e.First, []byte("\n7\n"), []byte("\n6\n"), 1)
 		}),

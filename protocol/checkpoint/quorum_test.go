@@ -1,6 +1,7 @@
 package checkpoint_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -29,6 +31,22 @@ func TestCheckQuorum_RejectsNonCanonicalForms(t *testing.T) {
 	} {
 		if _, err := c.CheckQuorum([]byte(text), fed.Document); (err == nil) != (text == valid) {
 			t.Errorf("CheckQuorum of a certificate %s: %v, want valid: %t", name, err, text == valid)
+		}
+	}
+}
+
+func TestCheckQuorum_RejectsForgedSignature(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	valid := fed.Certificate("b", 7, tlog.Hash{1}, 1000)
+	c, err := checkpoint.ParseUnverified(valid)
+	check.NoError(t, err)
+	_, err = c.CheckQuorum(valid, fed.Document)
+	check.NoError(t, err)
+
+	for _, line := range bytes.Split(valid, []byte("— "))[1:] {
+		forged := bytes.Replace(valid, line, fsmtest.ForgeNote(line), 1)
+		if cosigners, err := c.CheckQuorum(forged, fed.Document); err == nil || cosigners != nil {
+			t.Errorf("CheckQuorum with a forgery of %q = %v, %v; want an error", line, cosigners, err)
 		}
 	}
 }
