@@ -42,3 +42,22 @@ func TestCheckDecision_AcceptsOnlyNextVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckDecision_RejectsForgedEndorsement(t *testing.T) {
+	f := fsmtest.New(4, 1)
+	text := f.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true})
+
+	// Regions a, b and c endorse the vote, with the keys of these regions.
+	for keys, valid := range map[[3]string]bool{
+		{"a", "b", "c"}: true, {"d", "b", "c"}: false, {"a", "d", "c"}: false, {"a", "b", "d"}: false,
+	} {
+		decision := &federation.Decision{Version: 2, Round: 1}
+		for i, region := range []string{"a", "b", "c"} {
+			signature := fsmtest.Sign(f.Cosign[keys[i]], text)
+			decision.Endorsements = append(decision.Endorsements, federation.Endorsement{Region: region, Signature: signature})
+		}
+		if err := f.Document.CheckDecision(decision); (err == nil) != valid {
+			t.Errorf("a decision signed with the keys of %v: %v, want valid: %t", keys, err, valid)
+		}
+	}
+}

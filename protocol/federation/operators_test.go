@@ -2,11 +2,15 @@ package federation_test
 
 import (
 	"encoding/base64"
+	"errors"
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // FuzzCosigners checks that parsed signatures are formatted the same way.
@@ -94,6 +98,34 @@ func TestCheckOperators_CountsDuplicateSignerOnce(t *testing.T) {
 		proof := f.Operator("a", 1).Sign(action.RegionRules, data, "")
 		if err := doc.CheckOperators("a", proof, nil); (err == nil) != enough {
 			t.Errorf("with the cosigners second and %s: %v; want enough operators: %t", last, err, enough)
+		}
+	}
+}
+
+func TestValidCosigners_IgnoresForgedSignature(t *testing.T) {
+	f := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	bob, eve := fsmtest.Key("a-bob"), fsmtest.Key("a-eve")
+	data, cosigners := map[string]any{}, &federation.Cosigners{}
+	check.NoError(t, f.Document.Cosign("a", action.RegionRules, data, cosigners, fsmtest.Impostor(bob), eve))
+	value, err := pci.FromGo(data)
+	check.NoError(t, err)
+
+	got := f.Document.ValidCosigners("a", action.RegionRules, value, cosigners)
+	if want := []federation.Key{eve.Public()}; !slices.Equal(got, want) {
+		t.Errorf("ValidCosigners = %v, want only %v", got, want)
+	}
+}
+
+func TestCheckOperators_IgnoresForgedCosigner(t *testing.T) {
+	f := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	bob := fsmtest.Key("a-bob")
+
+	for cosigner, want := range map[pci.Signer]error{bob: nil, fsmtest.Impostor(bob): federation.ErrTooFewOperators} {
+		data := map[string]any{}
+		check.NoError(t, f.Document.Cosign("a", action.RegionRules, data, &federation.Cosigners{}, cosigner))
+		proof := f.Operator("a", 1).Sign(action.RegionRules, data, "")
+		if err := f.Document.CheckOperators("a", proof, nil); !errors.Is(err, want) {
+			t.Errorf("CheckOperators with a cosigner of type %T: %v, want %v", cosigner, err, want)
 		}
 	}
 }
