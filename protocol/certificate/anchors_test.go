@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestVerifyBundle_DetectsBitFlipsInAnchors(t *testing.T) {
@@ -72,6 +74,25 @@ func TestAnchorChain_ExtendsUpToLevelLimit(t *testing.T) {
 		if _, err := certificate.ParseAnchorChain([]byte(bad)); err == nil {
 			t.Errorf("%s: the chain was parsed", name)
 		}
+	}
+}
+
+func TestAnchorChain_RejectsCertifiedAnchorWithForgedSignature(t *testing.T) {
+	parent, child := fsmtest.New(1, 1), fsmtest.NewChild("child", 1)
+	r := testregion.New(t, child.Federation, "a")
+	b := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), 0, ""))
+	anchor := &b.Anchors[0]
+
+	recertify(t, parent, b, anchor)
+	must[certificate.Path](t)(b.Chain().Path())
+
+	anchor.Data = withForgedProof(t, anchor.Data)
+	recertify(t, parent, b, anchor)
+	if path, err := b.Chain().Path(); path != nil || pci.CodeOf(err) != pci.RejectSignature {
+		t.Errorf("Path = %q, %v; want RejectSignature", path, err)
+	}
+	if certificate.VerifyBundleOf(must[[]byte](t)(b.Marshal()), parent.Document, "test/a > child > child/a").Valid() {
+		t.Error("the bundle is valid, want it rejected")
 	}
 }
 

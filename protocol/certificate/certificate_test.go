@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -94,6 +95,39 @@ func TestAssemble_SkipsInvalidLines(t *testing.T) {
 
 	if _, err := certificate.Assemble(signCheckpoint(t, fed, c), testregion.Cosign(t, fed, c), withNextVersion(fed.Document)); !errors.Is(err, certificate.ErrOtherDocument) {
 		t.Errorf("under the next document: %v", err)
+	}
+}
+
+func TestAssemble_RejectsForgedOriginSignature(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	c := newCheckpoint(fed, "a", 7)
+	signed, lines := signCheckpoint(t, fed, c), testregion.Cosign(t, fed, c)
+	must[[]byte](t)(certificate.Assemble(signed, lines, fed.Document))
+
+	if cert, err := certificate.Assemble(fsmtest.ForgeNote(signed), lines, fed.Document); cert != nil || !errors.Is(err, checkpoint.ErrNote) {
+		t.Errorf("Assemble = %q, %v; want ErrNote", cert, err)
+	}
+}
+
+func TestCertificate_IsRejectedWithAnyForgedSignature(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	valid := testregion.Certify(t, fed, newCheckpoint(fed, "a", 7))
+	verifyWithAll := func(cert []byte) map[string]error {
+		_, _, err1 := certificate.Verify(cert, fed.Document)
+		_, err2 := certificate.VerifyKeys(cert, fed.Document, "a")
+		_, err3 := certificate.NewClient(fed.Document).Verify(cert)
+		return map[string]error{"Verify": err1, "VerifyKeys": err2, "Client.Verify": err3}
+	}
+	for _, err := range verifyWithAll(valid) {
+		check.NoError(t, err)
+	}
+
+	for _, line := range bytes.Split(valid, []byte("— "))[1:] {
+		for name, err := range verifyWithAll(bytes.Replace(valid, line, fsmtest.ForgeNote(line), 1)) {
+			if !errors.Is(err, certificate.ErrCertificate) {
+				t.Errorf("%s with a forgery of %q: %v, want ErrCertificate", name, line, err)
+			}
+		}
 	}
 }
 

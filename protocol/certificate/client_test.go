@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -68,15 +70,51 @@ func newOperatorAdoption(was, next *fsmtest.Federation) entry.Adoption {
 }
 
 // newRecoveryHistory returns a history in which the operator recovers region a at the given time.
-func newRecoveryHistory(was *fsmtest.Federation, nowMillis int64) adoptionList {
+func newRecoveryHistory(t *testing.T, was *fsmtest.Federation, nowMillis int64, cosigners ...pci.Signer) adoptionList {
+	t.Helper()
 	next := withReadmission(was, "a", 0)
 	data := next.Adopts()
 	data["survivor"] = next.Document.Regions[0].Voters[0].NodeKey.String()
 	data["entries"] = 1
 	data["root"] = strings.Repeat("1", 64)
+	if len(cosigners) > 0 {
+		check.NoError(t, was.Document.Cosign("a", action.RegionRecover, data, &federation.Cosigners{AtMillis: nowMillis}, cosigners...))
+	}
 
 	proof := was.Operator("a", nowMillis).Sign(action.RegionRecover, data, "")
 	return adoptionList{{Document: next.Document.Canonical(), Proof: proof}}
+}
+
+// Adoptions makes the list a [certificate.Ledger] too.
+func (l adoptionList) Adoptions(visit func(*entry.Adoption) bool) error {
+	for i := len(l) - 1; i >= 0; i-- {
+		adoption := l[i]
+		adoption.Version = int64(i) + 2
+		if !visit(&adoption) {
+			break
+		}
+	}
+	return nil
+}
+
+func TestClient_RejectsForgedAdoption(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	valid := newOperatorAdoption(first, first.Next(fsmtest.Stricter))
+	forged := entry.Adoption{Document: valid.Document, Proof: fsmtest.ForgeProof(valid.Proof)}
+
+	for name, follow := range map[string]func(*certificate.Client, adoptionList) error{
+		"Adopt":        func(c *certificate.Client, l adoptionList) error { return c.Adopt(&l[0]) },
+		"Follow":       func(c *certificate.Client, l adoptionList) error { return c.Follow(t.Context(), l, 2) },
+		"FollowLedger": func(c *certificate.Client, l adoptionList) error { return c.FollowLedger(l) },
+	} {
+		client := certificate.NewClient(first.Document)
+		if err := follow(client, adoptionList{forged}); !errors.Is(err, certificate.ErrAdoption) || client.Latest().Version != 1 {
+			t.Errorf("%s with a forged signature: %v and version %d, want ErrAdoption and 1", name, err, client.Latest().Version)
+		}
+		if err := follow(client, adoptionList{valid}); err != nil || client.Latest().Version != 2 {
+			t.Errorf("%s with a valid signature: %v and version %d, want 2", name, err, client.Latest().Version)
+		}
+	}
 }
 
 func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
@@ -89,7 +127,15 @@ func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
 
 	amended := adoptionList{newOperatorAdoption(first, first.Next(fsmtest.Stricter))}
 	shrunk := adoptionList{newOperatorAdoption(first, pair), newQuorumAdoption(pair, aloneAgain, "a", "b")}
-	later := newRecoveryHistory(first, testregion.GenesisMillis+1000)
+	later := newRecoveryHistory(t, first, testregion.GenesisMillis+1000)
+	forged := adoptionList{{Document: later[0].Document, Proof: fsmtest.ForgeProof(later[0].Proof)}}
+
+	// Only the trusted chain requires a cosigner.
+	needsTwo := adoptionList{newOperatorAdoption(first, first.Next(fsmtest.TwoOperators))}
+	bob := fsmtest.Key("a-bob")
+	cosignedBy := func(cosigner pci.Signer) adoptionList {
+		return newRecoveryHistory(t, first, testregion.GenesisMillis+1000, cosigner)
+	}
 
 	for name, c := range map[string]struct {
 		trusted, offered adoptionList
@@ -97,7 +143,10 @@ func TestClient_SwitchesChainOnlyForLaterRecovery(t *testing.T) {
 	}{
 		"a later recovery":                   {amended, later, true},
 		"a recovery after a region has left": {shrunk, later, true},
-		"an earlier recovery":                {amended, newRecoveryHistory(first, testregion.GenesisMillis-1000), false},
+		"an earlier recovery":                {amended, newRecoveryHistory(t, first, testregion.GenesisMillis-1000), false},
+		"a recovery with a forged signature": {amended, forged, false},
+		"a recovery with a cosigner":         {needsTwo, cosignedBy(bob), true},
+		"a recovery with a forged cosigner":  {needsTwo, cosignedBy(fsmtest.Impostor(bob)), false},
 		"a recovery by a removed operator":   {adoptionList{newOperatorAdoption(first, replaced)}, later, false},
 		"a recovery of one of two regions":   {shrunk[:1], later, false},
 		"no recovery":                        {nil, shrunk, false},

@@ -162,3 +162,28 @@ func withReadmission(fed *fsmtest.Federation, name string, keeps int64) *fsmtest
 	region.Keeps = federation.LedgerPrefix{Entries: keeps}
 	return next
 }
+
+// withForgedProof returns an entry in which the signature of the proof is invalid.
+func withForgedProof(t testing.TB, data []byte) []byte {
+	t.Helper()
+	e := must[*entry.Entry](t)(entry.Parse(data))
+	e.Envelope = fsmtest.ForgeProof(e.Envelope)
+	return e.AppendCanonical(nil)
+}
+
+// recertify replaces a bundle's certificate with one for a ledger that has the given entries, as a Byzantine quorum
+// could. It updates their inclusion proofs.
+func recertify(t testing.TB, fed *fsmtest.Federation, b *certificate.Bundle, entries ...*certificate.Included) {
+	t.Helper()
+	tree := fsmtest.Sparse{}
+	for _, in := range entries {
+		tree[in.Index] = in.Data
+	}
+
+	point := must[*checkpoint.Checkpoint](t)(checkpoint.ParseUnverified(b.Certificate))
+	point.Root = tree.Root(point.Size)
+	b.Certificate = testregion.Certify(t, fed, point)
+	for _, in := range entries {
+		in.Path = tree.Inclusion(in.Index, point.Size)
+	}
+}

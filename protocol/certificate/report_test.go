@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -302,6 +303,20 @@ func TestVerifyBundle_SkipsParentImitatingChild(t *testing.T) {
 	r := testregion.New(t, child.Federation, "a")
 	parent := fsmtest.NewSeeded("imitator", 1, 1, func(d *federation.Document) { d.Name = child.Document.Name })
 	bundle := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), 0, ""))
+
+	report := certificate.VerifyBundle(must[[]byte](t)(bundle.Marshal()), child.Document.Next())
+	if !report.Valid() || report.Above != 1 {
+		t.Errorf("verify with the child's next document: got %v and %d levels above, want nil and 1", report.Err(), report.Above)
+	}
+}
+
+// The parent's certificate has the child's name and key ID, so only its signature shows that it is not the child's.
+func TestVerifyBundle_SkipsParentImitatingKeyID(t *testing.T) {
+	child := fsmtest.AsChild("child", fsmtest.New(1, 1))
+	r := testregion.New(t, child.Federation, "a")
+	bundle := testregion.Anchor(t, fsmtest.NewSeeded("imitator", 1, 1), child, r.Bundle(r.Seal(), 0, ""))
+	point := must[*checkpoint.Checkpoint](t)(checkpoint.ParseUnverified(bundle.Certificate))
+	bundle.Certificate = must[[]byte](t)(checkpoint.Sign(point, fsmtest.Impostor(child.LogKeys["a"])))
 
 	report := certificate.VerifyBundle(must[[]byte](t)(bundle.Marshal()), child.Document.Next())
 	if !report.Valid() || report.Above != 1 {

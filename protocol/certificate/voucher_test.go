@@ -116,3 +116,20 @@ func TestVouchers_IgnoredIfInvalid(t *testing.T) {
 		}
 	}
 }
+
+func TestVouchers_ForgedOneDoesNotConfirmRetiredCertificate(t *testing.T) {
+	first := fsmtest.New(4, 1)
+	latest := withNewKeys(first, "b")
+	point := newCheckpoint(first, "a", 7)
+
+	for signer, want := range map[string]error{"b": nil, "a": certificate.ErrRetired} {
+		ofB := signVoucher(latest, signer, certificate.ActiveKeys, point)
+		ofB.Region = "b"
+		client := certificate.NewClient(latest.Document)
+		client.ForVote("d", 1, staticVoucherSource(signVoucher(latest, "a", certificate.ActiveKeys, point), ofB))
+
+		if _, err := client.Verify(testregion.Certify(t, first, point)); !errors.Is(err, want) {
+			t.Errorf("Verify with b's voucher signed by %s: %v, want %v", signer, err, want)
+		}
+	}
+}
