@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestCheck_DetectsDamagedRecords damages one record after the other.
@@ -63,6 +64,8 @@ func TestCheck_DetectsImpossibleLocks(t *testing.T) {
 		{"the region itself as its origin", "a", nil, fsm.ErrDiverged},
 		{"an unknown origin", "z", nil, fsm.ErrDiverged},
 		{"a vote for another origin", "c", [][]byte{o.Checkpoint(10)}, fsm.ErrDiverged},
+		{"a valid vote", "b", [][]byte{o.Checkpoint(10)}, nil},
+		{"a vote with a forged signature", "b", [][]byte{fsmtest.ForgeNote(o.Checkpoint(10))}, fsm.ErrDiverged},
 		{"a repeated vote", "b", [][]byte{o.Checkpoint(10), o.Checkpoint(10)}, fsm.ErrDiverged},
 		{"a log time that goes back", "b", [][]byte{o.Checkpoint(9), o.Checkpoint(10, early)}, fsm.ErrDiverged},
 		{"a vote beyond its head", "b", [][]byte{o.Checkpoint(11)}, fsm.ErrDiverged},
@@ -80,5 +83,19 @@ func TestCheck_DetectsImpossibleLocks(t *testing.T) {
 		if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress); !errors.Is(err, c.want) {
 			t.Errorf("Check of a lock with %s: %v, want %v", c.name, err, c.want)
 		}
+	}
+}
+
+func TestCheck_DetectsEvidenceWithForgedSignature(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(4, 1))
+	valid, forged := newEvidence(t, r.Fed)
+	checkWith := func(evidence []byte) error {
+		check.NoError(t, r.Store.Commit([]store.Write{{Key: []byte("Qb"), Value: append([]byte{1}, evidence...)}}))
+		return fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress)
+	}
+
+	check.NoError(t, checkWith(valid))
+	if err := checkWith(forged); !errors.Is(err, checkpoint.ErrEvidence) {
+		t.Errorf("Check of forged evidence: %v, want ErrEvidence", err)
 	}
 }

@@ -57,3 +57,14 @@ func TestEvidence_StopsVotesOnlyForItsOrigin(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestEvidence_RejectsForgedSignature(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(4, 1))
+	valid, forged := newEvidence(t, r.Fed)
+
+	r.ApplyAttestation(fsm.EncodeEvidence("b", forged), attestation.RefusedNoEvidence)
+	if stored, err := r.View().Attestation().HasEvidence("b"); stored || err != nil {
+		t.Errorf("HasEvidence after a forgery = %t, %v; want false", stored, err)
+	}
+	r.ApplyAttestation(fsm.EncodeEvidence("b", valid), "")
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // wantLock checks the lock on region b, and that the store passes its check and replay.
@@ -54,4 +55,16 @@ func confirmProof(r *fsmrig.Rig, replaces, checkpoint checkpoint.TreeHead, chang
 
 	r.Now += 600_000 // a new sender repeats the nonces of the last one
 	return r.Fed.Operator("a", r.Now).Sign(action.RegionConfirm, data, "")
+}
+
+// newEvidence returns valid evidence that region b equivocated, and a copy in which one signature is forged.
+func newEvidence(t *testing.T, fed *fsmtest.Federation) (valid, forged []byte) {
+	t.Helper()
+	signed := fsmrig.NewOrigin(t, fed, 10, 10, "").Checkpoint(10)
+	other := fsmrig.NewOrigin(t, fed, 10, 5, "'").Checkpoint(10)
+
+	valid, err1 := checkpoint.Contradiction(signed, other).Marshal()
+	forged, err2 := checkpoint.Contradiction(signed, fsmtest.ForgeNote(other)).Marshal()
+	check.NoError(t, err1, err2)
+	return valid, forged
 }

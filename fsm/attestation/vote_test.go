@@ -71,6 +71,10 @@ func TestVote_MustExtendLock(t *testing.T) {
 			fsm.EncodeVote("b", 1, bytes.Replace(o.Checkpoint(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.ConsistencyPath(10, 20)),
 			attestation.RefusedNote,
 		},
+		{
+			"forged signature",
+			fsm.EncodeVote("b", 1, fsmtest.ForgeNote(o.Checkpoint(20)), o.ConsistencyPath(10, 20)), attestation.RefusedNote,
+		},
 		{"no note", fsm.EncodeVote("b", 1, nil, nil), attestation.RefusedNote},
 	} {
 		r := fsmrig.New(t, fed)
