@@ -99,6 +99,7 @@ func TestAnchor_MustExtendPreviousAnchor(t *testing.T) {
 		{"one cosignature short", "anchor-certificate-invalid", short, proof},
 		{"one cosignature twice", "anchor-certificate-invalid", slices.Concat(short, lines[len(lines)-3]), proof},
 		{"signed by other keys", "anchor-certificate-invalid", of(namesake, "a", c.Ledger, size+9), proof},
+		{"a forged cosignature", "anchor-certificate-invalid", fsmtest.ForgeNote(good), proof},
 		{"of another region", "anchor-of-another-ledger", of(c.Federation, "b", c.Ledger, size+9), proof},
 		{"of another child", "anchor-of-another-ledger", of(other.Federation, "a", c.Ledger, size+9), proof},
 		{
