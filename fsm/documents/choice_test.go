@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestApprove_IsLimitedPerOperatorAndDay: every node keeps an approved document permanently, so one key must not be
@@ -139,6 +140,23 @@ func TestApprove_OutdatedApprovalNeedsCosigner(t *testing.T) {
 		sender.NowMillis = r.Now - c.ageMillis
 		if got := r.SubmitWithDocument(sender.Sign(action.FederationApprove, data, ""), c.next.Document.Canonical()); got.Code != c.want {
 			t.Errorf("%s: %v %s, want %v", c.name, got.Code, got.Message(), c.want)
+		}
+	}
+}
+
+func TestApprove_IgnoresForgedCosigner(t *testing.T) {
+	bob, eve := fsmtest.Key("a-bob"), fsmtest.Key("a-eve")
+	for cosigner, want := range map[pci.Signer]bool{eve: true, fsmtest.Impostor(eve): false} {
+		r := fsmrig.New(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
+		next := r.Fed.Next(fsmtest.Stricter)
+		data := fsmrig.Cosign(t, r.Fed.Document, action.FederationApprove, next.Adopts(), r.Now, bob, cosigner)
+		fsmrig.WantAccepted(t, r.SubmitWithDocument(r.OperatorProof(action.FederationApprove, data), next.Document.Canonical()))
+
+		choice, err := r.View().Documents().Choice()
+		check.NoError(t, err)
+		got := slices.ContainsFunc(choice.Approvals, func(a documents.Approval) bool { return a.Operator == eve.Public() })
+		if got != want {
+			t.Errorf("the approval of a cosigner of type %T is recorded: %t, want %t", cosigner, got, want)
 		}
 	}
 }

@@ -81,6 +81,23 @@ func TestRemoval_RemovedOperatorCannotKeepGrantsAlone(t *testing.T) {
 	}
 }
 
+func TestRemoval_ForgedCosignerCannotKeepGrants(t *testing.T) {
+	r, next := newFourRegionRig(t)
+	heir := fsmtest.Key("heir")
+	approveWith := func(cosigner pci.Signer) fsm.Receipt {
+		data := next.Adopts()
+		entry.SetRemovals(data, []entry.Removal{r.KeepGrantsOf("stolen", "heir")})
+		data = fsmrig.Cosign(t, r.Fed.Document, action.FederationApprove, data, r.Now, cosigner)
+		return r.SubmitWithDocument(r.OperatorProofBy(action.FederationApprove, data, "stolen"), next.Document.Canonical())
+	}
+
+	r.WantDenialWithoutEntry(approveWith(fsmtest.Impostor(heir)), "cannot keep grants on their own")
+	if stored := len(r.Records("Sremovals/")); stored != 0 {
+		t.Errorf("the state has %d choices after the denial, want none", stored)
+	}
+	fsmrig.WantAccepted(t, approveWith(heir))
+}
+
 func TestRemoval_RemovedOperatorCannotChangeApprovedChoice(t *testing.T) {
 	for name, keeps := range map[string]bool{"keep": true, "revoke": false} {
 		t.Run(name, func(t *testing.T) {

@@ -27,6 +27,7 @@ func TestLockReport_RecordsTrueLocksOnce(t *testing.T) {
 	}
 
 	applyStepExpect(r, "other locks", report([32]byte{1}), doc, false)
+	applyStepExpect(r, "forged signature", withForgedEndorsement(report(due)), doc, false)
 	applyStepExpect(r, "valid", report(due), doc, true)
 	applyStepExpect(r, "repeated", report(due), doc, false)
 

@@ -295,6 +295,28 @@ func TestStep_IsIgnoredIfWrongDespiteValidSignatures(t *testing.T) {
 	}
 }
 
+func TestStep_IsIgnoredWithForgedSignature(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(4, 1))
+	next := r.Fed.Next(fsmtest.Stricter).Document
+
+	citingQuorum := endorsedStep(r, entry.StepPrepare, 1, next, "b", "c", "d")
+	citingQuorum.Round, citingQuorum.Seen = 2, 1
+	signCommit := endorsedStep(r, entry.StepSignCommit, 2, next)
+	signCommit.Endorsements = fsmrig.Endorse(r.Fed, signCommit.Vote(2, true), "a")
+
+	for _, step := range []*entry.DocumentStep{
+		citingQuorum,
+		endorsedStep(r, entry.StepSignPrepare, 2, next, "a"),
+		endorsedStep(r, entry.StepCommit, 2, next, "a", "b", "c"),
+		signCommit,
+		endorsedStep(r, entry.StepAdopt, 2, next, "a", "b", "c"),
+	} {
+		applyStepExpect(r, "forged", withForgedEndorsement(step), next, false)
+		applyStepExpect(r, "valid", step, next, true)
+	}
+	r.MustPassFsck()
+}
+
 func TestStep_NeedsSeveralRegions(t *testing.T) {
 	alone := fsmrig.New(t, fsmtest.New(1, 1))
 	empty := &fsmrig.Rig{T: t, Fed: alone.Fed, Store: store.NewMemory(), Now: fsmrig.Start}
