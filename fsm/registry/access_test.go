@@ -85,6 +85,23 @@ func TestAccessGrant_LoginNeedsConsentOfItsOperator(t *testing.T) {
 	}
 }
 
+func TestAccessGrant_IgnoresForgedCosigner(t *testing.T) {
+	bob := fsmtest.Key("a-bob")
+
+	// The login of another operator needs its consent, and that of the sender a quorum.
+	for owner, reason := range map[string]string{"a-bob": grant.ReasonConsent, fsmrig.FirstOperator: "operators-too-few"} {
+		r := fsmrig.NewAccessRig(t, fsmtest.TwoOperators)
+		login := grant.Item{Role: grant.Operator, Key: fsmrig.PublicKey("login"), Operator: fsmrig.PublicKey(owner)}
+		cosignedBy := func(cosigner pci.Signer) *pci.Envelope {
+			data := grant.Batch{Add: []grant.Item{login}}.Data(r.Fed.Document, "a")
+			return r.OperatorProofBy(action.AccessGrant, fsmrig.Cosign(t, r.Fed.Document, action.AccessGrant, data, r.Now, cosigner))
+		}
+
+		r.MustDenyWithEntry(cosignedBy(fsmtest.Impostor(bob)), reason)
+		r.MustAccept(cosignedBy(bob))
+	}
+}
+
 func TestOperatorLogin_NeedsCosignersToAddOrRevoke(t *testing.T) {
 	const few = "operators-too-few"
 	r := fsmrig.NewAccessRig(t, fsmtest.TwoOperators, withLogin)
