@@ -127,6 +127,44 @@ func TestImport_RejectsForgedFrames(t *testing.T) {
 	}
 }
 
+func TestImport_RejectsForgedSignatures(t *testing.T) {
+	o := newOrigin(t)
+	o.adoptNextDocument()
+	o.certify()
+	frames := decodeFrames(t, o.snapshotFile()) // the certificate, the adoption of version 2, and the records
+	withFrame := func(i int, value []byte) []byte {
+		changed := slices.Clone(frames)
+		changed[i].value = value
+		return encodeFrames(t, changed)
+	}
+
+	adoption, err := certificate.ParseAdoption(frames[1].value)
+	check.NoError(t, err)
+	adoption.Proof = fsmtest.ForgeProof(adoption.Proof)
+
+	for name, c := range map[string]struct {
+		file []byte
+		want error
+	}{
+		"valid signatures":     {encodeFrames(t, frames), nil},
+		"a forged certificate": {withFrame(0, fsmtest.ForgeNote(frames[0].value)), ErrUntrusted},
+		"a forged adoption":    {withFrame(1, adoption.AppendCanonical(nil)), ErrUntrusted},
+	} {
+		st := newStore()
+		err := o.importInto(st, o.cfg, c.file)
+		if wrote := len(storetest.Records(t, st, nil, nil)) > 0; !errors.Is(err, c.want) || wrote != (c.want == nil) {
+			t.Errorf("Import with %s: got %v, wrote records: %t; want %v", name, err, wrote, c.want)
+		}
+
+		dir := NewDir(t.TempDir())
+		_, err = dir.Add(bytes.NewReader(c.file))
+		check.NoError(t, err)
+		if err := dir.Verify(t.Context(), o.Size(), certificate.NewClient(o.cfg.Own)); !errors.Is(err, c.want) {
+			t.Errorf("Dir.Verify with %s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
 func TestImport_RejectsForgedBatches(t *testing.T) {
 	o := newOriginWithHistory(t)
 	st := newStore()
