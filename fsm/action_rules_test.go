@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/internal/fsmrig"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -43,6 +44,21 @@ func TestRegionRules_NeedCosigners(t *testing.T) {
 		t.Error("one operator has changed the layer, want two")
 	}
 	r.MustAccept(r.SetRulesProof(fsmrig.DenyMailRule, fsmrig.FirstOperator, "a-bob"))
+}
+
+func TestRegionRules_IgnoreForgedCosigner(t *testing.T) {
+	r := fsmrig.NewAccessRig(t, fsmtest.TwoOperators)
+	bob := fsmtest.Key("a-bob")
+	cosignedBy := func(cosigner pci.Signer) *pci.Envelope {
+		data := fsmrig.Cosign(t, r.Fed.Document, action.RegionRules, r.RegionRulesData(fsmrig.DenyMailRule), r.Now, cosigner)
+		return r.OperatorProofBy(action.RegionRules, data)
+	}
+
+	r.MustDeny(cosignedBy(fsmtest.Impostor(bob)), "operators-too-few")
+	if r.View().RegionRules() != nil {
+		t.Error("the denied proof has changed the layer")
+	}
+	r.MustAccept(cosignedBy(bob))
 }
 
 func TestRegionRules_AreOrderedByDocumentThenTime(t *testing.T) {
