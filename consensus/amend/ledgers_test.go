@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -113,5 +114,21 @@ func TestLedgers_DistinguishUnreadableStateFromMissingDocument(t *testing.T) {
 	}
 	if text, err := ledgers.DocumentText(c.fed.Document.Digest()); err != nil || len(text) == 0 {
 		t.Errorf("a document that a mirror has: %d bytes, %v", len(text), err)
+	}
+}
+
+// Region a's mirror of b has adopted version 2.
+func TestLedgers_IgnoreDecisionSignedByOtherKeys(t *testing.T) {
+	for name, fed := range map[string]*fsmtest.Federation{
+		"valid": fsmtest.New(4, 1), "forged": fsmtest.NewSeeded("other keys", 4, 1),
+	} {
+		c := newCluster(t, 4)
+		c.regions["b"].Region = testregion.New(t, fed, "b")
+		c.regions["b"].Adopt(fsmtest.Stricter)
+
+		votes := check.Must(c.regions["a"].driver.Ledgers.Federation())
+		if step := votes.AdoptStep(); (step != nil) != (name == "valid") {
+			t.Errorf("after a %s decision, the step that adopts it is %+v", name, step)
+		}
 	}
 }

@@ -154,6 +154,23 @@ func TestLockByCertificate_NeedsActiveVersion(t *testing.T) {
 	}
 }
 
+func TestLockByCertificate_RejectsBadSignature(t *testing.T) {
+	for _, isForged := range []bool{false, true} {
+		origin := testregion.New(t, fsmtest.New(4, 1), "b")
+		seal := origin.Seal()
+		note := origin.Certify(seal)
+		if isForged {
+			copy(note[len(note)-20:], "AAAAAAAA") // in the last cosignature
+		}
+		origin.Apply(fsm.EncodeCertify(seal.Number, note))
+
+		got, ok := lockByCertificate(origin.View(), origin.Document(), checkpoint.TreeHead{})
+		if ok == isForged || (got.Size == 0) != isForged {
+			t.Errorf("forged: %t; the lock is %v (%t)", isForged, got, ok)
+		}
+	}
+}
+
 func TestLargestLock_NeedsTwoCompleteReportsForFourthRegion(t *testing.T) {
 	three := fsmtest.New(3, 1).Document
 	four := three.Next()

@@ -78,6 +78,26 @@ func TestRequests_DisplacedOnlyByLaterRequestOfSameSigners(t *testing.T) {
 	})
 }
 
+func TestRequests_NeedValidSignatureOfActiveOperator(t *testing.T) {
+	doc := fsmtest.New(4, 1).Document
+	requests := newRequests("a", func() *federation.Document { return doc })
+	voter := p2p.PeerID(fsmtest.Key("b-4").Public())
+
+	forged := newSignedRequest(t, doc, "b-4", "b-operator")
+	forged.Signed.Signatures[0].Signature[0] ^= 1
+	if requests.receiveRequest(voter, forged.Canonical()) == nil {
+		t.Error("a request with a bad signature was accepted")
+	}
+	wantPending(t, "after a bad signature", requests)
+
+	check.NoError(t, requests.receiveRequest(voter, newSignedRequest(t, doc, "b-4", "b-operator").Canonical()))
+	wantPending(t, "after a valid signature", requests, "b-4")
+
+	doc = doc.Next()
+	doc.Regions[1].Operators = []federation.Key{fsmtest.Key("new operator").Public()}
+	wantPending(t, "after the removal of its signer", requests)
+}
+
 func TestRequests_SurviveRestartsAndDocumentChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testnet.New(4, 1, 0)
