@@ -1,6 +1,7 @@
 package attest_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"testing"
@@ -194,6 +195,22 @@ func TestMachine_IgnoresUnknownRegions(t *testing.T) {
 
 	if x, err := b.machine.Exchange("z"); err != nil || len(x.Messages) != 0 {
 		t.Fatalf("Exchange with an unknown region = %+v, %v; want no messages", x, err)
+	}
+}
+
+func TestMachine_IgnoresMessageWithBadSignature(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	b := w.nodes["b-1"]
+	valid := validMessages(t, w.fed)[attest.KindCertificate]
+	forged := bytes.Clone(valid)
+	copy(forged[len(forged)-20:], "AAAAAAAA") // in the last cosignature
+
+	for want, data := range [][]byte{forged, valid} {
+		b.step(attest.Received{Data: data})
+		w.wantEvents("b-1: learned that a is attested", want)
+	}
+	if invalid := b.machine.Status().Counts.Invalid; invalid != 1 {
+		t.Errorf("%d messages count as invalid, want 1", invalid)
 	}
 }
 
