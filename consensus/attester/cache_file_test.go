@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -41,6 +42,20 @@ func TestCertificateCache_LoadsOnlyUnderCurrentKeys(t *testing.T) {
 	later := NewCertificateCache()
 	if err := later.Load(path, next); err != nil || later.Size("a") != 0 {
 		t.Errorf("in a new generation, it covers %d entries (%v), want none", later.Size("a"), err)
+	}
+}
+
+func TestCertificateCache_LoadsNoBadSignature(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	saved := NewCertificateCache()
+	saved.Add(attest.NewCertificate{Origin: "a", Size: 7, Note: fed.Certificate("a", 7, merkle.Hash{1}, 1000)})
+	saved.Add(attest.NewCertificate{Origin: "c", Size: 7, Note: withBadSignature(fed.Certificate("c", 7, merkle.Hash{1}, 1000))})
+
+	path := filepath.Join(t.TempDir(), "certificates.json")
+	loaded := NewCertificateCache()
+	check.NoError(t, saved.Save(path, "b"), loaded.Load(path, fed.Document))
+	if valid, forged := loaded.Size("a"), loaded.Size("c"); valid != 7 || forged != 0 {
+		t.Errorf("the valid certificate covers %d entries and the forged one %d, want 7 and 0", valid, forged)
 	}
 }
 

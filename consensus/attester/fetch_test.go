@@ -5,7 +5,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -23,6 +26,21 @@ func TestServe_GivesOtherRegionOnlyItsOwnCertificates(t *testing.T) {
 			testnet.Advance(time.Second)
 		}
 	})
+}
+
+func TestCertificateFetcher_DeliversNoBadSignature(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	note := fed.Certificate("a", 7, merkle.Hash{1}, 1000)
+	fetcher := CertificateFetcher{Document: func() *federation.Document { return fed.Document }, Open: attest.Open}
+
+	for name, sent := range map[string][]byte{"valid": note, "forged": withBadSignature(note)} {
+		delivered := false
+		fetcher.OnCertificate = func(attest.NewCertificate, []byte) { delivered = true }
+		err := fetcher.verifyAndDeliver(certificateMessage(sent))
+		if want := name == "valid"; delivered != want || (err == nil) != want {
+			t.Errorf("a %s certificate was delivered: %t (%v), want %t", name, delivered, err, want)
+		}
+	}
 }
 
 // FuzzCertificates checks that requests and responses about certificates are within their limits or refused.

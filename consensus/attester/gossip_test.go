@@ -1,12 +1,18 @@
 package attester
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testnet"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -70,4 +76,41 @@ func TestDecideRelay_RelaysCertificateKnownFromRaftOnce(t *testing.T) {
 	if first, second := cache.decideRelay(st), cache.decideRelay(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
 		t.Errorf("validate returned %+v and then %+v, want it to accept the first copy only", first, second)
 	}
+}
+
+func TestCertificateCache_HandlesNoBadSignature(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := testnet.New(4, 1, 0)
+		defer net.Close()
+		doc := net.Fed.Document
+
+		// A router does not validate or deliver its own messages, so only the receiver counts.
+		var consumed, delivered atomic.Int64
+		start := func(node *testnet.Node) *gossip.Router {
+			cfg := gossip.Config{Federation: doc.Name, Regions: 4, Voter: true, Logger: testnet.DiscardLogger()}
+			router := check.Must(gossip.New(node.Host, node.Access, cfg))
+			NewCertificateCache().Handle(router,
+				func(data []byte) (*attest.Statement, error) { return attest.Open(data, doc) },
+				func(*attest.Statement) bool { consumed.Add(1); return false },
+				func([]byte) { delivered.Add(1) })
+			router.Start()
+			return router
+		}
+		sender, receiver := start(net.Nodes["a"][0]), start(net.Nodes["b"][0])
+		defer sender.Close()
+		defer receiver.Close()
+		net.Connect(net.Nodes["a"][0], net.Nodes["b"][0])
+		testnet.Advance(5 * time.Second)
+
+		valid := net.Fed.Certificate("a", 7, merkle.Hash{1}, 1000)
+		forged := withBadSignature(net.Fed.Certificate("a", 8, merkle.Hash{1}, 1000))
+		for i, note := range [][]byte{valid, forged} {
+			check.NoError(t, sender.Publish(gossip.Topic{Kind: gossip.Certificates}, certificateMessage(note)))
+			testnet.Advance(time.Second)
+			if consumed.Load() != 1 || delivered.Load() != 1 {
+				t.Errorf("of %d certificates, %d were consumed and %d delivered; want only the valid one",
+					i+1, consumed.Load(), delivered.Load())
+			}
+		}
+	})
 }

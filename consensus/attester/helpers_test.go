@@ -1,6 +1,7 @@
 package attester
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -453,4 +454,16 @@ func metricValue(t *testing.T, r *prometheus.Registry, name, label string) float
 	}
 
 	return 0
+}
+
+// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
+func withBadSignature(note []byte) []byte {
+	forged := bytes.Clone(note)
+	copy(forged[len(forged)-20:], "AAAAAAAA")
+	return forged
+}
+
+// certificateMessage returns the attestation message with a certificate under the first federation document.
+func certificateMessage(note []byte) []byte {
+	return (&attest.Message{Kind: attest.KindCertificate, Document: 1, Payload: note}).Encode()
 }

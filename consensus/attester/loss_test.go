@@ -1,6 +1,7 @@
 package attester
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -116,6 +117,7 @@ func TestLossDetector_RequiresValidCertificateMissingFromLedger(t *testing.T) {
 		"of one region, beyond":  {1, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 1) }, true},
 		"under a later document": {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed.Next(fsmtest.Stricter), 1) }, true},
 		"without a quorum":       {4, func(b *lossFixture) []byte { return checkpoint.OriginNote(b.newCertificate(b.net.Fed, 1)) }, false},
+		"with a bad signature":   {4, func(b *lossFixture) []byte { return withBadSignature(b.newCertificate(b.net.Fed, 1)) }, false},
 		"not a certificate":      {4, func(*lossFixture) []byte { return []byte("36 entries") }, false},
 		"of retired keys": {4, func(b *lossFixture) []byte {
 			next := b.net.Fed.Document.Next()
@@ -224,4 +226,27 @@ func TestLossDetector_SharesAndPersistsLoss(t *testing.T) {
 			t.Errorf("in the next generation: %v, and its file: %v; want neither", restarted.Check(), err)
 		}
 	})
+}
+
+func TestLossDetector_VerifiesSavedCertificate(t *testing.T) {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+		t.Run(name, func(t *testing.T) {
+			runLossFixture(t, 4, func(t *testing.T, b *lossFixture) {
+				path := filepath.Join(b.dir, b.net.Nodes["a"][0].Host.ID().String())
+				check.NoError(t, os.WriteFile(path, sign(b.newCertificate(b.net.Fed, 1)), 0o600))
+
+				d := b.startDetector(0)
+				if err := d.Lost(); (err != nil) != (name == "valid") {
+					t.Errorf("with a %s certificate in its file, Lost returns %v", name, err)
+				}
+
+				next := b.net.Fed.Document.Next()
+				next.SetKeys(&next.Regions[0], fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public())
+				b.document.Store(next)
+				if err := d.Lost(); err != nil {
+					t.Errorf("after its keys were retired, Lost returns %v", err)
+				}
+			})
+		})
+	}
 }
