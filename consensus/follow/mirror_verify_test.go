@@ -168,6 +168,42 @@ func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
 	}
 }
 
+func TestVerifier_RejectsBadSignatures(t *testing.T) {
+	for name, c := range map[string]struct{ badCertificate, keysChanged, badVouchers, want bool }{
+		"a valid certificate":  {want: true},
+		"a forged certificate": {badCertificate: true, badVouchers: true},
+		"valid vouchers":       {keysChanged: true, want: true},
+		"forged vouchers":      {keysChanged: true, badVouchers: true},
+	} {
+		o := newAgingOrigin(t).addDays(1)
+		if c.badCertificate {
+			o.certifyWith(withBadSignature)
+		}
+		o.grow(1).apply(fsm.EncodeSeal()) // vouchers for this later seal would do too
+
+		own := testregion.New(t, o.fed, "b")
+		if c.keysChanged {
+			own.AdoptNewKeys("b")
+		}
+		signers := *own.Fed
+		if c.badVouchers {
+			signers.Cosign = signers.LogKeys
+		}
+
+		cfg := MirrorsConfig{Own: own.Machine, OwnRegion: "b"}
+		cfg.Vouchers = func(_ context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+			vouchersFromAll(&signers, 0)(version, point, take)
+		}
+		v := &stateVerifier{
+			mirror:  &Mirror{region: "a", parent: &Mirrors{cfg: cfg}},
+			replica: &storedMirror{Stored: fsm.Stored{Machine: o.machine}},
+		}
+		if size, err := v.verifySeal(t.Context(), own.Document()); (err == nil) != c.want || (size > 0) != c.want {
+			t.Errorf("with %s: got size %d and %v, want it verified: %t", name, size, err, c.want)
+		}
+	}
+}
+
 func TestVerifier_RaisesNoAlarmWhenCanceled(t *testing.T) {
 	runWithVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
 		v.importThenChangeKeys()

@@ -3,6 +3,7 @@ package follow
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,7 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -301,6 +303,44 @@ func (o *agingOrigin) retireKeys() *agingOrigin {
 	})
 	o.fed.LogKeys["a"] = logKey
 	return o
+}
+
+// retireKeysWithBadSignature is like retireKeys, but the operator's proof has an invalid signature.
+func (o *agingOrigin) retireKeysWithBadSignature() *agingOrigin {
+	logKey := fsmtest.Key("new log key")
+	next := o.fed.Next(func(d *federation.Document) {
+		d.SetKeys(&d.Regions[0], logKey.Public(), fsmtest.Key("new cosign key").Public())
+	})
+
+	proof := o.fed.Operator("a", o.now).Sign(action.FederationAdopt, next.Adopts(), "")
+	signature := hex.AppendEncode(nil, proof.Signature.Value[:])
+	forged := bytes.Replace(proof.Canonical(), signature, bytes.Repeat([]byte("0"), len(signature)), 1)
+	if r := o.apply(fsm.EncodeAdopt(o.now, forged, next.Document.Canonical())).Receipts[0]; !r.Accepted() {
+		o.t.Fatalf("adoption: %v %s", r.Code, r.Reason)
+	}
+
+	o.fed = next
+	o.fed.LogKeys["a"] = logKey
+	o.agent.Follow(next.Document)
+	return o
+}
+
+// certifyWith appends an entry, and records what change makes of its certificate. It leaves one snapshot, which has that
+// certificate.
+func (o *agingOrigin) certifyWith(change func(note []byte) []byte) *agingOrigin {
+	seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
+	o.apply(fsm.EncodeCertify(seal.Number, change(testregion.Certify(o.t, o.fed, seal.Checkpoint()))))
+
+	o.snapshots = snapshot.NewDir(o.t.TempDir())
+	o.oldest = check.Must(o.snapshots.Update(o.t.Context(), o.machine))[0]
+	return o
+}
+
+// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
+func withBadSignature(note []byte) []byte {
+	forged := bytes.Clone(note)
+	copy(forged[len(forged)-20:], "AAAAAAAA")
+	return forged
 }
 
 // endlessSnapshot returns a handler that slowly sends a huge snapshot.

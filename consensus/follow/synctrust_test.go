@@ -1,7 +1,10 @@
 package follow
 
 import (
+	"bytes"
 	"errors"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,8 +38,18 @@ func TestStateSync_VerifiesFinishedImportUnderLatestKeys(t *testing.T) {
 		"the replica is empty":              {empty, imported.st, nil},
 		"the replica has a forged adoption": {foreign.machine, imported.st, nil},
 		"the replica has later keys":        {newSingleRegionOrigin(t).retireKeys().machine, imported.st, snapshot.ErrUntrusted},
-		"the replica is unreadable":         {statelessReplica{}, imported.st, fsm.ErrNoState},
-		"the import is damaged":             {empty, damaged, ErrMirrorUnusable},
+		"the replica has later keys with a bad signature": {
+			newSingleRegionOrigin(t).retireKeysWithBadSignature().machine, imported.st, nil,
+		},
+		"the import has later keys": {empty, newSingleRegionOrigin(t).retireKeys().addDays(1).st, nil},
+		"the import has later keys with a bad signature": {
+			empty, newSingleRegionOrigin(t).retireKeysWithBadSignature().addDays(1).st, snapshot.ErrUntrusted,
+		},
+		"the import's certificate has a bad signature": {
+			empty, newSingleRegionOrigin(t).certifyWith(withBadSignature).st, snapshot.ErrUntrusted,
+		},
+		"the replica is unreadable": {statelessReplica{}, imported.st, fsm.ErrNoState},
+		"the import is damaged":     {empty, damaged, ErrMirrorUnusable},
 	} {
 		attempt := &syncAttempt{
 			StateSync: &StateSync{Machine: func() fsm.Config { return fsm.Config{Region: "a", Own: imported.fed.Document} }},
@@ -70,6 +83,31 @@ func TestStateSync_ReportsSnapshotWithoutVouchersAsUnproven(t *testing.T) {
 		if alarms := v.recorder.refusals(); len(alarms) == 0 || alarms[0].Code != RefusedUnproven {
 			t.Errorf("a snapshot under retired keys raises the alarms %+v, want %q", alarms, RefusedUnproven)
 		}
+	})
+}
+
+// The finished import is verified again, but a forgery must be rejected before its entries are fetched.
+func TestStateSync_BeginsNoImportWithBadSignature(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		o.advanceHorizon().certifyWith(withBadSignature).prune()
+		var askedForEntries atomic.Bool
+		observed := observeRequest(o.handler(), func(r *requestBody) {
+			if r.Batches != nil {
+				askedForEntries.Store(true)
+			}
+		})
+		v.mesh.add("a1", observed)
+		v.mesh.add("a2", observed)
+
+		status := v.start(time.Minute).Status()
+		isRejected := strings.Contains(status.SyncError, snapshot.ErrUntrusted.Error())
+		if !isRejected || status.Size > 0 || askedForEntries.Load() {
+			t.Errorf("the status is %+v, and it asked for entries: %t; want only a rejection", status, askedForEntries.Load())
+		}
+		v.stop()
+
+		o.certifyWith(bytes.Clone)
+		wantMirrored(t, o.origin, v.start(time.Minute))
 	})
 }
 
