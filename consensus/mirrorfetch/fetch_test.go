@@ -184,6 +184,11 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 			point.Size += 100
 			return check.Must(checkpoint.Sign(point, d.origin.Fed.LogKeys["a"]))
 		}),
+		"a longer certificate with a bad signature": offering(func(d *recoveryFixture) []byte {
+			point := check.Must(d.origin.View().LastSeal()).Checkpoint()
+			point.Size += 100
+			return withBadSignature(testregion.Certify(d.t, d.origin.Fed, point))
+		}),
 		"the certificate of another region": offering(func(d *recoveryFixture) []byte {
 			other := testregion.NewShortHistory(d.t, "b")
 			return other.Certify(other.CertifyNextDay(30))

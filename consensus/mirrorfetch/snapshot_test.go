@@ -10,7 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -123,4 +125,40 @@ func TestSnapshotReader_StopsAtDeadline(t *testing.T) {
 			t.Errorf("an endless snapshot: read %d bytes, and %v; want %v", read, err, errSnapshotTimeout)
 		}
 	})
+}
+
+// The keys have changed, and the other regions vouch for the snapshot's state. That does not show that a quorum has
+// signed its checkpoint.
+func TestFetch_RejectsVouchedSnapshotWithBadSignature(t *testing.T) {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+		t.Run(name, func(t *testing.T) {
+			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
+				had := d.origin.CertifyNextDay(2).Size
+				d.backUp()
+				d.growAndPrune(4)
+
+				d.appendUncertified()
+				seal := d.origin.Seal()
+				d.origin.Apply(fsm.EncodeCertify(seal.Number, sign(d.origin.Certify(seal))))
+				b := d.others["b"]
+				b.snapshots = snapshot.NewDir(t.TempDir())
+				check.Must(b.snapshots.Update(t.Context(), d.origin.Machine))
+
+				d.origin.CertifyNextDay(1) // the servers offer a valid certificate
+				for _, other := range d.others {
+					other.mirror = d.origin.Machine
+					other.AdoptNewKeys("d")
+				}
+				b.approve(d.key, "a")
+
+				cfg := d.config()
+				cfg.Wait = 0
+				if result, _ := d.fetch(cfg); name == "valid" {
+					d.wantRecovered(result)
+				} else if result.Entries != had || result.stateOf("b") != Failed {
+					t.Errorf("the fetch ended with %+v, want %d entries, and b failed", result, had)
+				}
+			})
+		})
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -96,4 +97,53 @@ func TestFetch_RequiresVouchersForRetiredCertificate(t *testing.T) {
 				result, honest.Size(), forged.Size)
 		}
 	})
+}
+
+// The regions change keys while a is down. Its recovery then relies on the signatures of that change, those of its last
+// certificate, and the vouchers for that certificate. All servers forge one of them.
+func TestFetch_VerifiesSignaturesAcrossKeyChange(t *testing.T) {
+	for forged, forge := range map[string]func(req *request, res *response){
+		"nothing": func(*request, *response) {},
+		"adoption": func(req *request, res *response) {
+			if req.Adoption > 0 {
+				adoption := check.Must(certificate.ParseAdoption(res.Data))
+				adoption.Decision.Endorsements[0].Signature[0] ^= 1
+				res.Data = adoption.AppendCanonical(nil)
+			}
+		},
+		"certificate": func(req *request, res *response) {
+			if req.LedgerHead != nil {
+				res.Offer.Served = withBadSignature(res.Offer.Served)
+			}
+		},
+		"voucher": func(req *request, res *response) {
+			if req.Voucher != nil {
+				res.Voucher.Signature[0] ^= 1
+			}
+		},
+	} {
+		t.Run(forged, func(t *testing.T) {
+			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
+				had := d.origin.CertifyNextDay(2).Size
+				d.backUp()
+				d.origin.CertifyNextDay(2)
+				for _, other := range d.others {
+					other.AdoptNewKeys("d")
+					other.approve(d.key, "a")
+					other.tamper = func(_ context.Context, req *request, res *response) { forge(req, res) }
+				}
+
+				result, _ := d.fetch(d.config())
+				switch {
+				case forged == "nothing":
+					d.wantRecovered(result)
+				case result.stateOf("b") != Failed:
+					t.Errorf("the fetch ended with %+v, want b failed", result)
+				// Without the adoption, the old keys are still the latest that the recovery knows.
+				case forged != "adoption" && (result.Entries != had || result.Attested > had):
+					t.Errorf("the fetch ended with %+v, want only the %d entries of the backup", result, had)
+				}
+			})
+		})
+	}
 }
