@@ -326,6 +326,29 @@ func TestVerifyVoterEntry_RequiresOperatorSignedAddition(t *testing.T) {
 	}
 }
 
+func TestVerifyVoterEntry_RequiresValidCosignature(t *testing.T) {
+	fed := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	state, node := newMachine(t, fed), fsmtest.Key("new-node").Public()
+
+	for _, isForged := range []bool{false, true} {
+		data := voterChange(action.VoterAdd, node, "a-2")
+		cosigners := &federation.Cosigners{AtMillis: startMillis}
+		check.NoError(t, fed.Document.Cosign("a", action.RegionVoter, data, cosigners, fsmtest.Key("a-bob")))
+		if isForged {
+			cosigners.Signatures[0].Signature[0] ^= 1
+			check.NoError(t, fed.Document.Cosign("a", action.RegionVoter, data, cosigners)) // only encodes them again
+		}
+
+		proof := fed.Operator("a", startMillis).Sign(action.RegionVoter, data, "")
+		err := state.read(t.Context(), func(v StateView) error {
+			return verifyVoterEntry(forgedView{v, &entry.Entry{Kind: entry.KindProof, Region: "a", Envelope: proof}}, "a", node, 0)
+		})
+		if errors.Is(err, ErrKeysRefused) != isForged || (err == nil) == isForged {
+			t.Errorf("forged: %t; got %v", isForged, err)
+		}
+	}
+}
+
 // A voter must send the keys only to the node that the entry names, and that node must accept them only from a voter.
 func TestKeySender_TransfersOnlyFromVoterToAddedNode(t *testing.T) {
 	check.E2E(t)
