@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -203,6 +204,10 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	body := string(seal.Body())
+	cosigned := check.Must(note.Sign(&note.Note{Text: body}, s.signer))
+	forged := withBadSignature(cosigned[len(body)+1:])
+
 	for name, tt := range map[string]struct {
 		answer func(http.ResponseWriter) bool
 		want   string
@@ -219,6 +224,7 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 		"a negative size":     {respondWith(409, "-1"), "without its tree size"},
 		"nothing":             {respondWith(200, ""), "invalid external witness signature"},
 		"garbage":             {respondWith(200, strings.Repeat("x", 1<<20)), "invalid external witness signature"},
+		"a bad signature":     {respondWith(200, string(forged)), "invalid external witness signature"},
 		"another's signature": {respondWith(200, string(other)), "invalid external witness signature"},
 	} {
 		s.override = tt.answer
@@ -234,6 +240,26 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 	s.override, w.witnesses[0].knownSize = nil, 0
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterward: %v", err)
+	}
+}
+
+// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
+func withBadSignature(note []byte) []byte {
+	forged := bytes.Clone(note)
+	copy(forged[len(forged)-20:], "AAAAAAAA")
+	return forged
+}
+
+func TestClient_SendsNoCheckpointWithBadOriginSignature(t *testing.T) {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+		r, s, w := newWitnessedRegion(t)
+		seal := r.Seal()
+		r.Apply(fsm.EncodeCertify(seal.Number, sign(checkpoint.OriginNote(r.Certify(seal)))))
+
+		err := w.requestCosignature(t.Context(), w.witnesses[0])
+		if want := name == "valid"; (err == nil) != want || (s.requests > 0) != want {
+			t.Errorf("a %s signature: %d requests, and %v; want it sent: %t", name, s.requests, err, want)
+		}
 	}
 }
 
