@@ -2,13 +2,17 @@ package p2p
 
 import (
 	"bufio"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
@@ -90,5 +94,48 @@ func connectToSkewedHost(t *testing.T, self *wrongclock.Program, listen string, 
 		}
 
 		self.Set(t, other.Process.Pid, 0)
+	}
+}
+
+// impostorKey claims a public key whose private key it does not have.
+type impostorKey struct {
+	crypto.PrivKey
+	claimed crypto.PubKey
+}
+
+func (k impostorKey) GetPublic() crypto.PubKey { return k.claimed }
+
+func TestTLS_AuthenticatesPeer(t *testing.T) {
+	own, other, thief := HostKey(fsmtest.Key("own")), HostKey(fsmtest.Key("other")), HostKey(fsmtest.Key("thief"))
+	otherID := idOf(t, fsmtest.Key("other"))
+	skipVerification := func(plain net.Conn, config *tls.Config) *tls.Conn {
+		config.VerifyPeerCertificate = nil
+		return tls.Client(plain, config)
+	}
+
+	for name, c := range map[string]struct {
+		peerKey crypto.PrivKey
+		side    func(net.Conn, *tls.Config) *tls.Conn
+		ok      bool
+	}{
+		"the expected key":         {other, tls.Client, true},
+		"another key":              {thief, tls.Client, false},
+		"a bad signature":          {impostorKey{thief, other.GetPublic()}, tls.Client, false},
+		"an unchecked certificate": {other, skipVerification, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, server := check.Must(newTLSTransport(own, nil)), check.Must(newTLSTransport(c.peerKey, nil))
+				near, far := net.Pipe()
+				defer near.Close()
+				check.NoError(t, near.SetDeadline(time.Now().Add(time.Minute))) // both ends may block in a write
+				go func() { _, _ = server.SecureInbound(t.Context(), far, "") }()
+
+				conn, err := client.handshake(t.Context(), c.side, near, otherID)
+				if (err == nil) != c.ok || (c.ok && conn.RemotePeer() != otherID) {
+					t.Errorf("the handshake returns %v, want the peer authenticated: %t", err, c.ok)
+				}
+			})
+		})
 	}
 }
