@@ -68,6 +68,13 @@ func federationAdoption(was, next *fsmtest.Federation, regions ...string) change
 	return change{Document: next.Document.Canonical(), Decision: text}
 }
 
+// forgedAdoption is like federationAdoption, but the regions' votes are signed with the wrong keys.
+func forgedAdoption(was, next *fsmtest.Federation, regions ...string) change {
+	forgers := *was
+	forgers.Cosign = was.LogKeys
+	return federationAdoption(&forgers, next, regions...)
+}
+
 func withLogKey(f *fsmtest.Federation, key *pci.PrivateKey) *fsmtest.Federation {
 	return f.Next(func(d *federation.Document) { d.SetKeys(&d.Regions[0], key.Public(), fsmtest.Key("cosign").Public()) })
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -192,5 +194,36 @@ func TestHistory_RequiresOperatorAndLogKeySignatures(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestHistory_RequiresValidCosignatureOrRecoveryKey(t *testing.T) {
+	f := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	node, thief := federation.Key(fsmtest.Key("node").Public()), fsmtest.Key("thief")
+	operator, bob, recovery := f.Operators["a"], fsmtest.Key("a-bob"), fsmtest.Key("a-recovery")
+
+	for name, c := range map[string]struct {
+		sender    pci.Signer
+		cosigners []pci.Signer
+		votes     bool
+	}{
+		"a cosigner":               {operator, []pci.Signer{bob}, true},
+		"a false cosignature":      {operator, []pci.Signer{impostor{thief, bob}}, false},
+		"a stranger's cosignature": {operator, []pci.Signer{thief}, false},
+		"the recovery key":         {recovery, nil, true},
+		"a false recovery key":     {impostor{thief, recovery}, nil, false},
+		"a stranger's key":         {thief, nil, false},
+	} {
+		data := map[string]any{"op": action.VoterAdd, "node": node.String()}
+		check.NoError(t, f.Document.Cosign("a", action.RegionVoter, data, &federation.Cosigners{AtMillis: hour}, c.cosigners...))
+		proof := check.Must(pci.Sign(pci.Draft{
+			Timestamp: time.UnixMilli(hour), AgentType: pci.AgentSAT, AgentID: "operator",
+			Action: action.RegionVoter, Data: check.Must(pci.FromGo(data)),
+		}, c.sender))
+
+		h := newHistory(f.Document, "a").withChanges([]change{{Proofs: [][]byte{proof.Canonical()}}})
+		if h.isVoter(node) != c.votes {
+			t.Errorf("with %s, the node votes: %t, want %t", name, h.isVoter(node), c.votes)
+		}
 	}
 }

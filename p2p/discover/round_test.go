@@ -70,6 +70,7 @@ func TestFinder_VerifiesNodeAtKnownAddress(t *testing.T) {
 		"a new operator":                   {alone, []servedHistory{restaffed}, nil, successor},
 		"a former operator beside a voter": {alone, []servedHistory{forged, restaffed}, nil, successor},
 		"a key that the regions chose":     {federated, []servedHistory{inFederation(federationAdoption(federated, rekeyed, "a", "b"))}, nil, successor},
+		"a key with forged votes":          {federated, []servedHistory{inFederation(forgedAdoption(federated, rekeyed, "a", "b"))}, nil, nil},
 		"a key that one region chose":      {federated, []servedHistory{inFederation(federationAdoption(federated, rekeyed, "a"))}, nil, nil},
 		"a key that an operator chose":     {federated, []servedHistory{inFederation(operatorAdoption(rekeyed, operator))}, nil, nil},
 	} {

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestVoterTracker_NeverForgetsRemoval(t *testing.T) {
@@ -53,6 +54,25 @@ func TestVoterTracker_NeverForgetsRemoval(t *testing.T) {
 		s.restart(withLogKey(f, newKey))
 		s.presentHistory(second, newKey, append(recovered, adoption(withLogKey(f, newKey), operator))...)
 		s.assertVoters("with new keys", second)
+	})
+}
+
+// A node at a voter's address signs its history with a log key that the tracker does not know yet.
+func TestVoterTracker_AcceptsNewLogKeyOnlyWithValidDecision(t *testing.T) {
+	f := fsmtest.New(2, 1)
+	bootstrapVoter, successor, newKey := f.Nodes["a"][0], fsmtest.Key("successor"), fsmtest.Key("new log key")
+	succession, rekeyed := replacement(f.Operator("a", hour), bootstrapVoter, successor), withLogKey(f, newKey)
+
+	runWithTracker(t, f, func(t *testing.T, s *trackerFixture) {
+		present := func(document change) error {
+			id := s.startNode(servedHistory{successor, newKey, []change{adoption(f), succession, document}})
+			return s.syncFromPeer(&s.voterClass, historyRequest{peer: id, region: "a", atVotersAddress: true})
+		}
+
+		check.ErrorIs(t, present(forgedAdoption(f, rekeyed, "a", "b")), errUnsigned)
+		s.assertVoters("after forged votes", bootstrapVoter)
+		check.NoError(t, present(federationAdoption(f, rekeyed, "a", "b")))
+		s.assertVoters("after valid votes", successor)
 	})
 }
 
