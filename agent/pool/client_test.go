@@ -1,13 +1,16 @@
 package pool
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
+	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -77,5 +80,25 @@ func TestClient_DetectsByzantineProvider(t *testing.T) {
 			t.Errorf("endless %s give %d bytes and the error %v", name, len(got), err)
 		}
 		_ = response.Body.Close()
+	}
+}
+
+func TestCall_RejectsReceiptWithForgedSignature(t *testing.T) {
+	provider := pci.NewKeyFromSeed([32]byte{2})
+	call := &Call{
+		AgentID: "ada", provider: p2p.PeerID(provider.Public()), hello: hello{Call: "1", API: dialect.Chat},
+		request: []byte(chatRequest), answer: []byte("answer"),
+	}
+	r := &receipt.Receipt{
+		Consumer: "ada", Call: "1", Model: "m", Path: dialect.Chat.Path(),
+		Request: chatRequest, Response: receipt.Digest(call.answer),
+	}
+	call.receipt = check.Must(r.Sign(provider))
+	check.Must(call.Finish("m", ""))
+
+	r.Signature[40] ^= 1
+	call.receipt = check.Must(json.Marshal(r))
+	if got, err := call.Finish("m", ""); got != nil || err == nil {
+		t.Errorf("Finish returns %s and %v, want only an error", got, err)
 	}
 }
