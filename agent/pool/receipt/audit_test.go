@@ -131,6 +131,18 @@ func TestAudit_Verdicts(t *testing.T) {
 }
 
 // TestAudit_DetectsOmittedCandidate drops the likeliest token from each list. The numbers that remain are true.
+// Otherwise, anybody could get a verdict against a provider.
+func TestAudit_RejectsForgedSignature(t *testing.T) {
+	auditor := fakeLlama{}.open(t)
+	r, _ := serveWithReceipt(t, auditor, "call", chatRequest(""))
+	check.Must(auditor.Audit(t.Context(), r.encode(r.Signature), 2, nil, ignoreProgress))
+
+	r.Signature[40] ^= 1
+	if got, err := auditor.Audit(t.Context(), r.encode(r.Signature), 2, nil, ignoreProgress); err == nil || got.Verdict != "" {
+		t.Errorf("got the verdict %q and %v, want only an error", got.Verdict, err)
+	}
+}
+
 func TestAudit_DetectsOmittedCandidate(t *testing.T) {
 	m := fakeLlama{}
 	r, _ := serveWithReceipt(t, m.open(t), "call", chatRequest(""))
