@@ -35,6 +35,7 @@ type fakeVoter struct {
 	layer      []byte
 	responses  map[string][]byte // by path
 	millis     int64
+	forges     bool // its next proofs have wrong signatures
 }
 
 func ruleText(name string) string {
@@ -63,8 +64,28 @@ func (v fakeVoter) later() fakeVoter {
 func (v fakeVoter) sign(by, what string, data map[string]any) *pci.Envelope {
 	sender := v.federation.Operator("a", v.millis)
 	sender.Key = fsmtest.Key(by)
-	return sender.Sign(what, data, "")
+	proof := sender.Sign(what, data, "")
+	if v.forges {
+		return forgeProof(proof)
+	}
+	return proof
 }
+
+// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
+func forgeProof(proof *pci.Envelope) *pci.Envelope {
+	wrong := proof.Signature.Value
+	wrong[40] ^= 1
+	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
+		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
+}
+
+// impostor signs with its own key, but claims to have the victim's.
+type impostor struct {
+	pci.Signer
+	victim pci.Signer
+}
+
+func (i impostor) Public() [32]byte { return i.victim.Public() }
 
 func (v fakeVoter) withAmendment(by string, change func(*federation.Document)) fakeVoter {
 	next := v.federation.Next(change)
@@ -97,12 +118,15 @@ func (v fakeVoter) withAdoption(next *fsmtest.Federation, proof *pci.Envelope) f
 	return v.later()
 }
 
-func (v fakeVoter) withLayer(by, rule string) fakeVoter {
+func (v fakeVoter) withLayer(by, rule string, cosigners ...pci.Signer) fakeVoter {
 	layer, _ := constitution.ParseLayer([]byte(ruleText(rule)), effect.RegionLayer, nil)
 	value, _ := pci.Parse(layer.Canonical(), pci.Limits{})
 	document := hexOf(v.federation.Document.Digest())
 
 	data := map[string]any{"region": "a", "document": document, "previous": "", "layer": value}
+	if len(cosigners) > 0 {
+		_ = v.federation.Document.Cosign("a", action.RegionRules, data, &federation.Cosigners{AtMillis: v.millis}, cosigners...)
+	}
 	v.layer = v.sign(by, action.RegionRules, data).Canonical()
 	return v.later()
 }
@@ -360,17 +384,69 @@ func TestChain_RejectsForgedHistories(t *testing.T) {
 func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
 	first := bootstrapRegion()
 	forged := first.withLayer("ada", "forged")
-	proof, err := pci.Decode(forged.layer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	wrong := proof.Signature.Value
-	wrong[40] ^= 1
-	forged.layer = bytes.Replace(forged.layer,
-		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)
+	forged.layer = forgeProof(check.Must(pci.Decode(forged.layer))).Canonical()
 
 	home := newJoinedHome(t, first)
 	home.shared.region = &http.Client{Transport: forged}
 	_, _ = home.Refresh(t.Context()) // only the active rules count
 	wantRules(t, home, "after rules with a forged signature", "first")
+}
+
+// Unlike the layer in a node's response, which Refresh parses first, a stored one is verified only by the chain.
+func TestChain_RejectsStoredLayerWithForgedSignature(t *testing.T) {
+	for forges, want := range map[bool]string{false: "first region/own", true: "first"} {
+		region := bootstrapRegion()
+		home := newJoinedHome(t, region)
+		refresh(t, home, region)
+
+		region.forges = forges
+		stored := head{Version: 1, Digest: hexOf(region.federation.Document.Digest()), RegionRules: region.withLayer("ada", "own").layer}
+		check.NoError(t, homefile.WriteJSON(home.Glob(dirChains, "*", fileHead)[0], stored, false))
+		if got := namesOf(policyOf(t, check.Must(Open(home.Dir))).Rules); got != want {
+			t.Errorf("forged: %t: a new process has the rules %q, want %q", forges, got, want)
+		}
+	}
+}
+
+func TestChain_RejectsLayerWithForgedCosignature(t *testing.T) {
+	region, bob := bootstrapRegion(fsmtest.TwoOperators), fsmtest.Key("a-bob")
+	for want, cosigner := range map[string]pci.Signer{"first region/own": bob, "first": impostor{fsmtest.Key("eve"), bob}} {
+		home := newJoinedHome(t, region)
+		refresh(t, home, region.withLayer("ada", "own", cosigner))
+		wantRules(t, home, fmt.Sprintf("with a %T as cosigner", cosigner), want)
+	}
+}
+
+func TestChain_RejectsAdoptionWithForgedSignature(t *testing.T) {
+	backup := bootstrapRegion()
+	now := backup.withAmendment("ada", onlyRule("second"))
+	backup.millis = now.millis
+	home := newJoinedHome(t, backup)
+	refresh(t, home, now)
+
+	now.forges, backup.forges = true, true
+	refresh(t, home, now.withAmendment("ada", onlyRule("third")))
+	wantRules(t, home, "after a forged amendment", "second")
+	refresh(t, home, backup.withRecovery("ada"))
+	wantRules(t, home, "after a forged recovery", "second")
+
+	backup.forges = false
+	refresh(t, home, backup.withRecovery("ada"))
+	wantRules(t, home, "after a genuine recovery", "first")
+}
+
+// A machine without a team has no chain that would verify the layer again.
+func TestRefresh_RejectsLayerWithForgedSignature(t *testing.T) {
+	for _, forges := range []bool{false, true} {
+		region := bootstrapRegion()
+		region.forges = forges
+		home := check.Must(Open(t.TempDir()))
+		home.shared.region = &http.Client{Transport: region.withLayer("ada", "own")}
+
+		_, err := home.Refresh(t.Context())
+		stored, _ := os.ReadFile(home.Path(FilePolicy))
+		if (err != nil) != forges || bytes.Contains(stored, []byte("region/own")) == forges {
+			t.Errorf("forged: %t: got %v, and the stored rules %.300s", forges, err, stored)
+		}
+	}
 }
