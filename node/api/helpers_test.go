@@ -207,6 +207,12 @@ func keyToken(key *pci.PrivateKey) string {
 	return strings.TrimPrefix(bearer(key, time.Hour), "Bearer ")
 }
 
+// forgedKeyToken returns a key token that names a key, but has a stranger's signature.
+func forgedKeyToken(key *pci.PrivateKey) string {
+	_, expiryAndSignature, _ := strings.Cut(keyToken(fsmtest.Key("stranger")), ".")
+	return fmt.Sprintf("%x.%s", key.Public(), expiryAndSignature)
+}
+
 func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, origin, valid) }
 
 func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {

@@ -46,6 +46,7 @@ func TestSpending_VisibleToReadersAndOwnersAgents(t *testing.T) {
 		{visitor{token: secrets[auth.Agent]}, "agents=al", "refused"},
 		{visitor{peer: fsmtest.Key("agent-rita")}, "", "refused"},
 		{visitor{token: keyToken(fsmtest.Key("unknown"))}, "", "refused"},
+		{visitor{token: forgedKeyToken(alice)}, "", "refused"},
 	} {
 		w := c.who.send(s, http.MethodGet, "/v1/spending?"+c.query, "")
 		got := "refused"

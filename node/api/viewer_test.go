@@ -129,6 +129,7 @@ func TestVisibility_PayloadsOnlyForReadersAndSigners(t *testing.T) {
 		"a revoked agent":                {token: keyToken(rita)},
 		"a revoked agent over libp2p":    {peer: rita},
 		"an operator's key over libp2p":  {peer: operator},
+		"a forged token of the signer":   {token: forgedKeyToken(alice)},
 		"an expired token of the signer": {token: strings.TrimPrefix(bearer(alice, -time.Hour), "Bearer ")},
 	}
 
