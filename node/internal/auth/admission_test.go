@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -111,6 +112,37 @@ func TestAdmission_OpenRegistrationAdmitsNoReadReplica(t *testing.T) {
 		if r.submitted != 0 {
 			t.Errorf("%d requests of strangers reached the region's log", r.submitted)
 		}
+	})
+}
+
+// impostor signs with its own key, but claims to have the victim's.
+type impostor struct {
+	pci.Signer
+	victim pci.Signer
+}
+
+func (i impostor) Public() [32]byte { return i.victim.Public() }
+
+// The ledger would refuse these proofs too, but a stranger must not be able to fill Raft's log with them.
+func TestAdmission_SubmitsNoForgedProof(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
+		secret, node, stranger := fsmtest.Key("pods"), fsmtest.Key("node"), fsmtest.Key("stranger")
+		join := func(signer, invitee pci.Signer) p2p.AccessRequest {
+			who := grant.Invitee{Role: grant.ReadReplica, Key: invitee}
+			draft := check.Must(grant.JoinDraft(r.Document(), "a", secret.Public(), who))
+			return p2p.AccessRequest{Proof: check.Must(pci.Sign(draft, signer)).Canonical()}
+		}
+
+		for name, request := range map[string]p2p.AccessRequest{
+			"the invitation's signature": join(impostor{stranger, secret}, node),
+			"the invitee's consent":      join(secret, impostor{stranger, node}),
+		} {
+			r.requestAndExpect(t, false, "node", request)
+			if r.submitted != 0 {
+				t.Fatalf("a join that forges %s has reached the region's log", name)
+			}
+		}
+		r.requestAndExpect(t, true, "node", join(secret, node))
 	})
 }
 

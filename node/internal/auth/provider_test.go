@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,8 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/coreos/go-oidc/v3/oidc/oidctest"
 	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeProvider is a provider that can lie. test/e2e/services has a real one.
@@ -134,6 +137,27 @@ func TestSSO_ValidatesProviderTokens(t *testing.T) {
 		id, err := c.Identify(t.Context(), p.signToken(t, "k", tt.claims))
 		if id.Role != tt.want || (err != nil) != (tt.fault != "") || err != nil && (!errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), tt.fault)) {
 			t.Errorf("%s: %+v, %v; want %v and %q", name, id, err, tt.want, tt.fault)
+		}
+	}
+}
+
+// The forged tokens name the provider's key, but another key has signed them.
+func TestSSO_RejectsForgedProviderToken(t *testing.T) {
+	for _, isGenuine := range []bool{true, false} {
+		p := newFakeProvider(t)
+		if !isGenuine {
+			p.key = check.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+		}
+
+		id, err := p.newSSO(t).Identify(t.Context(), p.signToken(t, "k", nil))
+		if (err == nil) != isGenuine || (id.Role == Operator) != isGenuine {
+			t.Errorf("genuine: %t: a bearer token gives %+v, %v", isGenuine, id, err)
+		}
+
+		response := signInAt(t, p, p.newSSO(t), func() {})
+		hasSession := slices.ContainsFunc(response.Cookies(), func(c *http.Cookie) bool { return c.Name == cookiePlain })
+		if hasSession != isGenuine {
+			t.Errorf("genuine: %t: a login gives %s, with a session: %t", isGenuine, response.Status, hasSession)
 		}
 	}
 }
