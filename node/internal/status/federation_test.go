@@ -1,17 +1,30 @@
 package status
 
 import (
+	"bytes"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestClaimedNames_PreventImpersonation(t *testing.T) {
@@ -112,4 +125,61 @@ func TestAlarms(t *testing.T) {
 	}) {
 		t.Error("an alarm that is past is kept, or one that is none")
 	}
+}
+
+func TestRegions_OmitForgedCertificateOfMirror(t *testing.T) {
+	for _, isGenuine := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := testregion.New(t, fsmtest.New(4, 1), "b")
+			seal := r.Seal()
+			note := r.Certify(seal)
+			if !isGenuine {
+				note = forgeCertificate(note)
+			}
+			if result := r.Apply(fsm.EncodeCertify(seal.Number, note)); !result.Attested.Accepted() {
+				t.Fatalf("the ledger has not stored the certificate: %+v", result.Attested)
+			}
+
+			network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }})
+			host := check.Must(network.NewHost(p2p.HostKey(r.Fed.Nodes["a"][0])))
+			defer host.Close()
+
+			mirrors := follow.NewMirrors(follow.MirrorsConfig{
+				Host:    host,
+				Regions: []string{"b"},
+				Standby: true,
+				Own:     testregion.New(t, r.Fed, "a").Machine,
+				Open: func(region string) (follow.MirrorReplica, error) {
+					return follow.OpenMirror(r.Store, fsm.Config{Region: region, Own: r.Document()})
+				},
+				Peers:       func(string) []peer.ID { return nil },
+				Pause:       func(string) string { return "" },
+				OnOpened:    func(string) {},
+				LocalVoters: func() []peer.ID { return nil },
+				Certified:   func(string) int64 { return seal.Size },
+				Logger:      slog.New(slog.DiscardHandler),
+			})
+			defer mirrors.Close()
+			<-time.After(2 * time.Second) // until it has opened the standby
+
+			reporter := &Reporter{
+				Mirrors:      func() *follow.Mirrors { return mirrors },
+				Roster:       &voters.Roster{Document: r.Document},
+				Certificates: attester.NewCertificateCache(),
+			}
+			if got := reporter.Regions()[0]; !got.Following || (got.Certificate != "") != isGenuine {
+				t.Errorf("genuine: %t: the open mirror has the status %+v", isGenuine, got)
+			}
+		})
+	}
+}
+
+// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
+func forgeCertificate(note []byte) []byte {
+	forged, at := bytes.Clone(note), len(note)-20
+	forged[at] = 'A'
+	if note[at] == 'A' {
+		forged[at] = 'B'
+	}
+	return forged
 }
