@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
@@ -18,6 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/histories"
 )
 
 // newPrunedVoter returns a stopped voter that has pruned one tile, and its archive with two snapshots.
@@ -205,6 +208,22 @@ func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
 		check.NoError(t, err)
 		if got := mustFsck(t, dir).State; got != want.State {
 			t.Errorf("a restore after damage %d to start.json has the state %x, want %x", i, got, want.State)
+		}
+	}
+}
+
+// The data directory has the last document of each history, so only the other trusted document exposes a forgery.
+func TestRestore_RejectsForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		dir := filepath.Join(t.TempDir(), "a-2")
+		check.NoError(t, setup.NewReadReplica(c.Last, c.Last.Regions[0].Operators[0], dir))
+
+		_, err := Restore(t.Context(), dir, Backup{Dir: backup.Dir(t.TempDir()), Source: c}, c.Trusted)
+		if c.Valid() && err != nil || !c.Valid() && !errors.Is(err, audit.ErrInvalid) {
+			t.Errorf("%s: got %v, want it valid: %t", c.Name, err, c.Valid())
+		}
+		if _, err := os.Stat(filepath.Join(dir, datadir.DirFollow)); (err == nil) != c.Valid() {
+			t.Errorf("%s: the restored state: %v, want it to exist: %t", c.Name, err, c.Valid())
 		}
 	}
 }
