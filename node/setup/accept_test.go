@@ -8,9 +8,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -218,6 +220,20 @@ func TestRegionAcceptor_RevocationEndsAllParties(t *testing.T) {
 			w.wantError(who, receive(w, who, ended.result), "revoked")
 		}
 	})
+}
+
+func TestRegionAcceptor_IgnoresForgedCertificate(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	genuine := fed.Certificate("a", 7, merkle.Hash{1}, 1000)
+	for want, note := range map[bool][]byte{true: genuine, false: forgeCertificate(genuine)} {
+		acceptor := &RegionAcceptor{Operator: &operate.Operator{Client: dialFakeNode(t, map[string]any{
+			"/v1/status":       wire.Status{},
+			"/v1/certificates": wire.Certificates{Certificates: []wire.Certificate{{Size: 7, Note: string(note)}}},
+		})}}
+		if got, err := acceptor.hasCertificate(t.Context(), fed.Document); got != want || err != nil {
+			t.Errorf("hasCertificate = %t, %v; want %t", got, err, want)
+		}
+	}
 }
 
 func TestBootstrap_RejectsDocumentWithProposersKey(t *testing.T) {

@@ -1,9 +1,13 @@
 package setup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,7 +35,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // world has real data directories and nodes, with their network and ledgers in memory, in virtual time.
@@ -278,4 +284,30 @@ func validRequest(tb testing.TB, login federation.Key) request {
 	return request{Constitution: law.Canonical(), Consents: map[grant.Purpose]grant.Consent{
 		grant.LoginKey: {Key: login}, grant.OperatorKey: {Key: federation.Key{2}}, grant.RecoveryKey: {Key: federation.Key{3}},
 	}}
+}
+
+// dialFakeNode returns the client of a node that has a fixed JSON response for each path.
+func dialFakeNode(t *testing.T, responses map[string]any) *client.Client {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", wire.MediaJSON)
+		if err := json.NewEncoder(w).Encode(responses[r.URL.Path]); err != nil {
+			t.Errorf("respond to %s: %v", r.URL.Path, err)
+		}
+	}))
+	t.Cleanup(server.Close)
+
+	c := check.Must(client.New(client.Config{URLs: []string{server.URL}}))
+	t.Cleanup(c.Close)
+	return c
+}
+
+// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
+func forgeCertificate(note []byte) []byte {
+	forged, at := bytes.Clone(note), len(note)-20
+	forged[at] = 'A'
+	if note[at] == 'A' {
+		forged[at] = 'B'
+	}
+	return forged
 }
