@@ -1,6 +1,7 @@
 package audit_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -452,6 +454,55 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 			c.tamper(t, s)
 			s.wantInvalid(t, store.NewMemory(), c.says)
 		})
+	}
+}
+
+// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
+func forgeCertificate(note []byte) []byte {
+	forged, at := bytes.Clone(note), len(note)-20
+	forged[at] = 'A'
+	if note[at] == 'A' {
+		forged[at] = 'B'
+	}
+	return forged
+}
+
+func TestAudit_RejectsForgedCertificate(t *testing.T) {
+	honest := newFakeNode(t, 1)
+	honest.certify(t, honest.region.Seal())
+	honest.grow(t, "more", 1)
+	honest.certify(t, honest.region.Seal())
+	audited := store.NewMemory()
+	check.Must(audit.Run(t.Context(), honest.config(audited)))
+
+	forgedFirst, forgedLatest := honest.clone(), honest.clone()
+	forgedFirst.certs[0].Note = string(forgeCertificate([]byte(honest.certs[0].Note)))
+	forgedLatest.latest = forgeCertificate(honest.latest)
+
+	t.Run("the latest, before any replay", func(t *testing.T) {
+		if report := forgedLatest.wantInvalid(t, store.NewMemory(), "invalid signature"); report.Entries != 0 {
+			t.Errorf("the audit has replayed %d entries, want none", report.Entries)
+		}
+	})
+	t.Run("an earlier one", func(t *testing.T) {
+		if report := forgedFirst.wantInvalid(t, store.NewMemory(), "invalid signature"); report.Attested != nil {
+			t.Errorf("the audit reports %+v as attested, want nothing", report.Attested)
+		}
+	})
+	t.Run("the latest, without new entries or a trusted document", func(t *testing.T) {
+		withoutDocument := func(cfg *audit.Config) { cfg.Document = nil }
+		if report := forgedLatest.wantInvalid(t, audited, "invalid signature", withoutDocument); report.Attested != nil {
+			t.Errorf("the audit reports %+v as attested, want nothing", report.Attested)
+		}
+	})
+}
+
+func TestAudit_RejectsForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		_, err := audit.Run(t.Context(), audit.Config{Source: c, Store: store.NewMemory(), Document: c.Trusted})
+		if c.Valid() && err != nil || !c.Valid() && !errors.Is(err, audit.ErrInvalid) {
+			t.Errorf("%s: got %v, want it valid: %t", c.Name, err, c.Valid())
+		}
 	}
 }
 
