@@ -3,20 +3,26 @@ package login
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/histories"
 )
 
@@ -136,6 +142,56 @@ func TestPin_FollowsRecoveryOnlyByLatestOperators(t *testing.T) {
 		}
 		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); (err == nil) == follows {
 			t.Errorf("with a voter from before the recovery: got %v, want a refusal: %t", err, follows)
+		}
+	}
+}
+
+// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
+func forgeProof(proof *pci.Envelope) *pci.Envelope {
+	wrong := proof.Signature.Value
+	wrong[40] ^= 1
+	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
+		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
+}
+
+// A node can copy an operator's name and public key. It lacks only the signature.
+func TestPin_RejectsForgedAdoption(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	stricter := first.Next(fsmtest.Stricter)
+	restored := first.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey, region.CosignKey = fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public()
+	})
+	recovery := restored.Adopts()
+	recovery["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
+	recovery["entries"] = 1
+	recovery["root"] = strings.Repeat("1", 64)
+
+	// The second step leaves the chain of the first.
+	mine := newLoggedInContext(t, first.Document)
+	for _, step := range []struct {
+		next  *federation.Document
+		proof *pci.Envelope
+	}{
+		{stricter.Document, first.Operator("a", someMillis).Sign(action.FederationAdopt, stricter.Adopts(), "")},
+		{restored.Document, first.Operator("a", someMillis+1000).Sign(action.RegionRecover, recovery, "")},
+	} {
+		genuine := (&entry.Adoption{Document: step.next.Canonical(), Proof: step.proof}).AppendCanonical(nil)
+		forged := (&entry.Adoption{Document: step.next.Canonical(), Proof: forgeProof(step.proof)}).AppendCanonical(nil)
+		digest, name := step.next.Digest(), step.proof.Payload.Action
+
+		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil || mine.hasPinned(digest) {
+			t.Fatalf("a forged %s gives %v, want an error and no new pin", name, err)
+		}
+		check.NoError(t, mine.Confirm(t.Context(), adoptionSource{genuine}, digest))
+
+		edited := newLoggedInContext(t, first.Document)
+		for want, stored := range map[error][]byte{nil: genuine, certificate.ErrAdoption: forged} {
+			check.NoError(t, os.WriteFile(edited.Path(fileAdoptions), stored, 0o600))
+			if err := edited.follow(t.Context(), adoptionSource{}); !errors.Is(err, want) {
+				t.Errorf("a stored %s gives %v, want %v", name, err, want)
+			}
 		}
 	}
 }
