@@ -1,0 +1,39 @@
+package operate
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// dialFakeNode returns the client of a node that has a fixed JSON response for each path.
+func dialFakeNode(t *testing.T, responses map[string]any) *client.Client {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", wire.MediaJSON)
+		if err := json.NewEncoder(w).Encode(responses[r.URL.Path]); err != nil {
+			t.Errorf("respond to %s: %v", r.URL.Path, err)
+		}
+	}))
+	t.Cleanup(server.Close)
+
+	c := check.Must(client.New(client.Config{URLs: []string{server.URL}}))
+	t.Cleanup(c.Close)
+	return c
+}
+
+// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
+func forgeProof(proof *pci.Envelope) *pci.Envelope {
+	wrong := proof.Signature.Value
+	wrong[40] ^= 1
+	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
+		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
+}

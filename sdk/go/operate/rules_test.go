@@ -1,0 +1,36 @@
+package operate
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestRegionRules_RejectForgedSignature(t *testing.T) {
+	fed := fsmtest.New(1, 1)
+	layer := check.Must(constitution.ParseLayer([]byte("version: 4\nrules: [{name: own, deny: {tool: x}}]"), effect.RegionLayer, nil))
+	policy := &client.Policy{
+		Region:         "a",
+		DocumentDigest: fmt.Sprintf("%x", fed.Document.Digest()),
+		Constitution:   fed.Document.Constitution.Canonical(),
+	}
+	first := check.Must(ReplaceRegionRules(policy, layer))
+	first.Data["region"] = "a"
+	genuine := fed.Operator("a", 1000).Sign(first.Name, first.Data, "")
+
+	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: forgeProof(genuine)} {
+		policy.RegionRules = proof.Canonical()
+		if _, own, err := Layers(policy); (err == nil) != isGenuine || (own != nil) != isGenuine {
+			t.Errorf("genuine: %t: Layers returns %v, %v", isGenuine, own, err)
+		}
+		if _, err := ReplaceRegionRules(policy, layer); (err == nil) != isGenuine {
+			t.Errorf("genuine: %t: ReplaceRegionRules returns %v", isGenuine, err)
+		}
+	}
+}
