@@ -1,13 +1,18 @@
 package verify_test
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -62,6 +67,43 @@ func TestTrust_RejectsInvalidDocumentsAndBundles(t *testing.T) {
 	for _, text := range []string{"", "{}", "null", "\xff"} {
 		if v, err := t1.Verify([]byte(text)); !errors.Is(err, certificate.ErrInvalid) || v == nil || v.Valid() {
 			t.Errorf("bundle %q: %v", text, err)
+		}
+	}
+}
+
+// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
+func forgeCertificate(note []byte) []byte {
+	forged, at := bytes.Clone(note), len(note)-20
+	forged[at] = 'A'
+	if note[at] == 'A' {
+		forged[at] = 'B'
+	}
+	return forged
+}
+
+func TestTrust_RejectsForgedCertificate(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	_, active := r.Session("alice", "s1")
+	bundle := r.Bundle(r.Seal(), active.Index, "")
+	trust := check.Must(verify.NewTrust(r.Document().Canonical(), ""))
+	check.Must(trust.Verify(check.Must(bundle.Marshal())))
+
+	bundle.Certificate = forgeCertificate(bundle.Certificate)
+	if report, err := trust.Verify(check.Must(bundle.Marshal())); !errors.Is(err, certificate.ErrInvalid) || report.Entry != nil {
+		t.Errorf("Verify returns the entry %v and %v, want none and ErrInvalid", report.Entry, err)
+	}
+}
+
+func TestCheckEvidence_RejectsForgedCheckpoint(t *testing.T) {
+	fed := fsmtest.New(2, 1)
+	first := checkpoint.OriginNote(fed.Certificate("b", 7, merkle.Hash{1}, 1000))
+	second := checkpoint.OriginNote(fed.Certificate("b", 7, merkle.Hash{2}, 1000))
+
+	for want, note := range map[error][]byte{nil: second, certificate.ErrInvalid: forgeCertificate(second)} {
+		evidence := check.Must((&checkpoint.Evidence{First: first, Second: note}).Marshal())
+		file := check.Must(json.Marshal(map[string]any{"region": "b", "evidence": evidence}))
+		if _, proves, err := verify.CheckEvidence(file, fed.Document); !errors.Is(err, want) || (proves != "") != (want == nil) {
+			t.Errorf("the evidence proves %q (%v), want the error %v", proves, err, want)
 		}
 	}
 }

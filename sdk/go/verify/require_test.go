@@ -229,6 +229,18 @@ func TestRequireProof(t *testing.T) {
 	}
 }
 
+func TestRequireProof_RejectsForgedCertificate(t *testing.T) {
+	all := makePermissions(t)
+	allowed := all.Cases[0]
+	checkPermission(t, &all, &allowed)
+
+	bundle := check.Must(certificate.ParseBundle([]byte(all.Bundles[allowed.Bundle])))
+	bundle.Certificate = forgeCertificate(bundle.Certificate)
+	all.Bundles[allowed.Bundle] = string(check.Must(bundle.Marshal()))
+	allowed.Name, allowed.Refused = "a forged certificate", "invalid signature"
+	checkPermission(t, &all, &allowed)
+}
+
 func checkPermission(t *testing.T, all *permissions, test *permission) {
 	t.Helper()
 	trust, err := verify.NewTrust([]byte(all.Documents[test.Document]), "")
