@@ -80,6 +80,19 @@ func TestCovers_RejectsForkedLedger(t *testing.T) {
 	}
 }
 
+func TestCovers_RejectsForgedCertificate(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	dir := writeArchive(t, r)
+	genuine := check.Must(dir.Checkpoint(t.Context()))
+
+	for want, note := range map[int64][]byte{ledger.TileWidth: genuine, 0: forgeCertificate(genuine)} {
+		check.NoError(t, put(dir.path(checkpointName), note))
+		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != want || (err == nil) != (want > 0) {
+			t.Errorf("the archive covers %d entries (%v), want %d", reached, err, want)
+		}
+	}
+}
+
 func TestCovers_RequiresReferencedDocuments(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	first := r.Document()

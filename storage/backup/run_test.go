@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -101,6 +102,40 @@ func TestRun_UncertifiedErasureChangesNothing(t *testing.T) {
 		}
 		if !maps.Equal(before, readTree(t, dir)) {
 			t.Fatalf("a run %s has changed the backup", name)
+		}
+	}
+}
+
+func TestRun_RejectsForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		dir := Dir(t.TempDir())
+		_, err := Run(t.Context(), Config{Source: c, Dir: dir, Document: c.Trusted})
+		if c.Valid() && err != nil || !c.Valid() && !errors.Is(err, audit.ErrInvalid) {
+			t.Errorf("%s: got %v, want it valid: %t", c.Name, err, c.Valid())
+		}
+		if files := readTree(t, dir); (len(files) > 0) != c.Valid() {
+			t.Errorf("%s: the backup has %d files, want some only for a valid history", c.Name, len(files))
+		}
+	}
+}
+
+// The forged certificate is not the latest, which a repair also compares with the checkpoint file.
+func TestRun_RepairDropsForgedCertificate(t *testing.T) {
+	for isGenuine, want := range map[bool]int{true: 2, false: 1} {
+		r := testregion.NewShortHistory(t, "a")
+		dir := Dir(t.TempDir())
+		earlier := newSnapshotSource(t, r, true)
+		check.Must(Run(t.Context(), Config{Source: earlier, Dir: dir}))
+		if !isGenuine {
+			check.NoError(t, dir.addCertificate(wire.Certificate{Size: earlier.size, Note: string(forgeCertificate(earlier.note))}))
+		}
+
+		r.Enroll("alice", "acme")
+		later := newSnapshotSource(t, r, true)
+		check.Must(Run(t.Context(), Config{Source: later, Dir: dir}))
+		check.Must(Run(t.Context(), Config{Source: later, Dir: dir, All: true}))
+		if got := check.Must(dir.Certificates(t.Context(), 0, 10)).Certificates; len(got) != want {
+			t.Errorf("genuine: %t: the backup lists %d certificates, want %d", isGenuine, len(got), want)
 		}
 	}
 }

@@ -1,0 +1,75 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"testing"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
+func forgeCertificate(note []byte) []byte {
+	forged, at := bytes.Clone(note), len(note)-20
+	forged[at] = 'A'
+	if note[at] == 'A' {
+		forged[at] = 'B'
+	}
+	return forged
+}
+
+// snapshotSource is a read replica with a genuine ledger and one snapshot. It has pruned the entries before first.
+type snapshotSource struct {
+	uncertifiedSource
+	snapshot    []byte
+	size, first int64
+}
+
+// newSnapshotSource certifies a region's ledger. The snapshot has the same certificate, or else a forged copy of it.
+func newSnapshotSource(t *testing.T, r *testregion.Region, isGenuine bool) snapshotSource {
+	t.Helper()
+	seal := r.Seal()
+	note := r.Certify(seal)
+	stored := note
+	if !isGenuine {
+		stored = forgeCertificate(note)
+	}
+	r.Apply(fsm.EncodeCertify(seal.Number, stored))
+
+	var file bytes.Buffer
+	check.NoError(t, snapshot.Write(t.Context(), &file, r.View()))
+	return snapshotSource{uncertifiedSource: uncertifiedSource{region: r, note: note}, snapshot: file.Bytes(), size: seal.Size}
+}
+
+func (s snapshotSource) Status(context.Context) (*wire.Status, error) {
+	status := &wire.Status{Role: wire.RoleReadReplica}
+	status.Ledger.First = s.first
+	return status, nil
+}
+
+func (s snapshotSource) Tile(ctx context.Context, tile tlog.Tile, token string) ([]byte, error) {
+	if tile.L < 0 && tile.N*ledger.TileWidth < s.first {
+		return nil, merkle.ErrPruned
+	}
+	return s.uncertifiedSource.Tile(ctx, tile, token)
+}
+
+func (s snapshotSource) DocumentText(context.Context, string) ([]byte, error) {
+	return s.region.Document().Canonical(), nil
+}
+
+func (s snapshotSource) Snapshots(context.Context, string) (*wire.Snapshots, error) {
+	return &wire.Snapshots{Snapshots: []wire.Snapshot{{Size: s.size}}}, nil
+}
+
+func (s snapshotSource) SnapshotPart(_ context.Context, _, offset int64, _ string) ([]byte, error) {
+	return s.snapshot[offset:], nil
+}
