@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -56,7 +55,7 @@ func TestCertificateTracker_RejectsForgedCertificate(t *testing.T) {
 	}
 
 	own := fed.Certificate("a", 7, merkle.Hash{1}, 1000)
-	check.ErrorIs(t, tracker.handleStreamedCertificate(forgeCertificate(own)), attest.ErrMessage)
+	check.ErrorIs(t, tracker.handleStreamedCertificate(fsmtest.ForgeNote(own)), attest.ErrMessage)
 	check.NoError(t, tracker.handleStreamedCertificate(own))
 
 	cachedAfterGossip := func(note []byte) int64 {
@@ -65,20 +64,10 @@ func TestCertificateTracker_RejectsForgedCertificate(t *testing.T) {
 		return tracker.cache.Size("b")
 	}
 	foreign := fed.Certificate("b", 7, merkle.Hash{1}, 1000)
-	if size := cachedAfterGossip(forgeCertificate(foreign)); size != 0 {
+	if size := cachedAfterGossip(fsmtest.ForgeNote(foreign)); size != 0 {
 		t.Errorf("after a forged certificate, the cache has one of %d entries, want none", size)
 	}
 	if size := cachedAfterGossip(foreign); size != 7 {
 		t.Errorf("after a genuine certificate, the cache has one of %d entries, want 7", size)
 	}
-}
-
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
 }

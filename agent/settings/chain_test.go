@@ -2,7 +2,6 @@ package settings
 
 import (
 	"bytes"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -66,26 +65,10 @@ func (v fakeVoter) sign(by, what string, data map[string]any) *pci.Envelope {
 	sender.Key = fsmtest.Key(by)
 	proof := sender.Sign(what, data, "")
 	if v.forges {
-		return forgeProof(proof)
+		return fsmtest.ForgeProof(proof)
 	}
 	return proof
 }
-
-// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
-func forgeProof(proof *pci.Envelope) *pci.Envelope {
-	wrong := proof.Signature.Value
-	wrong[40] ^= 1
-	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
-		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
-}
-
-// impostor signs with its own key, but claims to have the victim's.
-type impostor struct {
-	pci.Signer
-	victim pci.Signer
-}
-
-func (i impostor) Public() [32]byte { return i.victim.Public() }
 
 func (v fakeVoter) withAmendment(by string, change func(*federation.Document)) fakeVoter {
 	next := v.federation.Next(change)
@@ -384,7 +367,7 @@ func TestChain_RejectsForgedHistories(t *testing.T) {
 func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
 	first := bootstrapRegion()
 	forged := first.withLayer("ada", "forged")
-	forged.layer = forgeProof(check.Must(pci.Decode(forged.layer))).Canonical()
+	forged.layer = fsmtest.ForgeProof(check.Must(pci.Decode(forged.layer))).Canonical()
 
 	home := newJoinedHome(t, first)
 	home.shared.region = &http.Client{Transport: forged}
@@ -410,7 +393,7 @@ func TestChain_RejectsStoredLayerWithForgedSignature(t *testing.T) {
 
 func TestChain_RejectsLayerWithForgedCosignature(t *testing.T) {
 	region, bob := bootstrapRegion(fsmtest.TwoOperators), fsmtest.Key("a-bob")
-	for want, cosigner := range map[string]pci.Signer{"first region/own": bob, "first": impostor{fsmtest.Key("eve"), bob}} {
+	for want, cosigner := range map[string]pci.Signer{"first region/own": bob, "first": fsmtest.Impostor(bob)} {
 		home := newJoinedHome(t, region)
 		refresh(t, home, region.withLayer("ada", "own", cosigner))
 		wantRules(t, home, fmt.Sprintf("with a %T as cosigner", cosigner), want)

@@ -49,7 +49,7 @@ func TestCertificateCache_LoadsNoBadSignature(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	saved := NewCertificateCache()
 	saved.Add(attest.NewCertificate{Origin: "a", Size: 7, Note: fed.Certificate("a", 7, merkle.Hash{1}, 1000)})
-	saved.Add(attest.NewCertificate{Origin: "c", Size: 7, Note: withBadSignature(fed.Certificate("c", 7, merkle.Hash{1}, 1000))})
+	saved.Add(attest.NewCertificate{Origin: "c", Size: 7, Note: fsmtest.ForgeNote(fed.Certificate("c", 7, merkle.Hash{1}, 1000))})
 
 	path := filepath.Join(t.TempDir(), "certificates.json")
 	loaded := NewCertificateCache()

@@ -33,7 +33,7 @@ func TestCertificateFetcher_DeliversNoBadSignature(t *testing.T) {
 	note := fed.Certificate("a", 7, merkle.Hash{1}, 1000)
 	fetcher := CertificateFetcher{Document: func() *federation.Document { return fed.Document }, Open: attest.Open}
 
-	for name, sent := range map[string][]byte{"valid": note, "forged": withBadSignature(note)} {
+	for name, sent := range map[string][]byte{"valid": note, "forged": fsmtest.ForgeNote(note)} {
 		delivered := false
 		fetcher.OnCertificate = func(attest.NewCertificate, []byte) { delivered = true }
 		err := fetcher.verifyAndDeliver(certificateMessage(sent))

@@ -103,7 +103,7 @@ func TestCertificateCache_HandlesNoBadSignature(t *testing.T) {
 		testnet.Advance(5 * time.Second)
 
 		valid := net.Fed.Certificate("a", 7, merkle.Hash{1}, 1000)
-		forged := withBadSignature(net.Fed.Certificate("a", 8, merkle.Hash{1}, 1000))
+		forged := fsmtest.ForgeNote(net.Fed.Certificate("a", 8, merkle.Hash{1}, 1000))
 		for i, note := range [][]byte{valid, forged} {
 			check.NoError(t, sender.Publish(gossip.Topic{Kind: gossip.Certificates}, certificateMessage(note)))
 			testnet.Advance(time.Second)

@@ -1,7 +1,6 @@
 package attester
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -454,13 +453,6 @@ func metricValue(t *testing.T, r *prometheus.Registry, name, label string) float
 	}
 
 	return 0
-}
-
-// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
-func withBadSignature(note []byte) []byte {
-	forged := bytes.Clone(note)
-	copy(forged[len(forged)-20:], "AAAAAAAA")
-	return forged
 }
 
 // certificateMessage returns the attestation message with a certificate under the first federation document.

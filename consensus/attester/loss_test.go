@@ -117,7 +117,7 @@ func TestLossDetector_RequiresValidCertificateMissingFromLedger(t *testing.T) {
 		"of one region, beyond":  {1, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 1) }, true},
 		"under a later document": {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed.Next(fsmtest.Stricter), 1) }, true},
 		"without a quorum":       {4, func(b *lossFixture) []byte { return checkpoint.OriginNote(b.newCertificate(b.net.Fed, 1)) }, false},
-		"with a bad signature":   {4, func(b *lossFixture) []byte { return withBadSignature(b.newCertificate(b.net.Fed, 1)) }, false},
+		"with a bad signature":   {4, func(b *lossFixture) []byte { return fsmtest.ForgeNote(b.newCertificate(b.net.Fed, 1)) }, false},
 		"not a certificate":      {4, func(*lossFixture) []byte { return []byte("36 entries") }, false},
 		"of retired keys": {4, func(b *lossFixture) []byte {
 			next := b.net.Fed.Document.Next()
@@ -229,7 +229,7 @@ func TestLossDetector_SharesAndPersistsLoss(t *testing.T) {
 }
 
 func TestLossDetector_VerifiesSavedCertificate(t *testing.T) {
-	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": fsmtest.ForgeNote} {
 		t.Run(name, func(t *testing.T) {
 			runLossFixture(t, 4, func(t *testing.T, b *lossFixture) {
 				path := filepath.Join(b.dir, b.net.Nodes["a"][0].Host.ID().String())

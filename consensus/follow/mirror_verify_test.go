@@ -177,7 +177,7 @@ func TestVerifier_RejectsBadSignatures(t *testing.T) {
 	} {
 		o := newAgingOrigin(t).addDays(1)
 		if c.badCertificate {
-			o.certifyWith(withBadSignature)
+			o.certifyWith(fsmtest.ForgeNote)
 		}
 		o.grow(1).apply(fsm.EncodeSeal()) // vouchers for this later seal would do too
 

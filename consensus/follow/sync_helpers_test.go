@@ -336,13 +336,6 @@ func (o *agingOrigin) certifyWith(change func(note []byte) []byte) *agingOrigin 
 	return o
 }
 
-// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
-func withBadSignature(note []byte) []byte {
-	forged := bytes.Clone(note)
-	copy(forged[len(forged)-20:], "AAAAAAAA")
-	return forged
-}
-
 // endlessSnapshot returns a handler that slowly sends a huge snapshot.
 func endlessSnapshot(_ context.Context, s Stream) error {
 	request, err := readRequest(s)

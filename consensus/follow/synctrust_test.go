@@ -46,7 +46,7 @@ func TestStateSync_VerifiesFinishedImportUnderLatestKeys(t *testing.T) {
 			empty, newSingleRegionOrigin(t).retireKeysWithBadSignature().addDays(1).st, snapshot.ErrUntrusted,
 		},
 		"the import's certificate has a bad signature": {
-			empty, newSingleRegionOrigin(t).certifyWith(withBadSignature).st, snapshot.ErrUntrusted,
+			empty, newSingleRegionOrigin(t).certifyWith(fsmtest.ForgeNote).st, snapshot.ErrUntrusted,
 		},
 		"the replica is unreadable": {statelessReplica{}, imported.st, fsm.ErrNoState},
 		"the import is damaged":     {empty, damaged, ErrMirrorUnusable},
@@ -89,7 +89,7 @@ func TestStateSync_ReportsSnapshotWithoutVouchersAsUnproven(t *testing.T) {
 // The finished import is verified again, but a forgery must be rejected before its entries are fetched.
 func TestStateSync_BeginsNoImportWithBadSignature(t *testing.T) {
 	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		o.advanceHorizon().certifyWith(withBadSignature).prune()
+		o.advanceHorizon().certifyWith(fsmtest.ForgeNote).prune()
 		var askedForEntries atomic.Bool
 		observed := observeRequest(o.handler(), func(r *requestBody) {
 			if r.Batches != nil {

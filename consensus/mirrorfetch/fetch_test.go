@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -187,7 +188,7 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 		"a longer certificate with a bad signature": offering(func(d *recoveryFixture) []byte {
 			point := check.Must(d.origin.View().LastSeal()).Checkpoint()
 			point.Size += 100
-			return withBadSignature(testregion.Certify(d.t, d.origin.Fed, point))
+			return fsmtest.ForgeNote(testregion.Certify(d.t, d.origin.Fed, point))
 		}),
 		"the certificate of another region": offering(func(d *recoveryFixture) []byte {
 			other := testregion.NewShortHistory(d.t, "b")

@@ -1,7 +1,6 @@
 package mirrorfetch
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -282,11 +281,4 @@ func (d *recoveryFixture) catchUpMirror(mirror *fsm.Machine, seal *entry.Seal) {
 	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), seal.Size, math.MaxInt)
 	check.NoError(d.t, err, mirror.ApplyEntries(entries))
 	check.NoError(d.t, (&fetcher{machine: mirror}).recordCertificate(seal.Checkpoint(), d.origin.Certify(seal)))
-}
-
-// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
-func withBadSignature(note []byte) []byte {
-	forged := bytes.Clone(note)
-	copy(forged[len(forged)-20:], "AAAAAAAA")
-	return forged
 }

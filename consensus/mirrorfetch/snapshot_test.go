@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/test/kit/check"
@@ -130,7 +131,7 @@ func TestSnapshotReader_StopsAtDeadline(t *testing.T) {
 // The keys have changed, and the other regions vouch for the snapshot's state. That does not show that a quorum has
 // signed its checkpoint.
 func TestFetch_RejectsVouchedSnapshotWithBadSignature(t *testing.T) {
-	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": fsmtest.ForgeNote} {
 		t.Run(name, func(t *testing.T) {
 			runRecovery(t, func(t *testing.T, d *recoveryFixture) {
 				had := d.origin.CertifyNextDay(2).Size

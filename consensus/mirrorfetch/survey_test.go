@@ -113,7 +113,7 @@ func TestFetch_VerifiesSignaturesAcrossKeyChange(t *testing.T) {
 		},
 		"certificate": func(req *request, res *response) {
 			if req.LedgerHead != nil {
-				res.Offer.Served = withBadSignature(res.Offer.Served)
+				res.Offer.Served = fsmtest.ForgeNote(res.Offer.Served)
 			}
 		},
 		"voucher": func(req *request, res *response) {

@@ -206,7 +206,7 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 
 	body := string(seal.Body())
 	cosigned := check.Must(note.Sign(&note.Note{Text: body}, s.signer))
-	forged := withBadSignature(cosigned[len(body)+1:])
+	forged := fsmtest.ForgeNote(cosigned[len(body)+1:])
 
 	for name, tt := range map[string]struct {
 		answer func(http.ResponseWriter) bool
@@ -243,15 +243,8 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 	}
 }
 
-// withBadSignature returns a well-formed copy of a signed note whose last signature is invalid.
-func withBadSignature(note []byte) []byte {
-	forged := bytes.Clone(note)
-	copy(forged[len(forged)-20:], "AAAAAAAA")
-	return forged
-}
-
 func TestClient_SendsNoCheckpointWithBadOriginSignature(t *testing.T) {
-	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": withBadSignature} {
+	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": fsmtest.ForgeNote} {
 		r, s, w := newWitnessedRegion(t)
 		seal := r.Seal()
 		r.Apply(fsm.EncodeCertify(seal.Number, sign(checkpoint.OriginNote(r.Certify(seal)))))

@@ -225,7 +225,7 @@ func TestRegionAcceptor_RevocationEndsAllParties(t *testing.T) {
 func TestRegionAcceptor_IgnoresForgedCertificate(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	genuine := fed.Certificate("a", 7, merkle.Hash{1}, 1000)
-	for want, note := range map[bool][]byte{true: genuine, false: forgeCertificate(genuine)} {
+	for want, note := range map[bool][]byte{true: genuine, false: fsmtest.ForgeNote(genuine)} {
 		acceptor := &RegionAcceptor{Operator: &operate.Operator{Client: dialFakeNode(t, map[string]any{
 			"/v1/status":       wire.Status{},
 			"/v1/certificates": wire.Certificates{Certificates: []wire.Certificate{{Size: 7, Note: string(note)}}},

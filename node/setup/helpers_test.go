@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -300,14 +299,4 @@ func dialFakeNode(t *testing.T, responses map[string]any) *client.Client {
 	c := check.Must(client.New(client.Config{URLs: []string{server.URL}}))
 	t.Cleanup(c.Close)
 	return c
-}
-
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
 }

@@ -85,7 +85,7 @@ func TestCovers_RejectsForgedCertificate(t *testing.T) {
 	dir := writeArchive(t, r)
 	genuine := check.Must(dir.Checkpoint(t.Context()))
 
-	for want, note := range map[int64][]byte{ledger.TileWidth: genuine, 0: forgeCertificate(genuine)} {
+	for want, note := range map[int64][]byte{ledger.TileWidth: genuine, 0: fsmtest.ForgeNote(genuine)} {
 		check.NoError(t, put(dir.path(checkpointName), note))
 		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != want || (err == nil) != (want > 0) {
 			t.Errorf("the archive covers %d entries (%v), want %d", reached, err, want)

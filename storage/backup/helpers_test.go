@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -15,16 +16,6 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
-}
 
 // snapshotSource is a read replica with a genuine ledger and one snapshot. It has pruned the entries before first.
 type snapshotSource struct {
@@ -40,7 +31,7 @@ func newSnapshotSource(t *testing.T, r *testregion.Region, isGenuine bool) snaps
 	note := r.Certify(seal)
 	stored := note
 	if !isGenuine {
-		stored = forgeCertificate(note)
+		stored = fsmtest.ForgeNote(note)
 	}
 	r.Apply(fsm.EncodeCertify(seal.Number, stored))
 

@@ -127,7 +127,7 @@ func TestRun_RepairDropsForgedCertificate(t *testing.T) {
 		earlier := newSnapshotSource(t, r, true)
 		check.Must(Run(t.Context(), Config{Source: earlier, Dir: dir}))
 		if !isGenuine {
-			check.NoError(t, dir.addCertificate(wire.Certificate{Size: earlier.size, Note: string(forgeCertificate(earlier.note))}))
+			check.NoError(t, dir.addCertificate(wire.Certificate{Size: earlier.size, Note: string(fsmtest.ForgeNote(earlier.note))}))
 		}
 
 		r.Enroll("alice", "acme")

@@ -115,18 +115,10 @@ func TestAdmission_OpenRegistrationAdmitsNoReadReplica(t *testing.T) {
 	})
 }
 
-// impostor signs with its own key, but claims to have the victim's.
-type impostor struct {
-	pci.Signer
-	victim pci.Signer
-}
-
-func (i impostor) Public() [32]byte { return i.victim.Public() }
-
 // The ledger would refuse these proofs too, but a stranger must not be able to fill Raft's log with them.
 func TestAdmission_SubmitsNoForgedProof(t *testing.T) {
 	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
-		secret, node, stranger := fsmtest.Key("pods"), fsmtest.Key("node"), fsmtest.Key("stranger")
+		secret, node := fsmtest.Key("pods"), fsmtest.Key("node")
 		join := func(signer, invitee pci.Signer) p2p.AccessRequest {
 			who := grant.Invitee{Role: grant.ReadReplica, Key: invitee}
 			draft := check.Must(grant.JoinDraft(r.Document(), "a", secret.Public(), who))
@@ -134,8 +126,8 @@ func TestAdmission_SubmitsNoForgedProof(t *testing.T) {
 		}
 
 		for name, request := range map[string]p2p.AccessRequest{
-			"the invitation's signature": join(impostor{stranger, secret}, node),
-			"the invitee's consent":      join(secret, impostor{stranger, node}),
+			"the invitation's signature": join(fsmtest.Impostor(secret), node),
+			"the invitee's consent":      join(secret, fsmtest.Impostor(node)),
 		} {
 			r.requestAndExpect(t, false, "node", request)
 			if r.submitted != 0 {

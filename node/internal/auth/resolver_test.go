@@ -14,7 +14,7 @@ import (
 func TestResolver_ForgedKeyTokenProvesNoKey(t *testing.T) {
 	directory := singleTokenDirectory{revoked: true} // so that it identifies nobody
 	key := fsmtest.Key("ada")
-	for isGenuine, signer := range map[bool]pci.Signer{true: key, false: impostor{fsmtest.Key("stranger"), key}} {
+	for isGenuine, signer := range map[bool]pci.Signer{true: key, false: fsmtest.Impostor(key)} {
 		p := directory.resolve(t, Request{Token: check.Must(wire.KeyToken(signer, "", time.Now().Add(time.Hour)))})
 		if got := p.Key(); (got != nil) != isGenuine || isGenuine && *got != key.Public() {
 			t.Errorf("genuine: %t: the token proves the key %v", isGenuine, got)

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -134,7 +133,7 @@ func TestRegions_OmitForgedCertificateOfMirror(t *testing.T) {
 			seal := r.Seal()
 			note := r.Certify(seal)
 			if !isGenuine {
-				note = forgeCertificate(note)
+				note = fsmtest.ForgeNote(note)
 			}
 			if result := r.Apply(fsm.EncodeCertify(seal.Number, note)); !result.Attested.Accepted() {
 				t.Fatalf("the ledger has not stored the certificate: %+v", result.Attested)
@@ -172,14 +171,4 @@ func TestRegions_OmitForgedCertificateOfMirror(t *testing.T) {
 			}
 		})
 	}
-}
-
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
 }

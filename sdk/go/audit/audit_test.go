@@ -1,7 +1,6 @@
 package audit_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -457,16 +456,6 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 	}
 }
 
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
-}
-
 func TestAudit_RejectsForgedCertificate(t *testing.T) {
 	honest := newFakeNode(t, 1)
 	honest.certify(t, honest.region.Seal())
@@ -476,8 +465,8 @@ func TestAudit_RejectsForgedCertificate(t *testing.T) {
 	check.Must(audit.Run(t.Context(), honest.config(audited)))
 
 	forgedFirst, forgedLatest := honest.clone(), honest.clone()
-	forgedFirst.certs[0].Note = string(forgeCertificate([]byte(honest.certs[0].Note)))
-	forgedLatest.latest = forgeCertificate(honest.latest)
+	forgedFirst.certs[0].Note = string(fsmtest.ForgeNote([]byte(honest.certs[0].Note)))
+	forgedLatest.latest = fsmtest.ForgeNote(honest.latest)
 
 	t.Run("the latest, before any replay", func(t *testing.T) {
 		if report := forgedLatest.wantInvalid(t, store.NewMemory(), "invalid signature"); report.Entries != 0 {

@@ -1,14 +1,11 @@
 package operate
 
 import (
-	"bytes"
-	"encoding/hex"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -28,12 +25,4 @@ func dialFakeNode(t *testing.T, responses map[string]any) *client.Client {
 	c := check.Must(client.New(client.Config{URLs: []string{server.URL}}))
 	t.Cleanup(c.Close)
 	return c
-}
-
-// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
-func forgeProof(proof *pci.Envelope) *pci.Envelope {
-	wrong := proof.Signature.Value
-	wrong[40] ^= 1
-	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
-		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
 }

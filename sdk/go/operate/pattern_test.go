@@ -17,7 +17,7 @@ func TestElevatedPattern_RejectsForgedSignature(t *testing.T) {
 	genuine := author.Sign(action.PatternElevate, map[string]any{"name": "retry"}, "")
 	digest := fmt.Sprintf("%x", genuine.Digest())
 
-	for want, proof := range map[federation.Key]*pci.Envelope{author.Key.Public(): genuine, {}: forgeProof(genuine)} {
+	for want, proof := range map[federation.Key]*pci.Envelope{author.Key.Public(): genuine, {}: fsmtest.ForgeProof(genuine)} {
 		node := dialFakeNode(t, map[string]any{"/v1/patterns/" + digest: wire.PatternRecord{Proof: proof.Canonical()}})
 		if _, key, err := ElevatedPattern(t.Context(), node, digest); key != want || (err == nil) != (proof == genuine) {
 			t.Errorf("got the author %v and %v, want %v", key, err, want)

@@ -24,7 +24,7 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 	first.Data["region"] = "a"
 	genuine := fed.Operator("a", 1000).Sign(first.Name, first.Data, "")
 
-	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: forgeProof(genuine)} {
+	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: fsmtest.ForgeProof(genuine)} {
 		policy.RegionRules = proof.Canonical()
 		if _, own, err := Layers(policy); (err == nil) != isGenuine || (own != nil) != isGenuine {
 			t.Errorf("genuine: %t: Layers returns %v, %v", isGenuine, own, err)

@@ -1,7 +1,6 @@
 package verify_test
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"testing"
@@ -71,16 +70,6 @@ func TestTrust_RejectsInvalidDocumentsAndBundles(t *testing.T) {
 	}
 }
 
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
-}
-
 func TestTrust_RejectsForgedCertificate(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, active := r.Session("alice", "s1")
@@ -88,7 +77,7 @@ func TestTrust_RejectsForgedCertificate(t *testing.T) {
 	trust := check.Must(verify.NewTrust(r.Document().Canonical(), ""))
 	check.Must(trust.Verify(check.Must(bundle.Marshal())))
 
-	bundle.Certificate = forgeCertificate(bundle.Certificate)
+	bundle.Certificate = fsmtest.ForgeNote(bundle.Certificate)
 	if report, err := trust.Verify(check.Must(bundle.Marshal())); !errors.Is(err, certificate.ErrInvalid) || report.Entry != nil {
 		t.Errorf("Verify returns the entry %v and %v, want none and ErrInvalid", report.Entry, err)
 	}
@@ -99,7 +88,7 @@ func TestCheckEvidence_RejectsForgedCheckpoint(t *testing.T) {
 	first := checkpoint.OriginNote(fed.Certificate("b", 7, merkle.Hash{1}, 1000))
 	second := checkpoint.OriginNote(fed.Certificate("b", 7, merkle.Hash{2}, 1000))
 
-	for want, note := range map[error][]byte{nil: second, certificate.ErrInvalid: forgeCertificate(second)} {
+	for want, note := range map[error][]byte{nil: second, certificate.ErrInvalid: fsmtest.ForgeNote(second)} {
 		evidence := check.Must((&checkpoint.Evidence{First: first, Second: note}).Marshal())
 		file := check.Must(json.Marshal(map[string]any{"region": "b", "evidence": evidence}))
 		if _, proves, err := verify.CheckEvidence(file, fed.Document); !errors.Is(err, want) || (proves != "") != (want == nil) {

@@ -235,7 +235,7 @@ func TestRequireProof_RejectsForgedCertificate(t *testing.T) {
 	checkPermission(t, &all, &allowed)
 
 	bundle := check.Must(certificate.ParseBundle([]byte(all.Bundles[allowed.Bundle])))
-	bundle.Certificate = forgeCertificate(bundle.Certificate)
+	bundle.Certificate = fsmtest.ForgeNote(bundle.Certificate)
 	all.Bundles[allowed.Bundle] = string(check.Must(bundle.Marshal()))
 	allowed.Name, allowed.Refused = "a forged certificate", "invalid signature"
 	checkPermission(t, &all, &allowed)

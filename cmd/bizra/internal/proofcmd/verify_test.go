@@ -17,16 +17,6 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
-}
-
 func TestVerify_RejectsForgedSignature(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, step := r.Session("alice", "s1")
@@ -36,7 +26,7 @@ func TestVerify_RejectsForgedSignature(t *testing.T) {
 
 	genuine := bundle.Certificate
 	fork := checkpoint.OriginNote(r.Fed.Certificate("a", step.Index+1, merkle.Hash{1}, r.Now))
-	for want, change := range map[error]func([]byte) []byte{nil: bytes.Clone, certificate.ErrInvalid: forgeCertificate} {
+	for want, change := range map[error]func([]byte) []byte{nil: bytes.Clone, certificate.ErrInvalid: fsmtest.ForgeNote} {
 		bundle.Certificate = change(genuine)
 		evidence := check.Must((&checkpoint.Evidence{First: checkpoint.OriginNote(genuine), Second: change(fork)}).Marshal())
 

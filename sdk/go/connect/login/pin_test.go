@@ -3,7 +3,6 @@ package login
 import (
 	"bytes"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/http"
@@ -146,14 +145,6 @@ func TestPin_FollowsRecoveryOnlyByLatestOperators(t *testing.T) {
 	}
 }
 
-// forgeProof returns a well-formed copy of a proof in which one bit of the signature is flipped.
-func forgeProof(proof *pci.Envelope) *pci.Envelope {
-	wrong := proof.Signature.Value
-	wrong[40] ^= 1
-	return check.Must(pci.Decode(bytes.Replace(proof.Canonical(),
-		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)))
-}
-
 // A node can copy an operator's name and public key. It lacks only the signature.
 func TestPin_RejectsForgedAdoption(t *testing.T) {
 	first := fsmtest.New(1, 1)
@@ -178,7 +169,7 @@ func TestPin_RejectsForgedAdoption(t *testing.T) {
 		{restored.Document, first.Operator("a", someMillis+1000).Sign(action.RegionRecover, recovery, "")},
 	} {
 		genuine := (&entry.Adoption{Document: step.next.Canonical(), Proof: step.proof}).AppendCanonical(nil)
-		forged := (&entry.Adoption{Document: step.next.Canonical(), Proof: forgeProof(step.proof)}).AppendCanonical(nil)
+		forged := (&entry.Adoption{Document: step.next.Canonical(), Proof: fsmtest.ForgeProof(step.proof)}).AppendCanonical(nil)
 		digest, name := step.next.Digest(), step.proof.Payload.Action
 
 		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil || mine.hasPinned(digest) {

@@ -1,7 +1,6 @@
 package calllog
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -31,23 +30,13 @@ func dialFakeNode(t *testing.T, responses map[string]any) *client.Client {
 	return c
 }
 
-// forgeCertificate returns a well-formed copy of a certificate in which the last signature is wrong.
-func forgeCertificate(note []byte) []byte {
-	forged, at := bytes.Clone(note), len(note)-20
-	forged[at] = 'A'
-	if note[at] == 'A' {
-		forged[at] = 'B'
-	}
-	return forged
-}
-
 func TestBundle_WithForgedCertificateProvesNoCall(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, step := r.Session("alice", "s1")
 	bundle := r.Bundle(r.Seal(), step.Index, "")
 	digest := fmt.Sprintf("%x", step.Digest)
 
-	for isGenuine, note := range map[bool][]byte{true: bundle.Certificate, false: forgeCertificate(bundle.Certificate)} {
+	for isGenuine, note := range map[bool][]byte{true: bundle.Certificate, false: fsmtest.ForgeNote(bundle.Certificate)} {
 		bundle.Certificate = note
 		region := dialFakeNode(t, map[string]any{
 			"/v1/federation":                   wire.Federation{Region: "a", Document: r.Document().Canonical()},
