@@ -135,9 +135,6 @@ func (u *Unit) hasValidWeights() bool {
 // State returns the current state.
 func (u *Unit) State() State { return u.state }
 
-// Count returns the number of observations in the window.
-func (u *Unit) Count() int { return int(u.count) }
-
 // Observe adds v, clamped to [0, 1], to the sliding window, and returns the new state. The new belief, a smoothed
 // score, is a weighted sum of the window's steadiness and trend, the level of v, and the previous belief. If Observe
 // returns [ErrNotFinite] or [ErrZero], the unit is unchanged.
