@@ -57,7 +57,7 @@ func newReader(t *testing.T) *reader {
 	dir, home := t.TempDir(), t.TempDir()
 	programs := filepath.Join(home, ".local", "bin")
 	err = errors.Join(l.Close(), os.MkdirAll(programs, 0o700), os.WriteFile(filepath.Join(programs, "claude"), []byte(fakeAgentCLI), 0o700), // a program
-		os.Symlink(filepath.Join(root, "Makefile"), filepath.Join(dir, "Makefile")), os.Symlink(filepath.Join(root, "test"), filepath.Join(dir, "test")),
+		os.Symlink(filepath.Join(root, "Makefile"), filepath.Join(dir, "Makefile")), os.Symlink(filepath.Join(root, "scripts"), filepath.Join(dir, "scripts")),
 		os.Symlink(builtPrograms(t).dir, filepath.Join(dir, "bin")),
 		os.WriteFile(filepath.Join(dir, "bin", "bizra-lake"), []byte("#!/bin/sh\necho 'bizra-lake is not built for this test' >&2\nexit 1\n"), 0o700))
 	if err != nil {
