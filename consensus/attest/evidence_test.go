@@ -3,6 +3,8 @@ package attest_test
 import (
 	"testing"
 
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
@@ -24,4 +26,34 @@ func TestEvidence_DetectsTheftOfOwnKey(t *testing.T) {
 			w.wantEvents("a-1: propose evidence a", c.evidence)
 		})
 	}
+}
+
+// Raft applies commands while their events still wait for the machine, so the event of an earlier vote can reveal the
+// evidence first.
+func TestEvidence_RaisesOneAlarmIfStateIsAheadOfEvents(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	voter := w.nodes["b-1"]
+	voted := w.sealNextCheckpoint()
+	voter.syncMirror("a")
+	voter.receiveCheckpoint(voted)
+	voter.receiveCheckpoint(withOtherRoot(voted))
+	if proposed := voter.region.commit(); proposed != 2 {
+		t.Fatalf("the region proposed %d commands, want a vote and the evidence", proposed)
+	}
+
+	var commands []fsm.Command
+	for _, data := range voter.region.log[voter.applied:] {
+		voter.applied++
+		commands = append(commands, fsm.Command{Index: uint64(voter.applied), Term: 1, Data: data})
+	}
+	results, err := voter.state.Apply(commands)
+	w.mustSucceed(err)
+
+	vote, evidence := results[0].Attested, results[1].Attested
+	voter.step(attest.Applied{Result: *vote})
+	voter.step(attest.Applied{Result: *evidence})
+	w.wantEvents("ALARM evidence a", 1)
+
+	voter.step(attest.Applied{Result: *evidence})
+	w.wantEvents("ALARM evidence a", 1)
 }

@@ -137,6 +137,7 @@ type regionState struct {
 	// Evidence against the origin.
 	evidence         []byte // encoded, or nil; an origin with evidence gets no votes
 	evidenceRecorded bool   // this region's Raft has applied the evidence
+	evidenceReported bool   // this node has raised the alarm
 	evidenceProposal proposal
 
 	// Proposals that move the lock.
@@ -558,7 +559,10 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 		accused.evidence = nil // our evidence is invalid, which must be a bug
 		return nil
 	}
-	if accused.evidenceRecorded {
+
+	// evidenceRecorded does not show whether the alarm was raised. The state can be ahead of the events, so an earlier
+	// event may have loaded the evidence already.
+	if accused.evidenceReported {
 		return nil
 	}
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
@@ -571,6 +575,7 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 		return nil // a newer document has removed the region or given it new keys
 	}
 
+	accused.evidenceReported = true
 	accused.pendingCheckpoints = nil
 	accused.awaitsCheckpoint = false
 	accused.cosignatures = map[checkpoint.Checkpoint][]byte{}
