@@ -1,4 +1,7 @@
-"""The gateway for models, between the official SDKs or a real agent CLI and a stand-in backend. Run it under test/sdk/workstation."""
+"""The gateway for models, between the official SDKs or a real agent CLI and a stand-in backend.
+
+Run it under test/sdk/workstation.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,7 @@
-"""`bizra memory serve` with the official client, and with a real agent CLI on two workstations. Run it under test/sdk/workstation."""
+"""`bizra memory serve` with the official client, and with a real agent CLI on two workstations.
+
+Run it under test/sdk/workstation.
+"""
 
 import asyncio
 import contextlib

@@ -22,9 +22,9 @@ from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command, interrupt
-from workstation import recorded, results, sign
 from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.function import FunctionModel
+from workstation import recorded, results, sign
 
 import bizra
 import bizra.claude_agent_sdk

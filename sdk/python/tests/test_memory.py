@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from workstation import SOURCE
 from test_client import SDK, bizra, serving
+from workstation import SOURCE
 
 from bizra import configure
 from bizra.client import ApprovalNeeded, AsyncClient, Client, Error, Key, ProofDenied
