@@ -29,12 +29,17 @@ type Rig struct {
 	Machine *fsm.Machine
 	Index   uint64 // Raft index of the last command
 	Now     int64  // the leader's clock, in Unix milliseconds
+
+	faults *storetest.Faults // nil except under [RunWithStoreFaults]
 }
 
 // New returns a rig with a store in memory, to which it has applied the federation's genesis.
 func New(t testing.TB, fed *fsmtest.Federation) *Rig {
 	t.Helper()
-	r := &Rig{T: t, Fed: fed, Store: store.NewMemory(), Now: Start}
+	r := &Rig{T: t, Fed: fed, Store: store.NewMemory(), Now: Start, faults: faultsOf(t)}
+	if r.faults != nil {
+		t.Cleanup(r.queryWithFaults)
+	}
 	r.OpenMachine()
 	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
 	return r
@@ -73,6 +78,10 @@ func (r *Rig) ApplyBatch(data ...[]byte) []fsm.Result {
 	for i := range data {
 		r.Index++
 		cmds[i] = fsm.Command{Index: r.Index, Term: 1, Data: data[i]}
+	}
+
+	if r.faults != nil && r.Index <= faultyCommandsMax {
+		defer r.applyWithFaults(r.cloneStore(), cmds)
 	}
 
 	results, err := r.Machine.Apply(cmds)
