@@ -3,6 +3,7 @@ package pebblestore_test
 import (
 	"errors"
 	"io"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -196,4 +197,64 @@ func corruptTables(t *testing.T, fs *vfs.MemFS) {
 	if flipped == 0 {
 		t.Fatal("there is no table to corrupt")
 	}
+}
+
+// TestStore_ReportsEachFileError fails each operation on the store's own files and directories in turn, while a store
+// is created, and while another is opened, read and copied. Nothing may be lost.
+func TestStore_ReportsEachFileError(t *testing.T) {
+	check.E2E(t)
+	const batches = 8
+	populated := newCrashableMem()
+	st := check.Must(pebblestore.Open("/data/state", newOptions(populated)))
+	for w := (&workload{store: st}); w.committed < batches; {
+		check.NoError(t, w.commit())
+	}
+	check.NoError(t, st.Tidy(t.Context()), st.Close())
+
+	for dir, want := range map[string]uint64{"/new/state": 0, "/data/state": batches} {
+		for k := int64(1); ; k++ {
+			mem := populated.CrashClone(vfs.CrashCloneCfg{})
+			var operations atomic.Int64
+			var failed errorfs.Op
+			err := readAndCopy(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if isOwnOperation() && operations.Add(1) == k {
+					failed = op
+					return errDisk
+				}
+				return nil
+			})), dir)
+
+			if operations.Load() < k {
+				if err != nil || k == 1 {
+					t.Errorf("%s: after %d faults: %v", dir, k-1, err)
+				}
+				break
+			}
+
+			// A file that cannot be linked is copied.
+			if failed.Kind != errorfs.OpLink && (err == nil || !strings.Contains(err.Error(), errDisk.Error())) {
+				t.Errorf("%s: %+v failed: got %v, want that error", dir, failed, err)
+			}
+			if last, err := reopenAndVerify(mem, dir); err != nil || last != want {
+				t.Errorf("%s: after %+v failed, the store has %d batches, %v; want %d", dir, failed, last, err, want)
+			}
+		}
+	}
+}
+
+// readAndCopy opens a store, reads all of it, and writes a checkpoint.
+func readAndCopy(fs vfs.FS, dir string) error {
+	st, err := openStore(fs, dir)
+	if err != nil {
+		return err
+	}
+	_, err = verifyWorkload(st)
+	return errors.Join(err, st.Checkpoint("/data/copy"), st.Close())
+}
+
+// isOwnOperation reports whether a file operation comes from [readAndCopy], and not by way of Pebble. Their order is
+// the same in each run.
+func isOwnOperation() bool {
+	stack := string(debug.Stack())
+	return strings.Contains(stack, ".readAndCopy(") && !strings.Contains(stack, "cockroachdb/pebble/v2.")
 }
