@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
@@ -61,6 +62,13 @@ func TestMachine_StopsOnUnknownCommand(t *testing.T) {
 		"empty":           {},
 		"garbage":         {1, 0xff, 0x00},
 		"kind":            {1, 0x84, 0x18, 0x63, 0x00, 0xf6, 0xf6},
+		"too many proofs": fsm.EncodeProofs(0, make([][]byte, fsm.BatchProofsMax+1)),
+		"extra analysis":  fsm.EncodeProofs(0, nil, &outcome.Analysis{}),
+		// An array of the kind, the clock, no proofs, and a payload that is not CBOR.
+		"analyses":      {1, 0x84, 1, 0x00, 0xf6, 0x41, 0xff},
+		"vote":          {1, 0x84, 5, 0x00, 0xf6, 0x41, 0xff},
+		"state version": {1, 0x84, 8, 0x00, 0xf6, 0x41, 0xff},
+		"document step": {1, 0x84, 9, 0x00, 0xf6, 0x41, 0xff},
 	} {
 		r := fsmrig.New(t, fsmtest.New(1, 3))
 		size := r.Size()
@@ -76,6 +84,21 @@ func TestMachine_StopsOnUnknownCommand(t *testing.T) {
 		if index, _ := r.Machine.AppliedIndex(); index != 1 || r.Size() != size {
 			t.Errorf("%s: the store moved to index %d", name, index)
 		}
+	}
+}
+
+// Only a faulty leader proposes a malformed proof. It must neither stop the region nor affect the rest of the batch.
+func TestApply_DeniesMalformedProof(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 1))
+	valid := r.RegisterAgent("alice").Sign("session.open", fsmrig.OpenData("s"), "")
+	command := fsm.EncodeProofs(r.Now, [][]byte{[]byte("{}"), valid.Canonical()})
+
+	receipts := r.Apply(command).Receipts
+	if receipts[0].Code != pci.RejectSchema || receipts[0].HasEntry || !receipts[1].Accepted() {
+		t.Errorf("got %+v, want a denial without an entry, and an accepted proof", receipts)
+	}
+	if found, err := r.View().ReceiptsOf(command); err != nil || found[0].HasEntry || !found[1].HasEntry {
+		t.Errorf("looked up %+v, %v; want only the second proof", found, err)
 	}
 }
 

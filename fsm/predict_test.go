@@ -190,3 +190,19 @@ func codeOf(d fsm.Gate) pci.Code {
 		return pci.RejectInternalError
 	}
 }
+
+func TestParseProof_ReadsBarePayload(t *testing.T) {
+	given := fsm.Claims{Sender: "alice"}
+	name, data, claims, err := fsm.ParseProof([]byte(`{"action":"session.open","data":{"session":"s"}}`), given)
+	if err != nil || name != "session.open" || string(data.AppendCanonical(nil)) != `{"session":"s"}` || claims != given {
+		t.Errorf("got %q, %v, %+v, %v", name, data, claims, err)
+	}
+
+	for _, text := range []string{
+		`{"action":`, `{"action":"session.open"}`, `{"action":"session.open","data":{},"extra":1}`, `{"payload":{}}`,
+	} {
+		if _, _, _, err := fsm.ParseProof([]byte(text), given); pci.CodeOf(err) != pci.RejectSchema {
+			t.Errorf("%s: got %v, want a schema error", text, err)
+		}
+	}
+}
