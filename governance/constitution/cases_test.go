@@ -1,6 +1,10 @@
 package constitution_test
 
 import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -68,4 +72,18 @@ func FuzzCases(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A file that cannot be read must not count as one whose cases pass.
+func TestReadCases_ReportsMissingFiles(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Symlink("missing", filepath.Join(dir, "a.yaml")); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, root := range []string{dir, filepath.Join(dir, "missing")} {
+		if _, err := constitution.ReadCases(os.DirFS(root)); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s: got %v, want ErrNotExist", root, err)
+		}
+	}
 }

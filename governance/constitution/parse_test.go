@@ -311,3 +311,42 @@ func FuzzParseCanonical(f *testing.F) {
 		}
 	})
 }
+
+// repeatNumbered joins count copies of format, each with its number.
+func repeatNumbered(format string, count int) string {
+	var b strings.Builder
+	for i := range count {
+		fmt.Fprintf(&b, format, i)
+	}
+	return b.String()
+}
+
+func TestParse_ExplainsInvalidRulesAndTools(t *testing.T) {
+	const ask, deny = "rules:\n- {name: a, ask: {tool: t}, ", "rules:\n- {name: a, deny: {tool: t}, "
+	rules := func(fields string, count int) string {
+		return "rules:\n" + repeatNumbered("- {name: r%d, deny: {tool: t}, "+fields+"}\n", count)
+	}
+
+	for _, test := range []struct{ text, want string }{
+		{"labels: {guessed: [a]}", "is reserved for effects"},
+		{ask + "above: {limit: 1, per: week}}", "must be minute, hour, day or month"},
+		{ask + "above: {limit: 1.5, per: day}}", "counts calls, so it must be an integer"},
+		{ask + "by: finance}", "must be owner, or one team"},
+		{ask + "within: 31d}", "must be a duration such as"},
+		{deny + "by: owner}", "is only valid for ask rules"},
+		{"rules:\n- {name: a, deny: {who: alice}}", `"alice" does not`},
+		{"rules:\n- {name: a, deny: {tool: 'a,b'}}", "contains a comma"},
+		{rules("above: {limit: 1, per: day}", constitution.LimitsMax+1), "33 rules have a limit"},
+		{rules("trial: true", constitution.TrialsMax+1), "33 rules are in audit mode"},
+		{"tools:\n" + repeatNumbered("  t%d: {}\n", constitution.ToolsMax+1), "use a pattern such as"},
+		{"tools: {'a*b': {does: read}}", "only allowed at the end"},
+		{"tools: {'a\"b': {does: read}}", "without quotes or backslashes"},
+		{"tools: {a: read}", "tools.a"},
+		{"tools: {a: {does: juggle}}", "juggle"},
+	} {
+		_, err := constitution.Parse([]byte("version: 4\n" + test.text))
+		if err == nil || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%.80s: got %v, want %q", test.text, err, test.want)
+		}
+	}
+}
