@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -273,5 +274,38 @@ func TestCanonical_CacheIsNotUsedByCopies(t *testing.T) {
 	changed.Version++
 	if changed.Digest() == d.Digest() || bytes.Equal(changed.Canonical(), text) || changed.HasCanonicalForm(text) {
 		t.Fatal("a changed copy of a document goes by the form of the original")
+	}
+}
+
+func TestParse_ExplainsInvalidHistoryAndLogins(t *testing.T) {
+	type document = federation.Document
+	type region = federation.Region
+	key := federation.Key{1}
+
+	for want, change := range map[string]func(*document, *region){
+		"must set previous":               func(d *document, _ *region) { d.Previous = [32]byte{} },
+		"last_removal must be at least 2": func(d *document, _ *region) { d.LastRemoval = 1 },
+		"later than its own version":      func(d *document, _ *region) { d.LastRemoval = 3 },
+		"generation 1: must be":           func(_ *document, r *region) { r.Generation = 1 },
+		"keeps must include":              func(_ *document, r *region) { r.Keeps.Entries = 1 },
+		"the name must match":             func(_ *document, r *region) { r.Voters[0].Name = "A 1" },
+		"former log key": func(_ *document, r *region) {
+			r.FormerLogKeys = []federation.FormerKey{{Key: r.LogKey, Until: 1}}
+		},
+		"has two logins": func(_ *document, r *region) {
+			r.Logins = []federation.Login{{Operator: key, Key: federation.Key{2}}, {Operator: key, Key: federation.Key{3}}}
+		},
+		"does not belong to an operator": func(_ *document, r *region) { r.Logins = []federation.Login{{Key: key}} },
+		"login": func(_ *document, r *region) {
+			r.Logins = []federation.Login{{Operator: r.Operators[0], Key: r.LogKey}}
+		},
+	} {
+		d := *fsmtest.New(1, 1).Next(func(*document) {}).Document
+		d.Regions = slices.Clone(d.Regions)
+		d.Regions[0].Voters = slices.Clone(d.Regions[0].Voters)
+		change(&d, &d.Regions[0])
+		if _, err := federation.Parse(d.Canonical()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
 	}
 }
