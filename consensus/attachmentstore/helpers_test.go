@@ -2,6 +2,7 @@ package attachmentstore_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io/fs"
 	"math"
@@ -132,3 +133,23 @@ func mustGetLog(t *testing.T, log raft.LogStore, index uint64) *raft.Log {
 	check.NoError(t, log.GetLog(index, &entry))
 	return &entry
 }
+
+// makeUnreadable replaces a file or a directory, which need not exist, with a link to itself. Opening it then fails
+// with ELOOP, even for root.
+func makeUnreadable(t *testing.T, path string) (repair func()) {
+	t.Helper()
+	aside := filepath.Join(t.TempDir(), "aside")
+	existed := os.Rename(path, aside) == nil
+	check.NoError(t, os.Symlink(path, path))
+
+	return func() {
+		check.NoError(t, os.Remove(path))
+		if existed {
+			check.NoError(t, os.Rename(aside, path))
+		}
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+var errDisk = errors.New("the disk has failed")
