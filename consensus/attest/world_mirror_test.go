@@ -112,7 +112,7 @@ func (n *node) syncMirror(origin string) {
 // followFork gives the node an empty mirror that follows a fork of a region; "" is the region's own ledger.
 func (n *node) followFork(z *testRegion, fork string) {
 	n.w.t.Helper()
-	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: z.name, Document: n.w.lookupDocument})
+	m, err := fsm.Open(n.w.newStore(), fsm.Config{Region: z.name, Document: n.w.lookupDocument})
 	n.w.mustSucceed(err)
 	n.w.t.Cleanup(func() { _ = m.Close() })
 	n.mirrors[z.name] = &testMirror{state: m, fork: fork}

@@ -41,6 +41,7 @@ type world struct {
 	stats        map[string]int
 	sources      map[*fsm.Machine]*ledgerSource
 	opened       map[openedKey]*attest.Statement
+	fault        *readFault // nil if the stores work
 }
 
 // openedKey identifies a message that was opened under a version of the document.
@@ -126,7 +127,7 @@ func newWorldOf(t testing.TB, fed *fsmtest.Federation, voters int, pending ...st
 				w:       w,
 				region:  z,
 				id:      fmt.Sprintf("%s-%d", r.Name, i+1),
-				store:   store.NewMemory(fsm.Series()...),
+				store:   w.newStore(),
 				mirrors: map[string]*testMirror{},
 			}
 			w.nodes[n.id] = n
@@ -166,6 +167,7 @@ func (w *world) allNodes() []*node {
 
 func (w *world) mustSucceed(err error) {
 	w.t.Helper()
+	w.fault.stopIfInjected(err)
 	if err != nil {
 		w.t.Fatalf("%v\n%s", err, w.transcript.String())
 	}
