@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -376,5 +378,148 @@ func FuzzAddedMark(f *testing.F) {
 		if mark, err := parseAddedMarker(b); err == nil && len(mark.Senders) == 0 {
 			t.Fatal("a mark that names nobody was taken")
 		}
+	})
+}
+
+func TestStart_RejectsDamagedDataDir(t *testing.T) {
+	for want, files := range map[string]map[string]string{
+		"create the data directory":                   {".": ""},
+		"create the snapshot directory":               {"snapshots": ""},
+		"read the marker file of an interrupted swap": {"snapshots/swap/file": ""},
+		`contains the invalid name "../state"`:        {"snapshots/swap": "../state"},
+		"pointer of an interrupted swap is missing":   {"snapshots/swap": "1"},
+		"invalid snapshot pointer of 3 bytes":         {"snapshots/swap": "1", "snapshots/incoming-1.pointer": "cut"},
+		"read the snapshot pointer":                   {"snapshots/pointer/file": ""},
+		"open attachments":                            {attachmentsName: ""},
+		"import attachments":                          {"state/attachments-1/file": ""},
+		"remove it and add the node again":            {addedName: "{"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 0, nil)
+			n := c.newNode("node-1")
+			n.dataDir = filepath.Join(n.dataDir, "data")
+			plantFiles(t, n.dataDir, files)
+
+			r := c.newRegion(n)
+			wantErrorText(t, r.Start(t.Context()), want)
+			if r.raft.Load() != nil {
+				t.Errorf("%s: Raft runs", want)
+			}
+		})
+	}
+}
+
+func TestStartAsAdded_RejectsUnsuitableDataDir(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		senders := []raft.ServerID{"node-1"}
+		for want, test := range map[string]struct {
+			senders []raft.ServerID
+			file    string
+		}{
+			"the region's voters are required": {nil, "other"},
+			"belongs to an initial voter":      {senders, BootstrapName},
+			"not a directory":                  {senders, "."},
+			"is a directory":                   {senders, sendersName + tempSuffix + "/file"},
+		} {
+			c := newCluster(t, 0, nil)
+			n := c.newNode("node-2")
+			n.dataDir = filepath.Join(n.dataDir, "data")
+			plantFiles(t, n.dataDir, map[string]string{test.file: ""})
+
+			wantErrorText(t, c.newRegion(n).StartAsAdded(t.Context(), test.senders), want)
+			if isAdded, _ := exists(filepath.Join(n.dataDir, addedName)); isAdded {
+				t.Errorf("%s: the node may now start without a Raft store", want)
+			}
+		}
+	})
+}
+
+// unreadableLog is a Raft store whose reads fail if fail says so.
+type unreadableLog struct {
+	*fakeLog
+	fail func() error
+}
+
+func (l unreadableLog) GetUint64(key []byte) (uint64, error) {
+	value, err := l.fakeLog.GetUint64(key)
+	return value, cmp.Or(l.fail(), err)
+}
+
+func (l unreadableLog) FirstIndex() (uint64, error) {
+	return check.Must(l.fakeLog.FirstIndex()), l.fail()
+}
+
+func (l unreadableLog) LastIndex() (uint64, error) {
+	return check.Must(l.fakeLog.LastIndex()), l.fail()
+}
+
+func (l unreadableLog) GetLog(index uint64, log *raft.Log) error {
+	return cmp.Or(l.fail(), l.fakeLog.GetLog(index, log))
+}
+
+// A voter that cannot read its term, vote or log must not start as if it had none.
+func TestStart_ReportsEachFailedReadOfRaftStore(t *testing.T) {
+	for _, hasSnapshot := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, nil)
+			c.start()
+			defer c.stop()
+			n := c.awaitLeader(10 * time.Second)
+			if hasSnapshot {
+				check.NoError(t, n.current().raft.Load().Snapshot().Error())
+			}
+			want := n.fakeState().entries()
+			c.crash(n)
+
+			for failing := int64(1); ; failing++ {
+				var reads atomic.Int64
+				c.tune = func(_ raft.ServerID, cfg *Config) {
+					cfg.OpenLog = func(string) (LogBacking, error) {
+						return unreadableLog{n.log, func() error {
+							if n.current().raft.Load() == nil && reads.Add(1) == failing {
+								return errCrash
+							}
+							return nil
+						}}, nil
+					}
+				}
+
+				err := c.newRegion(n).Start(t.Context())
+				if reads.Load() < failing && failing > 5 {
+					check.NoError(t, err)
+					break
+				}
+				wantErrorText(t, err, errCrash.Error())
+			}
+
+			if missing := c.awaitLeader(10 * time.Second).fakeState().missingProofs(want[1:]); len(missing) > 0 {
+				t.Errorf("the ledger has lost %q", missing)
+			}
+		})
+	}
+}
+
+func TestBootstrap_IsNotRepeatedForRestoredFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		c.start()
+		n := c.awaitLeader(10 * time.Second)
+		check.NoError(t, n.fakeState().Sync())
+		c.crash(n)
+
+		// With its Raft store, the voter removes the file. It needs no list of senders either.
+		plantFiles(t, n.dataDir, map[string]string{BootstrapName: "", sendersName: "{"})
+		for range 2 {
+			c.restart(n)
+			c.crash(c.awaitLeader(10 * time.Second))
+		}
+		if check.Must(exists(filepath.Join(n.dataDir, BootstrapName))) {
+			t.Error("the bootstrap file is still there")
+		}
+
+		// Without the store, its state shows that it has voted before.
+		plantFiles(t, n.dataDir, map[string]string{BootstrapName: ""})
+		n.log = newFakeLog()
+		check.ErrorIs(t, c.newRegion(n).Start(t.Context()), errNoStore)
 	})
 }

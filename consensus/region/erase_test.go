@@ -164,3 +164,34 @@ func TestErasure_IgnoresRepeatedProof(t *testing.T) {
 		}
 	}
 }
+
+func TestErasure_StaysScheduledAfterFailure(t *testing.T) {
+	var messages []string
+	r := &Region{replica: &replica{state: unsyncableState{}}}
+	r.cfg.Logger = slog.New(callbackHandler{slog.DiscardHandler, func(m string) { messages = append(messages, m) }})
+	r.scheduleErasureFrom(7)
+	r.runScheduledErasures()
+
+	// A shutdown is not worth an error in the log.
+	r.replica.state = nil
+	r.runScheduledErasures()
+	r.releaseStagedAttachments()
+
+	from := r.erasure.fromEntry.Load()
+	if from != 7 || len(messages) != 1 || !strings.Contains(messages[0], "may still be on this disk") {
+		t.Errorf("scheduled from entry %d, and logged %q; want entry 7, and one warning", from, messages)
+	}
+}
+
+func TestErasure_MergesUnreadReports(t *testing.T) {
+	r := &Region{}
+	r.erasure.reports = make(chan erasureReport, 1)
+	for _, r.erasure.latestEntry = range []int64{7, 9} {
+		r.erasure.overwritten = 2
+		r.queueErasureReport()
+	}
+
+	if got := <-r.erasure.reports; got != (erasureReport{entry: 9, overwritten: 4}) {
+		t.Errorf("the report is %+v, want 4 attachments up to entry 9", got)
+	}
+}

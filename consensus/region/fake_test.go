@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeState is a minimal state machine. Its ledger has the proofs' bytes. Like the real one, it writes to the disk only
@@ -326,3 +329,22 @@ func (l *fakeLog) hangWrites() (release func()) {
 }
 
 var errCrash = errors.New("crashed by the test")
+
+// wantErrorText fails the test unless err contains text.
+func wantErrorText(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got the error %v, want one with %q", err, text)
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// plantFiles creates files below dir, with their directories.
+func plantFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, content := range files {
+		path := filepath.Join(dir, name)
+		check.NoError(t, os.MkdirAll(filepath.Dir(path), dirMode), os.WriteFile(path, []byte(content), fileMode))
+	}
+}

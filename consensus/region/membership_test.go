@@ -118,3 +118,28 @@ func TestLeadershipTransfer_IgnoresBlockedWritesOfFailedTransfer(t *testing.T) {
 		c.stop()
 	})
 }
+
+func TestMembership_RejectsInvalidRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		defer c.stop()
+		l, ctx := c.awaitLeader(10*time.Second), t.Context()
+		leader, follower, dead := l.current(), c.others(l)[0].current(), c.others(l)[1].id
+
+		check.ErrorIs(t, follower.RemoveServer(ctx, dead), ErrNotLeader)
+		check.ErrorIs(t, follower.LeadershipTransfer(ctx, ""), ErrNotLeader)
+		wantErrorText(t, leader.LeadershipTransfer(ctx, "stranger"), "is not one of the region's voters")
+
+		c.net.isolate(dead, c.ids, true)
+		first := make(chan error)
+		go func() { first <- leader.LeadershipTransfer(ctx, dead) }()
+		synctest.Wait()
+		wantErrorText(t, leader.LeadershipTransfer(ctx, ""), "a transfer is already in progress")
+		<-first
+
+		if voters := leader.Configuration().Servers; !leader.IsLeader() || len(voters) != 3 {
+			t.Errorf("the leader still leads: %t, with the voters %v; want no change", leader.IsLeader(), voters)
+		}
+	})
+}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // newOverlappingStore returns the log store of a leader that may overlap writes, on a disk that can hang.
@@ -223,4 +225,22 @@ func TestOverlappedLog_SingleVoterWritesFirst(t *testing.T) {
 		}
 		c.stop()
 	})
+}
+
+func TestOverlappedLog_FailsAfterFailedWrite(t *testing.T) {
+	write := &backgroundWrite{firstIndex: 5, done: make(chan struct{}), err: errCrash}
+	log := &overlappedLog{}
+	log.pending.Store(write)
+
+	// While the write hangs, a shutdown does not wait for it.
+	stop := make(chan struct{})
+	close(stop)
+	check.ErrorIs(t, log.awaitDurable(5, stop), ErrClosed)
+	check.ErrorIs(t, log.close(0), errStalled)
+
+	close(write.done)
+	check.ErrorIs(t, log.StoreLog(&raft.Log{Index: 6}), errCrash)
+	check.ErrorIs(t, log.GetLog(5, &raft.Log{}), errCrash)
+	check.ErrorIs(t, errorOf(log.FirstIndex()), errCrash)
+	check.ErrorIs(t, log.DeleteRange(1, 2), errCrash)
 }

@@ -363,3 +363,15 @@ func FuzzMarks(f *testing.F) {
 		}
 	})
 }
+
+func TestCheckLog_ReportsMissingEntriesAndFiles(t *testing.T) {
+	check.ErrorIs(t, CheckLog(t.TempDir(), t.TempDir()), fs.ErrNotExist)
+
+	dataDir := newSurvivorDataDir(t)
+	log := check.Must(openLog(&disk{}, filepath.Join(dataDir, raftName), slog.New(slog.DiscardHandler)))
+	check.NoError(t, log.DeleteRange(1, 2), log.Close())
+	wantErrorText(t, CheckLog(dataDir, t.TempDir()), "the Raft log begins at entry 3")
+
+	plantFiles(t, dataDir, map[string]string{"snapshots/pointer": "cut"})
+	wantErrorText(t, CheckLog(dataDir, t.TempDir()), "invalid snapshot pointer")
+}

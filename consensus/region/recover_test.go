@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -263,4 +264,44 @@ func TestRecovery_ReadReplicaSurvivesCrashAtEachStep(t *testing.T) {
 			return
 		}
 	}
+}
+
+func TestRecovery_RejectsUnsuitableDataDir(t *testing.T) {
+	for want, files := range map[string]map[string]string{
+		"use a voter that still has its disk": nil,
+		"Raft log is empty":                   {"raft/other": ""},
+		"create the Raft directory":           {raftName: ""},
+		"open the Raft log":                   {"raft/marks/file": ""},
+		"create the snapshot directory":       {"raft/other": "", snapshotsName: ""},
+	} {
+		dataDir := t.TempDir()
+		plantFiles(t, dataDir, files)
+		wantErrorText(t, recoverVoter(&disk{}, dataDir), want)
+	}
+
+	dataDir := t.TempDir()
+	wantErrorText(t, recoverReadReplica(&disk{}, dataDir), "has no ledger either")
+
+	plantFiles(t, dataDir, map[string]string{"follow/" + fakeFile + "/file": ""})
+	check.ErrorIs(t, recoverReadReplica(&disk{}, dataDir), syscall.EISDIR)
+	if left := check.Must(os.ReadDir(dataDir)); len(left) != 1 {
+		t.Errorf("the read replica has the files %v, want only its state", left)
+	}
+}
+
+func TestRecovery_CanBeRepeatedAfterFailedReplay(t *testing.T) {
+	dataDir := newSurvivorDataDir(t)
+	r := check.Must(OpenRecovery(dataDir, "node-1", copyFake, slog.New(slog.DiscardHandler)))
+
+	state := check.Must(openFake(r.Dir))
+	state.onCmd = func(uint64) error { return errCrash }
+	check.ErrorIs(t, r.Replay(state), errCrash)
+
+	state.onCmd = nil
+	plantFiles(t, dataDir, map[string]string{attachmentsName: ""})
+	check.ErrorIs(t, r.Replay(state), syscall.ENOTDIR)
+	check.ErrorIs(t, r.CopyAttachments(t.TempDir(), 1, nil), syscall.ENOTDIR)
+
+	check.NoError(t, os.Remove(AttachmentDir(dataDir)), r.Close(), recoverVoter(&disk{}, dataDir))
+	checkRecovered(t, dataDir, "the replay")
 }

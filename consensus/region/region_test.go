@@ -14,6 +14,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -314,6 +318,43 @@ func TestAdmitCandidate_GrantsOneVotePerTerm(t *testing.T) {
 			if err := errors.Join(err, candidate.Close()); err != nil || response.Granted != (i == 0) {
 				t.Errorf("%s got the vote: %v, %v; want that only the first candidate does", id, response.Granted, err)
 			}
+		}
+	})
+}
+
+func TestNew_RejectsInvalidTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		for want, change := range map[string]func(*Config){
+			"invalid checkpoint interval": func(cfg *Config) { cfg.SealInterval = -1 },
+			"HeartbeatTimeout is too low": func(cfg *Config) { cfg.HeartbeatTimeout = time.Millisecond },
+		} {
+			cfg := c.config(c.nodes[c.ids[0]])
+			change(&cfg)
+			wantErrorText(t, errorOf(New(cfg)), want)
+		}
+	})
+}
+
+func TestRegion_RejectsRequestsBeforeStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		r, ctx := c.newRegion(c.nodes[c.ids[0]]), t.Context()
+
+		_, _, err := r.AttachmentsFrom(0, 1, 1)
+		check.ErrorIs(t, err, ErrClosed)
+		check.ErrorIs(t, errorOf(r.CountAttachments(ctx, entry.Erasure{})), ErrClosed)
+		check.ErrorIs(t, r.AddVoter(ctx, "node-2"), ErrNotLeader)
+		check.ErrorIs(t, r.LeadershipTransfer(ctx, ""), ErrNotLeader)
+
+		attachments := [][]attachment.Attachment{{{Text: "a reason"}}}
+		r.Propose([]byte("command"), []*pci.Envelope{{}}, attachments, func(_ *fsm.Result, cause error) { err = cause })
+		check.ErrorIs(t, err, ErrNotCommitted)
+
+		// Background work has nothing to do yet.
+		check.NoError(t, r.PruneAttachments(ctx, 1), r.CompactLog(ctx))
+		if arrived := r.AttachmentsArrived(); arrived != 0 {
+			t.Errorf("AttachmentsArrived = %d, want 0", arrived)
 		}
 	})
 }

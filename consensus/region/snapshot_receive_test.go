@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -143,5 +144,29 @@ func TestSnapshotReceiver_RejectsDamagedStream(t *testing.T) {
 				t.Errorf("it left %v (%v)", left, err)
 			}
 		})
+	}
+}
+
+func TestSnapshotStore_KeepsStateAfterRejectedTransfer(t *testing.T) {
+	stream, index, _ := newSnapshotStream(t)
+	for want, prepare := range map[string]func(*snapshotStore){
+		"a leader in term 2 is already sending": func(s *snapshotStore) { s.receiving = &snapshotReceiver{term: 2} },
+		"snapshot claims index 5 but has index 4": func(s *snapshotStore) {
+			s.verify = func(context.Context, string, fsm.Progress) (uint64, error) { return 4, nil }
+		},
+		"read the free space": func(s *snapshotStore) {
+			s.freeSpace = func(dir string) (DiskSpace, error) { return FreeSpace(filepath.Join(dir, "missing")) }
+		},
+		"no such file or directory": func(s *snapshotStore) { check.NoError(t, os.Remove(s.dir)) },
+	} {
+		l := newSnapshotRig(t, t.TempDir(), "a", "b")
+		check.NoError(t, l.open(), l.state.Sync())
+		prepare(l.snaps)
+		wantErrorText(t, l.receiveAndSwap(index, stream), want)
+
+		l.restart()
+		if got := l.state.entries(); !slices.Equal(got, []string{"a", "b"}) {
+			t.Errorf("%s: the ledger is %q, want the old one", want, got)
+		}
 	}
 }

@@ -184,3 +184,44 @@ func TestSwap_SetsOldStateAside(t *testing.T) {
 		}
 	})
 }
+
+func TestSwap_StopsVoterIfStateCannotBeReplaced(t *testing.T) {
+	check.E2E(t)
+
+	for want, tune := range map[string]func(*Config){
+		"set the old state aside": func(cfg *Config) {
+			cfg.LosesEntries = func(fsm.ViewOpener) (bool, error) { return true, nil }
+			cfg.SetAside = func(string) error { return errCrash }
+		},
+		errCrash.Error(): func(cfg *Config) {
+			open, opens := cfg.OpenState, 0
+			cfg.OpenState = func(dir string) (StateMachine, error) {
+				if opens++; opens > 1 {
+					return nil, errCrash
+				}
+				return open(dir)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, withSmallSnapshots)
+			c.start()
+			defer c.stop()
+			l := c.awaitLeader(10 * time.Second)
+			behind := c.others(l)[0]
+			last := behind.current().Status().LastIndex
+			c.crash(behind)
+			c.proposeUntilSnapshot(l, "while away", last+30)
+
+			c.tune = func(_ raft.ServerID, cfg *Config) { tune(cfg) }
+			c.restart(behind)
+			check.Eventually(t, 20*time.Second, "the voter to stop", func() bool { return behind.current().Failed() != nil })
+			wantErrorText(t, behind.current().Failed(), want)
+			c.crash(behind)
+
+			c.tune = withSmallSnapshots
+			c.restart(behind)
+			c.awaitConvergence(20 * time.Second)
+		})
+	}
+}

@@ -550,3 +550,37 @@ func TestSnapshot_IsTriggeredByLogBytes(t *testing.T) {
 		c.stop()
 	})
 }
+
+func TestSnapshotStore_RejectsInvalidSnapshots(t *testing.T) {
+	l := newSnapshotRig(t, t.TempDir(), "a", "b")
+	check.NoError(t, l.open())
+
+	wantErrorText(t, errorOf(l.snaps.Create(2, 1, 1, raft.Configuration{}, 1, nil)), "unknown snapshot version 2")
+	check.ErrorIs(t, l.createSink(2).persist(2, func() error { return errCrash }), errCrash)
+	wantErrorText(t, l.createSink(2).persist(3, l.state.Sync), "refers to the state at 3")
+	wantErrorText(t, errorOf(l.createSink(2).Write(make([]byte, snapshotNameBytesMax+1))), "is too long")
+	wantErrorText(t, l.createSink(2).Close(), "not found")
+	wantErrorText(t, l.snaps.swapState("unknown"), "not found")
+
+	// None of those has become the latest snapshot.
+	_, _, err := l.snaps.Open("any")
+	wantErrorText(t, err, "not found")
+}
+
+func TestSnapshotStore_LimitsWhatItSends(t *testing.T) {
+	l := newSnapshotRig(t, t.TempDir(), "a", "b")
+	check.NoError(t, l.open(), l.persist())
+
+	l.state.s.Index--
+	_, _, err := l.snaps.Open("any")
+	check.ErrorIs(t, err, errBehindSnapshot)
+	l.state.s.Index++
+
+	for range outgoingMax {
+		_, stream, err := l.snaps.Open("any")
+		check.NoError(t, err)
+		t.Cleanup(func() { check.NoError(t, stream.Close()) })
+	}
+	_, _, err = l.snaps.Open("any")
+	wantErrorText(t, err, "are already being sent")
+}
