@@ -41,3 +41,16 @@ func TestServer_EnforcesAccessAndTimeoutsForStateSync(t *testing.T) {
 		}
 	})
 }
+
+func TestServer_RefusesSnapshotThatItLacks(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		n.add("a1", handlerFor(newOrigin(t, openFed(), "a").server()))
+		stream := check.Must(n.open(t.Context(), "a1"))
+		defer func() { _ = stream.Reset() }()
+
+		check.NoError(t, writeRequest(stream, &requestBody{Region: "a", Snapshot: &filePosition{}}))
+		if f := mustReadFrame(t, stream, frameRefusal); f.Code != refusedSnapshot {
+			t.Errorf("the refusal has the code %q, want %q", f.Code, refusedSnapshot)
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func sampleSeal() *wireSeal {
@@ -274,4 +275,10 @@ func FuzzReadRequest(f *testing.F) {
 			t.Fatalf("%+v was asked on as %+v: %v", body, second, err)
 		}
 	})
+}
+
+func TestFilePart_RejectsPositionOutOfRange(t *testing.T) {
+	for _, at := range []filePosition{{Size: -1}, {Offset: -1}, {Size: merkle.SizeMax + 1}} {
+		check.ErrorIs(t, (&filePart{At: at, Total: 1}).check(), ErrMalformed)
+	}
 }
