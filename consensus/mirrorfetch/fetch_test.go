@@ -224,3 +224,21 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 		})
 	}
 }
+
+func TestFetch_ReportsRevokedApprovalUntilCanceled(t *testing.T) {
+	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
+		had := d.origin.CertifyNextDay(1).Size
+		d.backUp()
+		d.origin.CertifyNextDay(1)
+		d.others["b"].approve(d.key, "a")
+		d.others["b"].revoke(d.key)
+
+		ctx, cancel := context.WithTimeout(t.Context(), pollInterval/2)
+		defer cancel()
+		result, err := Fetch(ctx, d.config())
+		check.ErrorIs(t, err, context.DeadlineExceeded)
+		if result.Entries != had || result.stateOf("b") != ApprovalEnded {
+			t.Errorf("the fetch ended with %+v, want %d entries, and the approval of b ended", result, had)
+		}
+	})
+}

@@ -142,3 +142,33 @@ func FuzzRequest(f *testing.F) {
 		}
 	})
 }
+
+func TestServer_RejectsInvalidRequests(t *testing.T) {
+	origin := testregion.NewShortHistory(t, "a")
+	b, key := newMirrorHolder(t, "b", origin.Machine), fsmtest.Key("recovery")
+	b.approve(key, "a")
+
+	for name, req := range map[string]request{
+		"nothing":                      {},
+		"a voucher for garbage":        {Voucher: &voucherRequest{Version: 1, Checkpoint: []byte("garbage")}},
+		"a voucher for another region": {Voucher: &voucherRequest{Version: 1, Checkpoint: b.Seal().Body()}},
+	} {
+		req.Credential = check.Must(Sign(origin.Document(), "a", key.Public(), origin.Fed.Operators["a"]))
+		_, err := b.server.handleRequest(t.Context(), p2p.PeerID(key.Public()), &req)
+		if refused, ok := errors.AsType[*p2p.RemoteError](err); !ok || refused.Code != codeUnavailable {
+			t.Errorf("a request for %s got %v, want the code %q", name, err, codeUnavailable)
+		}
+	}
+}
+
+// The recovery must still learn that entries are missing.
+func TestServer_OffersLatestCertificateWithoutMirror(t *testing.T) {
+	b := newMirrorHolder(t, "b", nil)
+	b.server.Read = func(string, func(*fsm.View) error) error { return errDisk }
+	b.server.Certificate = func(string) (int64, []byte) { return 7, []byte("certificate") }
+
+	offered := b.server.buildOffer(federation.Key{}, "a", checkpoint.TreeHead{Size: 1})
+	if string(offered.Latest) != "certificate" || offered.Served != nil || b.countApprovalRequests() > 0 {
+		t.Errorf("the offer is %+v, want only the latest certificate, and no request for an approval", offered)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -162,4 +164,44 @@ func TestFetch_RejectsVouchedSnapshotWithBadSignature(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFetch_KeepsLedgerAfterFailedImport(t *testing.T) {
+	check.E2E(t)
+
+	runRecovery(t, func(t *testing.T, d *recoveryFixture) {
+		had := d.origin.CertifyNextDay(2).Size
+		d.backUp()
+		d.growAndPrune(4)
+		b := d.others["b"]
+		b.approve(d.key, "a")
+		cfg := d.config()
+		cfg.Wait = 0
+
+		for _, test := range []struct {
+			problem string
+			tamper  func(res *response)
+		}{
+			{"has no snapshot", func(res *response) { res.Offer.Snapshot = 0 }},
+			{"not available on this node", func(res *response) { res.Offer.Snapshot++ }},
+			{"verify the peer's snapshot", func(res *response) { res.Data = nil }},
+			{"peer sent a batch of only 0 bytes", func(res *response) { res.Batch = fsm.Batch{} }},
+			{"fetch snapshot entries", func(res *response) { slices.Reverse(res.Batch.Entries) }},
+		} {
+			b.tamper = func(_ context.Context, _ *request, res *response) { test.tamper(res) }
+			result, _ := d.fetch(cfg)
+			if result.Entries != had || result.Forked || !strings.Contains(result.Regions[0].Problem, test.problem) {
+				t.Errorf("the fetch ended with %+v, want %d entries, and the problem %q", result, had, test.problem)
+			}
+		}
+		b.tamper = nil
+
+		broken := cfg
+		broken.Replace = func(func(store.Store) error) (*fsm.Machine, error) { return nil, errDisk }
+		_, err := Fetch(t.Context(), broken)
+		check.ErrorIs(t, err, errDisk)
+
+		result, _ := d.fetch(cfg)
+		d.wantRecovered(result)
+	})
 }
