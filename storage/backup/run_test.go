@@ -139,3 +139,18 @@ func TestRun_RepairDropsForgedCertificate(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_RefusesBackupOfOtherLedger(t *testing.T) {
+	dir := writeArchive(t, testregion.NewShortHistory(t, "a"))
+	before := readTree(t, dir)
+
+	// The twin has the same names, keys and size.
+	twin := testregion.NewAt(t, testregion.NewShortHistory(t, "a").Fed, "a", testregion.GenesisMillis+1)
+	for region, want := range map[*testregion.Region]error{twin: audit.ErrInvalid, testregion.NewShortHistory(t, "b"): errOtherRegion} {
+		_, err := Run(t.Context(), Config{Source: newSnapshotSource(t, region, true), Dir: dir})
+		check.ErrorIs(t, err, want)
+		if !maps.Equal(before, readTree(t, dir)) {
+			t.Errorf("the run has changed the backup: %v", err)
+		}
+	}
+}
