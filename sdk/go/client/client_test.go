@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -349,5 +350,90 @@ func TestClient_ErrorUsesNameInsteadOfURL(t *testing.T) {
 	_, err = c.Status(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "at region eu") || strings.Contains(err.Error(), "http://") {
 		t.Errorf("the error is %v, want one that names the region and no URL", err)
+	}
+}
+
+// errorOf returns the error of a call with two results.
+func errorOf[T any](_ T, err error) error { return err }
+
+func TestClient_RejectsInvalidArgumentsWithoutRequest(t *testing.T) {
+	ctx, node := t.Context(), &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return nil, errRefused }}
+	c := newClient(t, node, client.Config{RetriesMax: -1})
+	key := check.Must(pci.GenerateKey())
+	sender := client.Sender{Key: key, Mask: strings.Clone}
+	note := client.Note{Scope: "person", Text: "a fact"}
+	withApproval := func(input any, s client.Sender) error {
+		_, _, err := c.WithApproval(ctx, client.Action{Tool: "pay", Input: map[string]any{"to": input}}, s)
+		return err
+	}
+
+	for want, err := range map[string]error{
+		"Sender.Mask is required":       errorOf(c.Remember(ctx, note, client.Sender{Key: key})),
+		"scope":                         errorOf(c.Remember(ctx, client.Note{Scope: "world", Text: "a fact"}, sender)),
+		"a report must be 1 to":         errorOf(c.Report(ctx, "chat", "", sender)),
+		"Until is required":             errorOf(c.Approve(ctx, client.Grant{Call: "c"}, sender)),
+		"approve call: ":                errorOf(c.Approve(ctx, client.Grant{Call: "\xff", Rule: "r"}, sender)),
+		"revoke approval: ":             errorOf(c.EndApproval(ctx, "ada", "\xff", sender)),
+		"an ID and a key are required":  errorOf(c.OpenSession(ctx, "", sender)),
+		`for "pay": a key is required`:  withApproval("bob", client.Sender{}),
+		"enable attachments":            withApproval("bob", client.Sender{Key: key, Attachments: client.AttachmentsNone}),
+		"unsupported type: chan string": withApproval(make(chan string), sender),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	if len(node.requests) > 0 {
+		t.Errorf("the client sent %v, want nothing", node.requests)
+	}
+}
+
+func TestClient_ReportsUnreachableNode(t *testing.T) {
+	ctx, node := t.Context(), &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return nil, errRefused }}
+	c := newClient(t, node, client.Config{RetriesMax: -1})
+	sender := client.Sender{Key: check.Must(pci.GenerateKey()), AgentID: "ada", Mask: strings.Clone}
+
+	for name, err := range map[string]error{
+		"Remember":    errorOf(c.Remember(ctx, client.Note{Scope: "person", Text: "a fact"}, sender)),
+		"Forget":      c.Forget(ctx, "id", sender),
+		"Report":      errorOf(c.Report(ctx, "chat", "text", sender)),
+		"EndApproval": errorOf(c.EndApproval(ctx, "ada", "call", sender)),
+	} {
+		if !errors.Is(err, errRefused) {
+			t.Errorf("%s returned %v, want the network's error", name, err)
+		}
+	}
+}
+
+func TestClient_RejectsMisleadingResponses(t *testing.T) {
+	ctx, node := t.Context(), &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) {
+		return newResponse(http.StatusOK, wire.MediaJSON, `{"call":"another","next":"again"}`), nil
+	}}
+	c := newClient(t, node, client.Config{RetriesMax: -1})
+
+	for want, err := range map[string]error{
+		"pagination did not end": errorOf(c.Grants(ctx)),
+		"a different call":       errorOf(c.Request(ctx, "ada", "call", nil)),
+		"decode response":        errorOf(c.Attachments(ctx, "1", "")),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestPolicy_ProvesKeysUntilConstitutionIsShown(t *testing.T) {
+	keys := []pci.Signer{check.Must(pci.GenerateKey()), check.Must(pci.GenerateKey())}
+	node := &fakeTransport{reply: func(n int, r *http.Request, _ string) (*http.Response, error) {
+		policy := `{"federation":"acme","region":"a"}`
+		if n == len(keys) && r.Header.Get("Authorization") != "" { // the region knows only the last key
+			policy = `{"federation":"acme","region":"a","constitution":{}}`
+		}
+		return newResponse(http.StatusOK, wire.MediaJSON, policy), nil
+	}}
+
+	c := newClient(t, node, client.Config{Keys: func() []pci.Signer { return keys }})
+	if policy := check.Must(c.Policy(t.Context())); string(policy.Constitution) != "{}" {
+		t.Errorf("got the constitution %q after %d requests", policy.Constitution, len(node.requests))
 	}
 }
