@@ -3,6 +3,7 @@ package login
 import (
 	"bytes"
 	"errors"
+	"io/fs"
 	"os"
 	"testing"
 
@@ -47,4 +48,44 @@ func TestAbandon_KeepsAdmittedContext(t *testing.T) {
 	if _, err := refused.LoginKey(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("reading the key of a context that was never admitted gave %v, want that it is gone", err)
 	}
+}
+
+func TestContext_StaysPendingUntilAllFilesAreWritten(t *testing.T) {
+	check.E2E(t)
+	profile := &connect.Profile{Region: "a", Document: fsmtest.New(1, 1).Document}
+	for _, file := range []string{fileAdoptions, fileDocument} {
+		store := Store(t.TempDir())
+		c := check.Must(store.Begin(readerRequest()))
+		blockFile(t, c.Path(file))
+		wantError(t, c.Finish(profile), "save context")
+
+		c = check.Must(store.Open(c.Name))
+		_, documentErr := c.Document()
+		_, connectErr := c.Connect("test")
+		confirmErr := c.Confirm(t.Context(), nil, profile.Document.Digest())
+		for _, err := range []error{documentErr, connectErr, c.Pin(t.Context(), [32]byte{}, "test"), store.Use(c.Name)} {
+			wantError(t, err, "run `bizra login` again")
+		}
+		wantError(t, confirmErr, "verify the node's federation document")
+
+		check.NoError(t, os.RemoveAll(c.Path(file)))
+		check.NoError(t, c.Finish(profile))
+		check.NoError(t, c.Confirm(t.Context(), nil, profile.Document.Digest()))
+	}
+}
+
+func TestContext_ReportsMissingFiles(t *testing.T) {
+	c := newLoggedInContext(t, fsmtest.New(1, 1).Document)
+	c.profile.Leased = true
+	_, err := c.Profile()
+	wantError(t, err, "an invitation must be")
+
+	check.NoError(t, os.Remove(c.Path(fileLoginKey)))
+	_, _, err = c.Agent()
+	check.ErrorIs(t, err, fs.ErrNotExist)
+	wantError(t, c.Pin(t.Context(), [32]byte{}, "test"), fileLoginKey)
+
+	check.NoError(t, os.Remove(c.Path(fileDocument)))
+	_, err = c.Document()
+	check.ErrorIs(t, err, fs.ErrNotExist)
 }

@@ -1,10 +1,14 @@
 package login
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func readerRequest() Request {
@@ -21,4 +25,17 @@ func newLoggedInContext(t *testing.T, document *federation.Document) *Context {
 		t.Fatal(err)
 	}
 	return c
+}
+
+// blockFile replaces a file by a directory, so that it can be neither read nor written.
+func blockFile(t *testing.T, path string) {
+	t.Helper()
+	check.NoError(t, os.RemoveAll(path), os.MkdirAll(filepath.Join(path, "child"), 0o700))
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want an error with %q", err, text)
+	}
 }

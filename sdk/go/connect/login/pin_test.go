@@ -229,3 +229,27 @@ func TestPin_RestoreDrillRevivesNoRemovedOperator(t *testing.T) {
 		t.Errorf("the login no longer follows the real region: %v", err)
 	}
 }
+
+func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
+	check.E2E(t)
+	table := histories.Table(t)
+	history := table[slices.IndexFunc(table, func(c histories.Case) bool {
+		return c.Valid() && c.Last.Version > c.Trusted.Version
+	})]
+
+	for _, file := range []string{fileAdoptions, fileLock, fileOfVersion(history.Last.Version)} {
+		mine := newLoggedInContext(t, history.Trusted)
+		blockFile(t, mine.Path(file))
+		wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), mine.Path(file))
+		if !mine.hasPinned(history.Trusted.Digest()) {
+			t.Errorf("the pin has moved without %s", file)
+		}
+
+		check.NoError(t, os.RemoveAll(mine.Path(file)))
+		check.NoError(t, mine.Confirm(t.Context(), history, history.Last.Digest()))
+	}
+
+	mine := newLoggedInContext(t, history.Trusted)
+	check.NoError(t, mine.write(fileAdoptions, []byte("{\n")))
+	wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), "is corrupt; log in again")
+}

@@ -6,6 +6,9 @@ import (
 	"os"
 	"sync"
 	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestBegin_SharesKeysForSameInvitation(t *testing.T) {
@@ -53,5 +56,22 @@ func TestBegin_LeavesNothingOnFailure(t *testing.T) {
 
 	if left, err := os.ReadDir(string(store)); err != nil || len(left) > 0 {
 		t.Errorf("the store has %v (%v), want nothing", left, err)
+	}
+}
+
+func TestStore_ListReturnsIntactContextsBesideCorruptOne(t *testing.T) {
+	check.E2E(t)
+	for record, want := range map[string]string{`{"version":`: "unexpected end", `{"version":9}`: "unsupported version 9"} {
+		intact := newLoggedInContext(t, fsmtest.New(1, 1).Document)
+		request := readerRequest()
+		request.Name, request.Invitation = "corrupt", "another invitation"
+		check.NoError(t, check.Must(intact.store.Begin(request)).write(fileRecord, []byte(record)))
+
+		listed, err := intact.store.List()
+		wantError(t, err, want)
+		wantError(t, intact.store.Use("corrupt"), want)
+		if len(listed) != 1 || listed[0].Name != intact.Name || intact.store.Current() != intact.Name {
+			t.Errorf("got %d contexts and the current one %q, want only %s", len(listed), intact.store.Current(), intact.Name)
+		}
 	}
 }
