@@ -2,13 +2,16 @@ package connect
 
 import (
 	"bytes"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func savedProfile(t testing.TB) (_ *Profile, path string) {
@@ -98,4 +101,34 @@ func FuzzProfile(f *testing.F) {
 			t.Errorf("%d nodes (%v) of federation %q", len(nodes), err, profile.Document.Name)
 		}
 	})
+}
+
+func TestLoadProfile_RejectsInvalidFields(t *testing.T) {
+	_, path := savedProfile(t)
+	valid := string(check.Must(os.ReadFile(path)))
+	for want, change := range map[string][2]string{
+		"unsupported version 9":  {`"version": `, `"version": 9`},
+		`region "z" not found`:   {`"region": "a"`, `"region": "z"`},
+		"/ip9/":                  {"/ip4/127.0.0.1/tcp/4420/", "/ip9/"},
+		"must be a regular file": {"{", "{" + strings.Repeat(" ", profileBytesMax)},
+	} {
+		check.NoError(t, os.WriteFile(path, []byte(strings.Replace(valid, change[0], change[1], 1)), fileMode))
+		if _, err := LoadProfile(path); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// A profile without its voters could trust a removed voter.
+func TestProfile_SaveWritesNothingWithoutVoters(t *testing.T) {
+	profile, _ := savedProfile(t)
+	profile.voters = []byte("{}")
+	path := filepath.Join(t.TempDir(), "profile.json")
+	check.NoError(t, os.MkdirAll(filepath.Join(votersPath(path), "child"), dirMode))
+
+	if profile.Save(path) == nil {
+		t.Error("Save succeeded, although it cannot write the voters")
+	}
+	_, err := LoadProfile(path)
+	check.ErrorIs(t, err, fs.ErrNotExist)
 }
