@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -42,4 +43,21 @@ func TestPassageFinder_ForgetsPublishedPassagesAfterRepeatInterval(t *testing.T)
 			t.Errorf("after the interval, the published passages are %v, want none", finder.published)
 		}
 	})
+}
+
+func TestPassageFinder_FailsUnlessItReadsAllReports(t *testing.T) {
+	responses := map[string]any{
+		"/v1/entries":              []byte(`{"entries":[{"agent_id":"ada","receipt":{"digest":"d"},"sent":{}}]}`),
+		"/v1/agents/ada":           wire.AgentRecord{Agent: wire.Agent{Owner: "acme"}},
+		"/v1/proofs/d/attachments": []byte(`{"attachments":[]}`),
+	}
+	round := func(c *client.Client) error {
+		_, err := (&PassageFinder{Region: c}).Round(t.Context())
+		return err
+	}
+	failEachRequest(t, responses, round)
+
+	// Only readers get what an agent has sent.
+	responses["/v1/entries"] = wire.Entries{Entries: []wire.Entry{{Receipt: &outcome.Receipt{}}}}
+	check.ErrorIs(t, round(dialScriptedNode(responses)), ErrNoReader)
 }

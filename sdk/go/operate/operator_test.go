@@ -1,12 +1,16 @@
 package operate
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -24,4 +28,22 @@ func TestOperator_RejectsForgedCosignature(t *testing.T) {
 
 	operator.Signed.Signatures[0].Signature[40] ^= 1
 	check.ErrorIs(t, operator.cosign(t.Context(), erase()), ErrCosignature)
+}
+
+func TestOperator_StopsAtFailedRead(t *testing.T) {
+	ctx := t.Context()
+	for name, run := range map[string]func(*Operator) (any, error){
+		"Invite":   func(o *Operator) (any, error) { return o.Invite(ctx, grant.Invite{}) },
+		"SetTeams": func(o *Operator) (any, error) { return o.SetTeams(ctx, "ada", nil) },
+		"Promote":  func(o *Operator) (any, error) { return o.Promote(ctx, nil, "") },
+		"Do":       func(o *Operator) (any, error) { return o.Do(ctx, RevokeAgent("ada", "")) },
+		"Elevate": func(o *Operator) (any, error) {
+			return Elevate(ctx, o.Client, client.Operator(o.Key), pattern.Pattern{})
+		},
+	} {
+		node := &scriptedNode{failAt: 1}
+		if _, err := run(&Operator{Client: node.dial(), Key: fsmtest.Key("operator")}); !errors.Is(err, errInjected) || node.requests != 1 {
+			t.Errorf("%s returned %v after %d requests, want the fault of the first one", name, err, node.requests)
+		}
+	}
 }

@@ -24,3 +24,10 @@ func TestElevatedPattern_RejectsForgedSignature(t *testing.T) {
 		}
 	}
 }
+
+func TestElevatedPattern_RejectsOtherPattern(t *testing.T) {
+	other := fsmtest.New(1, 1).Agent("ada", 1000).Sign(action.PatternElevate, map[string]any{"name": "retry"}, "")
+	node := dialScriptedNode(map[string]any{"/v1/patterns/wanted": wire.PatternRecord{Proof: other.Canonical()}})
+	_, _, err := ElevatedPattern(t.Context(), node, "wanted")
+	wantError(t, err, "digest mismatch")
+}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -28,4 +30,14 @@ func TestContactAddresses(t *testing.T) {
 	if got := ContactAddresses(status, peers); !slices.Equal(got, want) {
 		t.Errorf("an invitation names %q, want %q", got, want)
 	}
+}
+
+func TestPromote_RejectsInvalidReplacement(t *testing.T) {
+	operator := Operator{Client: dialScriptedNode(map[string]any{"/v1/status": wire.Status{Region: "a"}})}
+	newcomer := wire.Grant{Name: "new", Key: federation.Key(fsmtest.Key("new").Public()).String()}
+
+	_, err := operator.Promote(t.Context(), []wire.Grant{newcomer, newcomer}, "old")
+	wantError(t, err, "exactly one node, got 2")
+	_, err = operator.Promote(t.Context(), []wire.Grant{newcomer}, federation.Key(fsmtest.Key("old").Public()).String())
+	wantError(t, err, "region a has no voter with key")
 }

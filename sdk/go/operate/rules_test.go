@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,4 +34,15 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 			t.Errorf("genuine: %t: ReplaceRegionRules returns %v", isGenuine, err)
 		}
 	}
+}
+
+func TestKeyOfMember_FallsBackToAgent(t *testing.T) {
+	responses := map[string]any{"/v1/agents/ada": wire.AgentRecord{Agent: wire.Agent{PublicKey: "key"}}}
+	failEachRequest(t, responses, func(c *client.Client) error {
+		key, err := keyOfMember(t.Context(), c, "ada")
+		if err == nil && key != "key" {
+			t.Errorf("got %q, want the agent's key", key)
+		}
+		return err
+	})
 }
