@@ -3,6 +3,7 @@ package describe_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/governance/budget"
@@ -11,6 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -101,5 +103,44 @@ func TestScore(t *testing.T) {
 		if got := describe.Score(value); got != want {
 			t.Errorf("Score(%v) = %s, want %s", value, got, want)
 		}
+	}
+}
+
+func TestGates_NameCauseOfDenial(t *testing.T) {
+	rule := func(name string) outcome.Details { return outcome.Details{Ruling: &outcome.RuleDecision{Rule: name}} }
+	for want, c := range map[string]struct {
+		code    pci.Code
+		details outcome.Details
+	}{
+		"ethics: rule no-push":                     {pci.RejectFateViolation, rule("no-push")},
+		"ethics: the sender requested an approval": {pci.RejectFateViolation, rule("")},
+		"FATE: cause":                              {code: pci.RejectFateViolation},
+		"policy: cause":                            {code: pci.RejectPolicyMismatch},
+	} {
+		gates := describe.Gates(c.code, "cause", &c.details)
+		if len(gates) != 1 || gates[0].Mark != describe.Failed || gates[0].Name+": "+gates[0].Text != want {
+			t.Errorf("got %+v, want only the failed gate %q", gates, want)
+		}
+	}
+}
+
+func TestGates_AttributeSNRToSender(t *testing.T) {
+	for snr, want := range map[float64]bool{1: true, 0.95: true, 0.94: false} {
+		details := outcome.Details{
+			Fate:    fate.Evaluate(&fate.Facts{Input: fate.InputAnalyzed, ClaimedSNR: 1, MeasuredSNR: fate.NotMeasured}, 0.95),
+			Targets: &outcome.Rating{Targets: effect.Targets{Signal: 1}, MeasuredSNR: snr},
+		}
+		ethics := describe.Gates(pci.Success, "", &details)[3].Text
+		if !strings.Contains(ethics, "sender-measured SNR") || strings.HasSuffix(ethics, "(Ihsan)") != want {
+			t.Errorf("SNR %v: got %q, want Ihsan: %t", snr, ethics, want)
+		}
+	}
+}
+
+func TestEntryGates_ShowLowClaimsAsUnmeasured(t *testing.T) {
+	got := describe.EntryGates(&wire.Entry{Receipt: &outcome.Receipt{}, Claims: &wire.Claims{SNR: 0.96, Ihsan: 0.97}})
+	want := []describe.Gate{{Name: "claimed", Mark: describe.NotMeasured, Text: "SNR 0.96, Ihsan 0.97", By: fate.BySender}}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
