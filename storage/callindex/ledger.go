@@ -335,8 +335,13 @@ func (w *Writer) addCall(reader *callreader.Reader, e *entry.Entry) error {
 		return err
 	}
 
+	agent, err := reader.Agent(call.AgentID)
+	if err != nil {
+		return err
+	}
+
 	at := time.UnixMilli(e.ClockMillis())
-	row := &Row{Row: *call, Instances: instancesOf(reader.Agent(call.AgentID))}
+	row := &Row{Row: *call, Instances: instancesOf(agent)}
 	w.score(&e.Outcome.Details, at)
 
 	// If the local log was indexed first, a row for this call already exists.

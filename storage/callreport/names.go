@@ -2,6 +2,7 @@ package callreport
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -145,6 +146,8 @@ func (n *names) addRegistry(view *fsm.View) error {
 
 	if _, err := view.Registry().Grant(n.agent.Name); err == nil {
 		n.agent.exists = true
+	} else if !errors.Is(err, fsm.ErrNotFound) {
+		return err
 	}
 
 	for after := ""; n.agent.Name != "" && !n.agent.exists; {

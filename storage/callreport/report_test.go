@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -295,5 +298,32 @@ func TestReport_EvaluatesExpiryAtLogTime(t *testing.T) {
 
 		s.region.Now += 2 * fsmtest.DayMillis
 		s.eraseSession("other")
+	}
+}
+
+func TestReport_FailsAtEachFailedRead(t *testing.T) {
+	s := newReportRig(t)
+	s.recordCall("s1", "A-1", nil)
+	cfg := s.config(wire.CallQuery{Agent: "bot"})
+	want, _ := s.list(cfg)
+
+	faults := new(storetest.Faults)
+	clone := store.NewMemory()
+	check.NoError(t, clone.Commit(storetest.Records(t, s.region.Store, nil, nil)))
+	cfg.Ledger = check.Must(fsm.Open(faults.Wrap(clone), fsm.Config{Region: "a"}))
+
+	var got []wire.Call
+	check.NoError(t, faults.Retry(t, func() error {
+		got = nil
+		cfg.Dir = t.TempDir()
+		_, err := callreport.List(t.Context(), cfg, func(call *wire.Call) error {
+			got = append(got, *call)
+			return nil
+		})
+		return err
+	}))
+
+	if faults.Count() == 0 || len(want) != 1 || !reflect.DeepEqual(got, want) {
+		t.Errorf("after %d faults, got %+v, want %+v", faults.Count(), got, want)
 	}
 }

@@ -34,7 +34,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			for _, m := range declaration.FindAllStringSubmatch(text, -1) {
 				targets[path.Dir(p)+"."+m[1]] = true
 			}
-		case matches("agent/hook/fakemodel/... agent/internal/governtest/... fsm/internal/fsmrig/...", p):
+		case matches("agent/hook/fakemodel/... agent/internal/governtest/... fsm/fsmtest/... fsm/internal/fsmrig/...", p):
 			// test kits
 		case matches("node/ui/... node/dev/...", p):
 			// they read only what this program wrote or checked

@@ -3,6 +3,7 @@
 package callreader
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
@@ -62,8 +63,12 @@ func (r *Reader) Next(recorded *entry.Entry) (*calls.Row, error) {
 	row.Policy = r.policyHash[:policyDigits]
 	row.Generation = r.Generation(recorded)
 
-	if name := r.Agent(row.AgentID).Name; name != "" {
-		row.Agent = name
+	agent, err := r.Agent(row.AgentID)
+	if err != nil {
+		return nil, err
+	}
+	if agent.Name != "" {
+		row.Agent = agent.Name
 	}
 	if row.Verdict == outcome.Held || row.Verdict == outcome.Denied {
 		row.Message = messageOf(new(r.view.ReceiptOf(recorded)), row)
@@ -88,20 +93,23 @@ func (r *Reader) Generation(e *entry.Entry) string {
 }
 
 // Agent returns an agent's record. It is empty for an operator, and for an agent whose only proofs were denied.
-func (r *Reader) Agent(id string) *registry.Agent {
+func (r *Reader) Agent(id string) (*registry.Agent, error) {
 	if known := r.agents[id]; known != nil {
-		return known
+		return known, nil
 	}
 
 	agent, err := r.view.Registry().Agent(id)
-	if err != nil {
+	if errors.Is(err, fsm.ErrNotFound) {
 		agent = &registry.Agent{}
+	} else if err != nil {
+		return nil, err
 	}
+
 	if len(r.agents) >= agentsCachedMax {
 		clear(r.agents)
 	}
 	r.agents[id] = agent
-	return agent
+	return agent, nil
 }
 
 // messageOf explains why a call was not allowed. If a rule decided, the row has its name and its effect already, and
