@@ -1,8 +1,14 @@
 package approval_test
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/sdk/go/client"
 
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
@@ -109,5 +115,43 @@ func TestStandingApproval_IsSuggestedIfItWouldCoverCall(t *testing.T) {
 func TestNewStanding_RequiresProject(t *testing.T) {
 	if _, err := governtest.NewHome(t).Approvals().NewStanding("payment", "", ""); err == nil || !strings.Contains(err.Error(), "without --always") {
 		t.Errorf("the error is %v, want one that says what to do", err)
+	}
+}
+
+func TestApproveStanding_StoresOnlySignedGrants(t *testing.T) {
+	h := governtest.NewHome(t)
+	standing := &approval.StandingApproval{ID: "ab", Rule: "publish-package"}
+	refused := errors.New("refused")
+	sign := func(grant client.Grant) (string, error) {
+		if grant.AgentID == h.AgentID("first") {
+			return "", refused
+		}
+		return "ada", nil
+	}
+	if err := h.Approvals().ApproveStanding(standing, sign); err == nil || !strings.Contains(err.Error(), "after the first call") {
+		t.Errorf("without agents: %v, want the advice to wait for a call", err)
+	}
+
+	check.NoError(t, h.AddAgent("first"), h.AddAgent("second"))
+	check.ErrorIs(t, h.Approvals().ApproveStanding(standing, sign), refused)
+	for agent, want := range map[string]bool{"first": false, "second": true} {
+		if got := h.Approvals().HasStanding(standing.ID, h.AgentID(agent)); got != want {
+			t.Errorf("agent %s has the approval: %v, want %v", agent, got, want)
+		}
+	}
+}
+
+func TestEndStanding_StopsLocalUseIfRegionDoesNotRespond(t *testing.T) {
+	m := governtest.NewHome(t).Approvals()
+	id := strings.Repeat("ab", 32)
+	check.NoError(t, homefile.WriteDurably(m.StandingPath(id, "bot"), nil))
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	for _, c := range []struct{ id, want string }{{"ab", "not found"}, {"ababababab**", "not found"}, {id, "may still be active"}} {
+		err := m.EndStanding(ended, c.id)
+		if kept := m.HasStanding(id, "bot"); err == nil || !strings.Contains(err.Error(), c.want) || kept != (c.id != id) {
+			t.Errorf("ending %s: %v, and the file is kept: %v; want %q", c.id, err, kept, c.want)
+		}
 	}
 }

@@ -1,0 +1,37 @@
+package approval_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// The agent's id comes from a file that an agent may have written.
+func TestManager_LoadsNoKeyOutsideKeyDirectory(t *testing.T) {
+	h := governtest.NewHome(t)
+	forged := &approval.Request{ID: strings.Repeat("ab", 32), AgentID: "../approver"}
+	_, stateErr := h.Approvals().State(t.Context(), forged)
+	for _, err := range []error{stateErr, h.Approvals().EndRequest(t.Context(), forged)} {
+		if err == nil || !strings.Contains(err.Error(), "not found on this machine") || !homefile.Missing(h.ApproverPath()) {
+			t.Errorf("got %v, want an unknown agent and no new key", err)
+		}
+	}
+}
+
+func TestManager_AssumesRequestIsPendingIfRegionDoesNotRespond(t *testing.T) {
+	check.E2E(t)
+	h := governtest.NewOfflineHome(t)
+	request := governtest.MustHold(t, h, governtest.BashBefore("s", "t", governtest.AskedCommand))
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if got := h.Approvals().CountPending(ended); got != 1 {
+		t.Errorf("%d calls are pending, want 1", got)
+	}
+	check.ErrorIs(t, h.Approvals().EndRequest(ended, request), context.Canceled)
+}
