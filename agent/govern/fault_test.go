@@ -133,3 +133,32 @@ func TestFault_AdvisesFreeingDiskSpace(t *testing.T) {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}
 }
+
+func TestGovernor_ReportsDamagedConfiguration(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	check.NoError(t, governtest.WriteFile(h, settings.FileConfig, `{"mdoe":"observe"}`))
+	call, session := governtest.BashCall(t, "touch notes"), record.Session{Agent: governtest.Bot, ID: "s"}
+
+	_, bundleErr := h.Bundle(t.Context(), &record.Ticket{})
+	_, reviewErr := h.Review(t.Context(), call)
+	for name, err := range map[string]error{
+		"Bundle":         bundleErr,
+		"Review":         reviewErr,
+		"After":          h.After(t.Context(), call, govern.Result{}),
+		"End":            h.End(t.Context(), session),
+		"ResolveRefused": h.ResolveRefused(t.Context(), nil),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "fix the file") {
+			t.Errorf("%s: %v, want the advice to fix the file", name, err)
+		}
+	}
+}
+
+func TestObserveMode_AllowsCallThatCannotBeRecorded(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	check.NoError(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }), governtest.WriteFile(h, store.File, "garbage"))
+	got := h.Before(t.Context(), governtest.BashCall(t, "touch notes"))
+	if got.Verdict != effect.Allow || !strings.Contains(got.Warning, "could not record this call") {
+		t.Errorf("got %+v, want that the call runs with a warning", got)
+	}
+}

@@ -1,9 +1,12 @@
 package govern_test
 
 import (
+	"io"
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
 
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/internal/governtest"
@@ -72,5 +75,18 @@ func BenchmarkBeforeModel(b *testing.B) {
 				b.StartTimer()
 			}
 		})
+	}
+}
+
+func TestReview_FailDeniesAndLogsFault(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	review, err := h.Review(t.Context(), governtest.ListCall(t))
+	check.NoError(t, err)
+	review.Attempt(review.Evaluate(), func(*store.LogLine) {})
+
+	got := review.Fail(t.Context(), io.ErrClosedPipe)
+	lines := governtest.LogLines(t, h)
+	if got.Verdict != effect.Deny || len(lines) != 1 || lines[0].Decision != effect.Deny || lines[0].Error != io.ErrClosedPipe.Error() {
+		t.Errorf("got %+v and the log %s, want one denial with the fault", got, homefile.Marshal(lines))
 	}
 }
