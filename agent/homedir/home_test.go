@@ -114,3 +114,24 @@ func TestRepair(t *testing.T) {
 		}
 	}
 }
+
+func TestHome_ReportsUnreadableConfiguration(t *testing.T) {
+	h := governtest.NewHome(t)
+	check.NoError(t, governtest.WriteFile(h, settings.FileConfig, `{"mdoe":"observe"}`))
+
+	_, currentErr := h.Home.Current()
+	_, openErr := homedir.OpenStandalone(t.Context(), h.Dir, settings.Standalone{})
+	for _, err := range []error{currentErr, openErr} {
+		if err == nil || !strings.Contains(err.Error(), `unknown field "mdoe"`) {
+			t.Errorf("got %v, want an error that names the field", err)
+		}
+	}
+}
+
+func TestMove_KeepsConfigurationIfKeysCannotChange(t *testing.T) {
+	h := governtest.NewHome(t)
+	_, err := h.Move(t.Context(), "eu", "../us", func(c *settings.Config) { c.Name = "other" })
+	if name := governtest.Reopen(t, h).Config.Name; err == nil || !strings.Contains(err.Error(), "invalid region name") || name == "other" {
+		t.Errorf("got %v and the name %s, want an error and the old name", err, name)
+	}
+}
