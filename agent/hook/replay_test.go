@@ -2,6 +2,7 @@ package hook
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/policy"
@@ -180,5 +182,19 @@ func TestReplay_TracksOriginsPerSession(t *testing.T) {
 	}
 	if !sessions.originsOf("a").Rate(nil).Incomplete {
 		t.Error("a session that has made room for others returns as a new one")
+	}
+}
+
+func TestReplay_StopsAtErrorOfInputOrReceiver(t *testing.T) {
+	evaluator := policy.NewEvaluator(settings.DefaultPolicy())
+	for _, in := range []io.Reader{iotest.ErrReader(io.ErrClosedPipe), strings.NewReader("{}\n{}\n")} {
+		received := 0
+		err := Replay(evaluator, in, func(Replayed) error {
+			received++
+			return io.ErrClosedPipe
+		})
+		if !errors.Is(err, io.ErrClosedPipe) || received > 1 {
+			t.Errorf("got %v after %d results, want the first error", err, received)
+		}
 	}
 }
