@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeCodex responds like `codex app-server`: it lists the hooks in the file "untrusted", or in "trusted" after it was
@@ -171,4 +173,20 @@ func FuzzCodex(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestCodex_InstallFailsIfServerIsBroken(t *testing.T) {
+	check.E2E(t)
+	for want, program := range map[string]string{
+		"failed to start Codex":                "#!/missing/interpreter\n",
+		"request initialize to Codex failed":   "#!/bin/sh\nread -r line\n",
+		"request hooks/list to Codex failed: ": "#!/bin/sh\nread -r line\necho '{\"id\":1}'\n",
+	} {
+		bin := t.TempDir()
+		t.Setenv("PATH", bin)
+		check.NoError(t, os.WriteFile(filepath.Join(bin, "codex"), []byte(program), 0o700))
+		plan, err := Lookup(Codex).PlanInstall(t.Context(), newTestHook(t))
+		check.NoError(t, err)
+		wantError(t, plan.Apply(t.Context()), "did not mark it as trusted: "+want)
+	}
 }

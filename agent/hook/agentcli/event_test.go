@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/test/kit/check"
+
 	"github.com/bizra/bizra/governance/effect"
 )
 
@@ -80,4 +82,27 @@ func FuzzEvent(f *testing.F) {
 			t.Fatalf("the denial of %+v ended with %d", e, code)
 		}
 	})
+}
+
+func TestParseEvent_RejectsMissingOrOversizedNames(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"tool_name":"Bash"`: "session_id are required",
+		`"session_id":"s"`:   "PreToolUse requires tool_name",
+		`"session_id":"s","tool_name":"` + strings.Repeat("a", NameBytesMax+1) + `"`: "tool_name is 257 bytes",
+	} {
+		e, err := ParseEvent(Claude, []byte(`{"hook_event_name":"PreToolUse",`+fields+`}`))
+		check.ErrorIs(t, err, ErrEvent)
+		wantError(t, err, want)
+		if e.Kind != BeforeTool {
+			t.Errorf("%s: the kind is %s, so the hook would not deny the call", want, e.Kind)
+		}
+	}
+}
+
+func TestParseEvent_ReadsMissingInputAsEmptyObject(t *testing.T) {
+	e, err := ParseEvent(Claude, []byte(`{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"List"}`))
+	check.NoError(t, err)
+	if got := string(e.Input.AppendCanonical(nil)); got != "{}" {
+		t.Errorf("the input is %s, want {}", got)
+	}
 }

@@ -6,7 +6,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // userSettings are settings of real users. Installing and removing the hook must not change them.
@@ -282,4 +285,52 @@ func FuzzSettings(f *testing.F) {
 			t.Fatalf("%q became %q: %v", text, without, err)
 		}
 	})
+}
+
+func TestInstall_RejectsSettingsOfWrongShape(t *testing.T) {
+	for text, want := range map[string]string{
+		`[]`:                    "not a JSON object",
+		`{"hooks":[]}`:          "the hooks field is not an object",
+		`{"hooks":{"Stop":{}}}`: "hooks.Stop is not an array",
+	} {
+		h, c := newTestHook(t), Lookup(Claude)
+		writeSettings(t, check.Must(c.where(h)), text)
+		_, err := c.PlanInstall(t.Context(), h)
+		wantError(t, err, want+": fix the file")
+	}
+}
+
+func TestInstall_RejectsManagedHookIfUnsupported(t *testing.T) {
+	h, c := newTestHook(t), *Lookup(Claude)
+	h.Managed, c.ManagedHook = true, ""
+	_, err := c.PlanInstall(t.Context(), h)
+	wantError(t, err, "install the hook for each user")
+}
+
+func TestInstall_ReportsUnreadableSettings(t *testing.T) {
+	h, c := newTestHook(t), Lookup(Qwen) // it has hooks and MCP servers in one file
+	plan, err := c.PlanInstall(t.Context(), h)
+	check.NoError(t, err, os.MkdirAll(check.Must(c.where(h)), 0o700))
+
+	check.ErrorIs(t, plan.Apply(t.Context()), syscall.EISDIR)
+	_, err = c.PlanInstall(t.Context(), h)
+	check.ErrorIs(t, err, syscall.EISDIR)
+	check.ErrorIs(t, c.SetMemory(h.Env, "/bin/bizra", "/home", true), syscall.EISDIR)
+}
+
+func TestInstall_KeepsSettingsAfterConflictOrFailedBackup(t *testing.T) {
+	const planned, edited = `{"model":"opus"}`, `{"model":"haiku"}`
+	h, c := newTestHook(t), Lookup(Claude)
+	path := check.Must(c.where(h))
+	writeSettings(t, path, planned)
+	plan, err := c.PlanInstall(t.Context(), h)
+	check.NoError(t, err, os.Mkdir(path+backupSuffix, 0o700))
+
+	for text, want := range map[string]string{edited: "modified concurrently", planned: backupSuffix} {
+		writeSettings(t, path, text)
+		wantError(t, plan.Apply(t.Context()), want)
+		if got := string(check.Must(os.ReadFile(path))); got != text {
+			t.Errorf("the settings are %s, want %s", got, text)
+		}
+	}
 }
