@@ -227,3 +227,13 @@ func TestCall_PassesDestructiveHintToGovernor(t *testing.T) {
 		})
 	}
 }
+
+func TestProxy_EvaluatesMissingArgumentsAsEmptyObject(t *testing.T) {
+	withVirtualSession(t, func(s *session) {
+		s.send(rpcRequest(1, methodCall, `{"name":"drop"}`))
+		s.expect(s.client, "denied by a rule")
+		if got := s.calls[0].Input.Canonical(); got != "{}" {
+			s.Errorf("the rules saw %s, want {}", got)
+		}
+	})
+}

@@ -1,10 +1,14 @@
 package mcp
 
 import (
+	"errors"
+	"io"
 	"strings"
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestStream_ParsesEventFramings(t *testing.T) {
@@ -19,6 +23,22 @@ func TestStream_ParsesEventFramings(t *testing.T) {
 		noError(t, from.events(iotest.OneByteReader(strings.NewReader(text))))
 		if got != "a b" || from.last != "7" || from.retry != retry {
 			t.Errorf("%q: data %q, id %q, retry %v; want a b, 7 and %v", text, got, from.last, from.retry, retry)
+		}
+	}
+}
+
+func TestStream_DoesNotResumeAfterOversizedMessage(t *testing.T) {
+	check.E2E(t)
+	half := strings.Repeat("a", messageBytesMax/2+1)
+	for _, between := range []string{"", "\ndata: "} {
+		var body []io.Reader
+		for _, part := range []string{"data: ", half, between, half, "\n\n"} {
+			body = append(body, strings.NewReader(part))
+		}
+
+		from := &stream{last: "7", receive: func([]byte) { t.Error("a part of the message was delivered") }}
+		if err := from.events(io.MultiReader(body...)); !errors.Is(err, errTooLong) || from.last != "" {
+			t.Errorf("got %v and the last event %q, want %v and none", err, from.last, errTooLong)
 		}
 	}
 }

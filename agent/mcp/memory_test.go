@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homedir"
+
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/bizra/bizra/agent/memory"
@@ -44,6 +46,23 @@ func TestMemoryServer_ValidatesArguments(t *testing.T) {
 		encoded, _ := json.Marshal(result)
 		if got := fmt.Sprintf("%s, %v", encoded, err); !strings.Contains(got, c.want) {
 			t.Errorf("%s with %s: got %s, want %q in it", c.tool, c.arguments, got, c.want)
+		}
+	}
+}
+
+func TestMemoryTools_ReportUnusableStore(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	home, err := homedir.Open(t.TempDir())
+	noError(t, err)
+	defer home.Close()
+	store := memory.New(home, memory.Person, t.TempDir()) // no agent may have this name
+
+	_, rememberErr := remember(t.Context(), store, rememberArgs{Text: "a"})
+	_, recallErr := recall(t.Context(), store, recallArgs{})
+	_, forgetErr := forget(t.Context(), store, forgetArgs{ID: "ab"})
+	for tool, err := range map[string]error{"remember": rememberErr, "recall": recallErr, "forget": forgetErr} {
+		if err == nil || !strings.Contains(err.Error(), "reserved for the user") {
+			t.Errorf("%s: %v, want the error of the store", tool, err)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestProxy_ForwardsBytesUnchanged(t *testing.T) {
@@ -242,5 +244,13 @@ func TestProxy_GrantsClientRoots(t *testing.T) {
 		if got := fmt.Sprint(s.calls[0].Bases, s.calls[0].Granted); got != "[/srv/my notes] [/srv/my notes]" {
 			t.Errorf("the call has the folders %s, want only the last roots", got)
 		}
+	})
+}
+
+func TestRun_ReportsBrokenInput(t *testing.T) {
+	withVirtualSession(t, func(s *session) {
+		broken := errors.New("broken pipe")
+		s.in.CloseWithError(broken)
+		check.ErrorIs(s.T, <-s.ended, broken)
 	})
 }

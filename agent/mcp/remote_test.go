@@ -1,12 +1,15 @@
 package mcp
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/iotest"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -161,5 +164,50 @@ func TestCheckMirrored_RejectsInvalidHeaders(t *testing.T) {
 		if err := checkMirrored(schema, map[string]bool{}); (err == nil) != valid {
 			t.Errorf("%s beside the header Zone: %v, want valid: %t", second, err, valid)
 		}
+	}
+}
+
+type fakeTransport func(*http.Request) (*http.Response, error)
+
+func (f fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+func TestRemote_ReportsNetworkErrorsWithoutToken(t *testing.T) {
+	broken := errors.New("connection reset")
+	for _, transport := range []fakeTransport{
+		func(*http.Request) (*http.Response, error) { return nil, broken },
+		func(*http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(iotest.ErrReader(broken))}, nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &remote{url: "https://shop.example/?token=s3cret", header: http.Header{}, client: http.Client{Transport: transport}}
+			s := startProxy(t, server.run)
+			s.send(rpcRequest(1, "ping", "{}"))
+			if line := s.expect(s.client, `"id":1`, broken.Error()); strings.Contains(line, "s3cret") {
+				t.Errorf("the client got the token: %s", line)
+			}
+		})
+	}
+}
+
+func TestRemote_DoesNotCallToolWithInvalidMirroredHeader(t *testing.T) {
+	var got string
+	server := &remote{receive: func(line []byte) { got = string(line) }}
+	call, err := parse([]byte(toolCall(1, "find", "{}")))
+	noError(t, err)
+	call.schema = fieldAt(t, rpcResponse(1, `{"x-mcp-header":"two words"}`), "result")
+
+	server.request(t.Context(), call)
+	if !strings.Contains(got, "the server's schema for this tool is invalid") {
+		t.Errorf("the client got %s, want an error about the schema", got)
+	}
+}
+
+func TestMirror_SetsHeadersForNumbersAndBooleans(t *testing.T) {
+	schema := fieldAt(t, rpcResponse(1, `{"properties":{"a":{"x-mcp-header":"A"},"b":{"x-mcp-header":"B"}}}`), "result")
+	header := http.Header{}
+	mirror(schema, fieldAt(t, rpcResponse(1, `{"a":7,"b":true}`), "result"), header.Set)
+	if header.Get("Mcp-Param-A") != "7" || header.Get("Mcp-Param-B") != "true" {
+		t.Errorf("the headers are %v, want 7 and true", header)
 	}
 }
