@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homedir"
@@ -23,4 +24,12 @@ func newHome(t testing.TB) *homedir.Home {
 func newStore(t *testing.T) *Store {
 	t.Helper()
 	return OfPerson(newHome(t), t.TempDir())
+}
+
+// wantError checks that the text of err contains want.
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v, want one with %q", err, want)
+	}
 }

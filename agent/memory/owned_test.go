@@ -3,6 +3,10 @@ package memory
 import (
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestParseExport_ReportsLineOfError(t *testing.T) {
@@ -31,4 +35,32 @@ func TestParseExport_RejectsTooManyMemories(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "split it") {
 		t.Errorf("a file with %d memories: %v, want the advice to split it", importedMax+1, err)
 	}
+}
+
+func TestOwned_IsRefusedToAgents(t *testing.T) {
+	s := New(newHome(t), "bot", t.TempDir())
+	_, err := s.Owned(t.Context())
+	check.ErrorIs(t, err, errNotPerson)
+	check.ErrorIs(t, s.ForgetAll(t.Context(), []wire.Memory{{ID: "ab"}}), errNotPerson)
+}
+
+func TestOwned_RejectsInvalidScopeBeforeAnyRequest(t *testing.T) {
+	s := newStore(t)
+	_, err := s.Owned(t.Context(), "everyone")
+	wantError(t, err, "invalid scope")
+	_, err = s.Import(t.Context(), []wire.Memory{{Text: "a"}, {Text: "b", Scope: "everyone"}}, "", nil)
+	wantError(t, err, "nothing was imported: invalid scope")
+}
+
+func TestOwned_ReportsProgressIfKeyIsDamaged(t *testing.T) {
+	s := newStore(t)
+	check.NoError(t, homefile.WriteDurably(s.home.KeyPath(s.home.AgentID(Person)), []byte("damaged")))
+	memories := []wire.Memory{{ID: "ab", Text: "a"}}
+
+	_, err := s.Owned(t.Context())
+	wantError(t, err, "failed to load the key")
+	wantError(t, s.ForgetAll(t.Context(), memories), "forgot 0 of 1 memories")
+
+	// Move must not go on to erase what it has not stored.
+	wantError(t, s.Move(t.Context(), memories, nil), "stopped at memory 1 of 1")
 }
