@@ -122,3 +122,14 @@ func FuzzModels(f *testing.F) {
 		}
 	})
 }
+
+func TestParse_RejectsInvalidBackendNameAndQuery(t *testing.T) {
+	for backend, want := range map[string]string{
+		`a/b: {tier: local, url: "https://a"}`:   "a backend name must be a single short word",
+		`b: {tier: local, url: "https://a?%zz"}`: "the query must be in the form",
+	} {
+		if _, err := Parse([]byte("backends: {" + backend + "}")); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s gives %v, want %q", backend, err, want)
+		}
+	}
+}

@@ -1,7 +1,9 @@
 package models
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 )
@@ -160,6 +162,19 @@ func BenchmarkRoute(b *testing.B) {
 	for b.Loop() {
 		if _, err := r.Route(b.Context(), "chat", "smol.gguf"); err != nil {
 			b.Fatal(err)
+		}
+	}
+}
+
+func TestRegistry_ReportsUnreadableConfiguration(t *testing.T) {
+	r := New(Options{Dir: t.TempDir(), Config: func() (*Config, error) { return nil, io.ErrUnexpectedEOF }})
+	_, listErr := r.List(t.Context())
+	_, namesErr := r.Names(t.Context())
+	_, routeErr := r.Route(t.Context(), "", "m")
+	_, backendErr := r.RouteToBackend("", "b")
+	for i, err := range []error{listErr, namesErr, routeErr, backendErr} {
+		if !errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, ErrUnknownModel) {
+			t.Errorf("call %d: %v, want only the error of the configuration", i, err)
 		}
 	}
 }
