@@ -71,3 +71,26 @@ func TestWithDenials_ShowsHiddenDenialsToModel(t *testing.T) {
 		}
 	}
 }
+
+func TestDeniedTool_HasNewNameInEachTurn(t *testing.T) {
+	for earlier, want := range map[string]string{
+		"Bash": DeniedTool, DeniedTool: DeniedTool + "_2", DeniedTool + "_9": DeniedTool + "_10",
+	} {
+		if got := mustRead(t, Chat, `{"model":"m","messages":[{"name":"`+earlier+`"}]}`).deniedTool(); got != want {
+			t.Errorf("after %s: got %s, want %s", earlier, got, want)
+		}
+	}
+}
+
+func TestWriteText_IsCompleteResponse(t *testing.T) {
+	for _, api := range []API{Chat, Responses} {
+		for _, stream := range []bool{true, false} {
+			w := httptest.NewRecorder()
+			WriteText(w, mustRead(t, api, fmt.Sprintf(`{"model":"m","stream":%v}`, stream)), "Blocked.")
+			got := relayFrom(t, api, w.Header().Get("Content-Type") == eventStream, w.Body)
+			if got.err != nil || !got.Complete || !strings.Contains(got.out, "Blocked.") || strings.Contains(got.out, "data: ") != stream {
+				t.Errorf("%s, stream %v: got %+v, want a complete response with the text", api, stream, got)
+			}
+		}
+	}
+}

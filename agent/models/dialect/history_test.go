@@ -19,3 +19,19 @@ func TestHistory_KeepsLatestTexts(t *testing.T) {
 		t.Errorf("got %d texts that end with %+v, want %d that end with the result", len(texts), last, HistoryMax)
 	}
 }
+
+// Otherwise the result of a web page could pass for that of a local command.
+func TestHistory_AttributesNoResultOfRepeatedCallID(t *testing.T) {
+	texts := mustRead(t, Messages, `{"model":"m","messages":[
+		{"role":"assistant","content":[{"type":"tool_use","id":"a","name":"WebFetch"},{"type":"tool_use","id":"a","name":"Bash"}]},
+		{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":"page"}]}]}`).History()
+	if len(texts) != 1 || !texts[0].IsResult || texts[0].Call.Name != "" {
+		t.Errorf("got %+v, want one result of an unknown tool", texts)
+	}
+}
+
+func TestHistory_IncludesPlainInput(t *testing.T) {
+	if texts := mustRead(t, Responses, `{"model":"m","input":"hello"}`).History(); len(texts) != 1 || texts[0].Plain() != "hello" {
+		t.Errorf("got %+v, want the input", texts)
+	}
+}

@@ -58,3 +58,10 @@ func TestInputMax_ReservesWorstCaseForMedia(t *testing.T) {
 		}
 	}
 }
+
+func TestExtrasMax_IncludesAudioOutputAndSearch(t *testing.T) {
+	got := mustRead(t, Chat, `{"model":"m","audio":{},"web_search_options":{}}`).ExtrasMax()
+	if want := (Extras{AudioOutput: countMax, Searches: 1}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

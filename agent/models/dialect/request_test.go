@@ -168,3 +168,12 @@ func TestRead_DisablesBackgroundMode(t *testing.T) {
 		}
 	}
 }
+
+func TestNamesURLOrFile_AssumesURLInDeepNesting(t *testing.T) {
+	for depth, want := range map[int]bool{3: false, 14: true} {
+		nested := strings.Repeat("[", depth) + strings.Repeat("]", depth)
+		if got := mustRead(t, Chat, `{"model":"m","messages":[{"content":`+nested+`}]}`).NamesURLOrFile(); got != want {
+			t.Errorf("at depth %d: got %v, want %v", depth, got, want)
+		}
+	}
+}

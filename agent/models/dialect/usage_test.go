@@ -41,3 +41,29 @@ func TestUsage_DetectsTruncatedPrompt(t *testing.T) {
 		}
 	}
 }
+
+func TestUsage_ReadsExtrasOfProviders(t *testing.T) {
+	for counts, want := range map[string]Extras{
+		`"cache_creation":{"ephemeral_5m_input_tokens":4}`:           {CacheWrites: 4},
+		`"prompt_tokens_details":{"audio_tokens":3,"text_tokens":6}`: {AudioInput: 3},
+		`"cost_in_usd_ticks":20000000000`:                            {Billed: 2_000_000},
+		`"num_sources_used":1`:                                       {Unpriced: true},
+	} {
+		got := relayText(t, Chat, `{"choices":[{"message":{"content":"a"}}],"usage":{"prompt_tokens":9,"completion_tokens":7,`+counts+`}}`)
+		if got.err != nil || got.Extras != want || got.Estimated {
+			t.Errorf("%s: got %+v, want exactly %+v", counts, got, want)
+		}
+	}
+}
+
+func TestUsage_CountsUnreportedCosts(t *testing.T) {
+	request := mustRead(t, Chat, `{"model":"m","web_search_options":{}}`)
+	if got := relayTo(httptest.NewRecorder(), request, true, strings.NewReader(sseStream(chatEnd))); got.Extras.Searches != 1 {
+		t.Errorf("a search model: got %+v, want one search", got.Extras)
+	}
+
+	got := relayText(t, Messages, `{"type":"message","content":[],"container":{"id":"c"},"usage":{"input_tokens":9}}`)
+	if !got.Extras.Unpriced {
+		t.Errorf("a container: got %+v, want a cost without a price", got.Extras)
+	}
+}
