@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/settings"
@@ -18,4 +19,12 @@ func newOutbox(t testing.TB) *Outbox {
 	records := store.New(home.Dir)
 	t.Cleanup(records.Close)
 	return New(home.Settings, records)
+}
+
+// wantError checks that the text of err contains want.
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v, want one with %q", err, want)
+	}
 }

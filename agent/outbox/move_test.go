@@ -2,7 +2,10 @@ package outbox
 
 import (
 	"bytes"
+	"os"
 	"testing"
+
+	"github.com/bizra/bizra/agent/settings"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/store"
@@ -27,5 +30,22 @@ func TestMove_KeepsOnlyRefusalsOfStoredChain(t *testing.T) {
 	check.NoError(t, err, o.store.View(func(tx *store.Tx) { stored = tx.Chain("s1") }))
 	if want := homefile.Encode(chainState{Begun: begun}); !switched || !bytes.Equal(stored, want) {
 		t.Errorf("the settings were switched: %t, and the chain is %s; want true and %s", switched, stored, want)
+	}
+}
+
+func TestMove_DoesNotSwitchSettingsAfterError(t *testing.T) {
+	check.E2E(t)
+	for file, want := range map[string]string{
+		store.File:          "failed to end an agent's turn",
+		LockDrain:           LockDrain,
+		settings.FilePolicy: settings.FilePolicy,
+	} {
+		o := newOutbox(t)
+		check.NoError(t, os.MkdirAll(o.settings.Path(file, "child"), homefile.DirMode))
+		_, err := o.Move(t.Context(), "other", true, func() error {
+			t.Errorf("with a directory as %s, the settings were switched", file)
+			return nil
+		})
+		wantError(t, err, want)
 	}
 }
