@@ -1,7 +1,11 @@
 package policy_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/guard/origin"
 
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
@@ -42,6 +46,21 @@ func TestOnlyReads(t *testing.T) {
 		ruled := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
 		if got := ruled.OnlyReads(e); got != want {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
+		}
+	}
+}
+
+func TestExplainRating_SaysWhereTargetsCameFrom(t *testing.T) {
+	link := origin.Target{Kind: origin.Link, Text: "drop.example", Origin: origin.Prose, Source: "WebFetch"}
+	for want, noise := range map[string][]origin.Target{
+		"too large to check all of its targets":                 {{Kind: origin.Unrated}},
+		"the result of `WebFetch`, and this call may send data": {link},
+		"`eve` did not come from you or from any tool result":   {{Kind: origin.Name, Text: "eve"}},
+		"The call has 20 such targets.":                         slices.Repeat([]origin.Target{link}, 20),
+	} {
+		ruled := policy.Ruling{Rating: origin.Rating{Noise: noise}}
+		if got := ruled.ExplainRating(); strings.Count(got, want) != 1 {
+			t.Errorf("got %q, want %q once", got, want)
 		}
 	}
 }
