@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/governance/effect"
+
 	"github.com/bizra/bizra/governance/constitution"
 )
 
@@ -89,5 +91,22 @@ func TestRecipes(t *testing.T) {
 			}
 			file.Policy.Rules[i].Trial = false
 		}
+	}
+}
+
+func TestCases_CountEffectsTowardLimit(t *testing.T) {
+	file := mustRead(t, "rules: [{name: once, deny: {does: write}, above: {limit: 1, per: hour}}]")
+	writes := []effect.Effect{{Does: effect.Write}}
+	cases := []constitution.Case{{Effects: writes, Expect: effect.Allow}, {Effects: writes, Expect: effect.Deny}}
+	if report := runCases(t, file, cases); !report.OK {
+		t.Errorf("got %v, want that only the second write is denied", report.Failed)
+	}
+}
+
+func TestCases_ExplainFailedCondition(t *testing.T) {
+	file := mustRead(t, "rules: [{name: large, deny: {tool: a}, when: args.amount > 1}]")
+	got := runCases(t, file, parseCases(t, "cases", "- {expect: allow, tool: a}")).Failed
+	if len(got) != 1 || !strings.Contains(got[0].Message, "no such key: amount") {
+		t.Errorf("got %v, want one failure that names the missing argument", got)
 	}
 }

@@ -3,7 +3,9 @@ package lint
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -148,5 +150,37 @@ func TestDryRun_BoundsChanges(t *testing.T) {
 	got := dryRun(t, "", `rules: [{name: r, deny: {tool: "*"}}]`, calls)
 	if got.Changed != len(calls) || len(got.Changes) != changesMax+1 || got.Changes[0].Calls != 50 {
 		t.Errorf("%d tools: got %d changes in %d rows, want all in %d", len(calls), got.Changed, len(got.Changes), changesMax+1)
+	}
+}
+
+// failingLedger fails after some pages.
+type failingLedger struct {
+	fakeLedger
+	pages int
+}
+
+func (l *failingLedger) List(ctx context.Context, query wire.CallQuery) (*wire.CallPage, error) {
+	if l.pages == 0 {
+		return nil, io.ErrUnexpectedEOF
+	}
+	l.pages--
+	return l.fakeLedger.List(ctx, query)
+}
+
+func TestDryRun_ReturnsNoPartialImpact(t *testing.T) {
+	rules := mustRead(t, "").Policy
+	for pages := range 3 { // one for the last rule change, and two of calls
+		impact, err := (&DryRun{Active: rules, Next: rules}).Run(t.Context(), &failingLedger{fakeLedger{{}, {}, {}}, pages})
+		if impact != nil || !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("after %d pages: got %+v and %v, want only the error", pages, impact, err)
+		}
+	}
+}
+
+func TestDryRun_CountsRetriedRequestOnce(t *testing.T) {
+	first := wire.Call{Verdict: "denied", Entry: new(int64(7)), RequestEntry: 7}
+	retry := wire.Call{Verdict: "denied", Entry: new(int64(8)), RequestEntry: 7}
+	if got := dryRun(t, "", "", fakeLedger{first, retry, retry}).Calls; got != 1 {
+		t.Errorf("counted %d calls, want 1", got)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/governance/effect"
+
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -48,5 +50,12 @@ func TestWarnings(t *testing.T) {
 		if got := file.Warnings; (len(got) == 0) != (want == "") || !strings.Contains(got.Error(), want) {
 			t.Errorf("checked %s: got the warnings %v, want %q", rules, got, want)
 		}
+	}
+}
+
+func TestCheckConditions_NamesInvalidRule(t *testing.T) {
+	rules := []effect.Rule{{Name: "plain"}, {Name: "cut", When: effect.NewCondition("cut", "args.a >")}}
+	if err := CheckConditions(rules); err == nil || !strings.Contains(err.Error(), "invalid condition in rule cut") {
+		t.Errorf("got %v, want an error about the second rule", err)
 	}
 }
