@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/sdk/wire"
+
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
@@ -109,4 +111,46 @@ func TestAdmit_AllowsOneRequestPerLicenseUnit(t *testing.T) {
 		}
 	}
 	f.expect(chatRequest, 429, "all license units")
+}
+
+// failingRegion returns err from one of its methods.
+type failingRegion struct {
+	*fakeRegion
+	method string
+	err    error
+}
+
+func (r failingRegion) Agent(ctx context.Context, id string) (*wire.AgentRecord, error) {
+	if r.method == "Agent" {
+		return nil, r.err
+	}
+	return r.fakeRegion.Agent(ctx, id)
+}
+
+func (r failingRegion) Market(ctx context.Context) (*wire.Market, error) {
+	if r.method == "Market" {
+		return nil, r.err
+	}
+	return r.fakeRegion.Market(ctx)
+}
+
+func (r failingRegion) Holder(ctx context.Context, owner string) (*wire.Holder, error) {
+	if r.method == "Holder" {
+		return nil, r.err
+	}
+	return r.fakeRegion.Holder(ctx, owner)
+}
+
+// An outage must not tell the caller to register again or to buy a license.
+func TestAdmit_TellsOutageFromMissingLicense(t *testing.T) {
+	check.E2E(t)
+	f := newFixture(t, respondWith(http.StatusOK, "{}"), time.Minute)
+	for _, method := range []string{"Agent", "Market", "Holder"} {
+		f.cfg.Region = failingRegion{f.region, method, io.ErrUnexpectedEOF}
+		f.expect(chatRequest, http.StatusServiceUnavailable, "try again later")
+	}
+
+	f.cfg.Region = f.region
+	f.region.update(func(r *fakeRegion) { r.err = wire.ErrNotFound })
+	f.expect(chatRequest, http.StatusPaymentRequired, "has no inference license")
 }

@@ -1,10 +1,15 @@
 package pool
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -101,4 +106,19 @@ func TestCall_RejectsReceiptWithForgedSignature(t *testing.T) {
 	if got, err := call.Finish("m", ""); got != nil || err == nil {
 		t.Errorf("Finish returns %s and %v, want only an error", got, err)
 	}
+}
+
+func TestPeers_RejectsInvalidRequestsBeforeConnecting(t *testing.T) {
+	const address = "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"
+	var peers Peers
+	request := func(ctx context.Context, body io.Reader) error {
+		r := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://peer/v1/chat/completions", body)
+		_, err := peers.To(address).RoundTrip(r) //nolint:bodyclose // there is no response
+		return err
+	}
+
+	if err := request(t.Context(), http.NoBody); err == nil || !strings.Contains(err.Error(), "from an agent") {
+		t.Errorf("without an agent: %v, want a refusal", err)
+	}
+	check.ErrorIs(t, request(WithCall(t.Context(), &Call{}), iotest.ErrReader(io.ErrClosedPipe)), io.ErrClosedPipe)
 }

@@ -66,3 +66,11 @@ func TestProvider_ServesOnlyInferenceAPIs(t *testing.T) {
 		}
 	}
 }
+
+func TestProvider_DoesNotQuoteBackendConnectionError(t *testing.T) {
+	check.E2E(t)
+	f := newFixture(t, func(*http.Request) (*http.Response, error) { return nil, errors.New("/private/path") }, time.Minute)
+	if _, got := f.expect(chatRequest, http.StatusBadGateway, "model is not responding"); bytes.Contains(got, []byte("private")) {
+		t.Errorf("the caller got %s, want nothing about the provider's machine", got)
+	}
+}
