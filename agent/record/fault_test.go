@@ -1,0 +1,48 @@
+package record
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestRecorder_ReportsDamagedStore(t *testing.T) {
+	home := newHome(t)
+	r := New(home)
+	damageStore(t, home)
+
+	_, _, err := r.CompareLog(noProofs)
+	check.ErrorIs(t, err, store.ErrDamaged)
+	_, err = r.StoreAudit(t.Context(), "bot", &wire.Audit{})
+	check.ErrorIs(t, err, store.ErrDamaged)
+	check.ErrorIs(t, r.ResolveRefused(t.Context(), nil), store.ErrDamaged)
+}
+
+func TestWithhold_StoresDenialOnceStoreWorksAgain(t *testing.T) {
+	home := newHome(t)
+	r := New(home)
+	repair := damageStore(t, home)
+
+	call := &policy.Call{Agent: "bot", Session: "s", ID: "c", Tool: "Read"}
+	ruled, began := &policy.Ruling{Verdict: effect.Allow}, time.Now()
+	att := r.NewAttempt(call, ruled, NewLine(call, ruled, began), began)
+	check.ErrorIs(t, r.Withhold(t.Context(), att, "no reason"), store.ErrDamaged)
+
+	repair()
+	home.Outbox().Served.Store(true) // the record stays in the outbox
+	r.StoreLateDenials(t.Context())
+	var lines []*store.LogLine
+	for line, err := range home.Store.Records() {
+		check.NoError(t, err)
+		lines = append(lines, line)
+	}
+	if len(lines) != 1 || lines[0].Decision != effect.Deny || lines[0].Error == "" {
+		t.Errorf("the log has %s, want one denial with its fault", homefile.Marshal(lines))
+	}
+}
