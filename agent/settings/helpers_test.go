@@ -1,6 +1,9 @@
 package settings
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -25,4 +28,27 @@ func policyOf(t *testing.T, home *Home) *Policy {
 	policy, err := home.Policy()
 	check.NoError(t, err)
 	return policy
+}
+
+// wantError checks that the text of err contains want.
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v, want one with %q", err, want)
+	}
+}
+
+// newUnsignedHome returns a home without an approver.
+func newUnsignedHome(t *testing.T) *Home {
+	t.Helper()
+	t.Setenv("HOME", t.TempDir())
+	home, err := Open(t.TempDir())
+	check.NoError(t, err)
+	return home
+}
+
+// blockPath replaces a file with a directory that is not empty, so that it cannot be read, replaced or removed.
+func blockPath(t *testing.T, path string) {
+	t.Helper()
+	check.NoError(t, os.RemoveAll(path), os.MkdirAll(filepath.Join(path, "child"), homefile.DirMode))
 }

@@ -43,3 +43,16 @@ func TestLacks_ReportsLoosenedLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestPolicy_FallsBackToDefaultsOnlyOnRequest(t *testing.T) {
+	home := newUnsignedHome(t)
+	blockPath(t, home.Path(FilePolicy))
+
+	_, err := home.Policy()
+	wantError(t, err, "failed to read the policy")
+	fallback, err := home.PolicyOrDefault()
+	wantError(t, err, "failed to read the policy")
+	if got, want := len(fallback.Rules), len(DefaultPolicy().Rules); got != want {
+		t.Errorf("the fallback has %d rules, want the %d built-in ones", got, want)
+	}
+}

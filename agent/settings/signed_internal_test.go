@@ -2,7 +2,11 @@ package settings
 
 import (
 	"errors"
+	"io"
 	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/pci"
@@ -31,5 +35,27 @@ func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
 		if again.Config.Mode != Enforce {
 			t.Errorf("with the signature of another key, the mode is %s, want %s", again.Config.Mode, Enforce)
 		}
+	}
+}
+
+type failingSigner struct{ pci.Signer }
+
+func (failingSigner) Sign([]byte) ([64]byte, error) { return [64]byte{}, io.ErrClosedPipe }
+
+func TestSign_RequiresApprover(t *testing.T) {
+	home := newUnsignedHome(t)
+	wantError(t, home.SignLayer(fsmtest.Key("approver"), DefaultPolicy(), effect.RegionLayer), "run `bizra up --approver`")
+}
+
+func TestSign_KeepsEnforcingAfterError(t *testing.T) {
+	home, key := newSignedHome(t), fsmtest.Key("approver")
+	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
+	check.ErrorIs(t, home.Sign(failingSigner{key}, nil, SettingMode), io.ErrClosedPipe)
+
+	blockPath(t, signedPaths(home.Dir)[0])
+	wantError(t, home.Sign(key, nil, SettingMode), "failed to store the signed settings")
+	wantError(t, home.Withdraw(SettingMode), "failed to store the signed settings")
+	if err := home.Reload(); err != nil || home.Config.Mode != Enforce {
+		t.Errorf("the mode is %s (%v), want %s", home.Config.Mode, err, Enforce)
 	}
 }

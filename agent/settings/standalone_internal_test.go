@@ -1,7 +1,11 @@
 package settings
 
 import (
+	"slices"
 	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/pci"
 
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -12,5 +16,34 @@ func TestOpenStandalone_AlwaysEnforces(t *testing.T) {
 	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
 	if home.Config.Mode != Enforce {
 		t.Errorf("after an edit of its configuration, the mode is %s, want %s", home.Config.Mode, Enforce)
+	}
+}
+
+func TestOpenStandalone_RejectsOtherHomes(t *testing.T) {
+	agent := Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}
+	for want, prepare := range map[string]func(*Home) error{
+		"a user's bizra home directory":  func(h *Home) error { return homefile.WriteDurably(h.Path(FileServiceLock), nil) },
+		"fix the file":                   func(h *Home) error { return homefile.WriteDurably(h.Path(FileConfig), []byte("{")) },
+		"records for a different region": func(h *Home) error { return h.GiveTo(agent) },
+	} {
+		home := newUnsignedHome(t)
+		check.NoError(t, prepare(home))
+		_, err := OpenStandalone(home.Dir, Standalone{URL: "http://us"})
+		wantError(t, err, want)
+	}
+}
+
+func TestGiveTo_ReportsKeyThatCannotBeReplaced(t *testing.T) {
+	home := newUnsignedHome(t)
+	blockPath(t, home.KeyPath("bot"))
+	wantError(t, home.GiveTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}), "bot.key")
+}
+
+func TestNodes_OfContainerVolumeComeFromEnvironment(t *testing.T) {
+	home := newUnsignedHome(t)
+	check.NoError(t, home.GiveTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}))
+	t.Setenv("BIZRA_NODE", "http://a,http://b")
+	if got := home.Nodes(); !slices.Equal(got, []string{"http://a", "http://b"}) {
+		t.Errorf("the nodes are %q, want those of BIZRA_NODE", got)
 	}
 }
