@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -262,7 +263,7 @@ func TestServe_OrdersRequestsWithinSession(t *testing.T) {
 }
 
 // startServing serves lines one by one, each when the earlier ones are done. It must run in virtual time.
-func startServing(ctx context.Context, r *fakeGovernor, out io.Writer) (send func(string), wait func()) {
+func startServing(ctx context.Context, r governor, out io.Writer) (send func(string), wait func()) {
 	in, to := io.Pipe()
 	var served sync.WaitGroup
 	served.Go(func() { serve(ctx, r, in, out) })
@@ -357,4 +358,85 @@ func FuzzRequest(f *testing.F) {
 			t.Errorf("%q was accepted as %s %+v, but another parser reads %+v, %v", line, r.op, r.call, other, err)
 		}
 	})
+}
+
+func TestServe_ReturnsBundleOnlyWhileCallRuns(t *testing.T) {
+	const bundle = `{"id":1,"op":"bundle","session":"s","call":"c"}`
+	for _, c := range []struct {
+		name   string
+		before []string
+		want   string
+	}{
+		{"running", []string{beginLine("s", "c", "t", "{}")}, `"decision":"bundle","text":"{}"`},
+		{"unknown session", nil, "is not running"},
+		{"denied", []string{beginLine("s", "c", "harm", "{}")}, "is not running"},
+		{"finished", []string{beginLine("s", "c", "t", "{}"), finishLine("s", "c", `"output":1`)}, "is not running"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var out bytes.Buffer
+			send, wait := startServing(t.Context(), &fakeGovernor{}, &out)
+			for _, line := range append(c.before, bundle) {
+				send(line)
+			}
+			wait()
+			if !strings.Contains(out.String(), c.want) {
+				t.Errorf("%s: the responses are %s, want %s", c.name, &out, c.want)
+			}
+		})
+	}
+}
+
+func TestServe_WarnsAboutMalformedNotifications(t *testing.T) {
+	for line, want := range map[string]string{
+		`{"op":"end"}`:                  "ignoring an end request: missing field",
+		`{"op":"prompt","session":"s"}`: "ignoring a prompt: missing field",
+	} {
+		var r fakeGovernor
+		got := r.serveLines(t, line)
+		if len(got)+len(r.events) > 0 || len(r.warnings) != 1 || !strings.HasPrefix(r.warnings[0], want) {
+			t.Errorf("%s: responses %+v, events %q and warnings %q, want only %q", line, got, r.events, r.warnings, want)
+		}
+	}
+}
+
+// failingGovernor decides as fakeGovernor does, and fails at everything else.
+type failingGovernor struct{ fakeGovernor }
+
+var errStore = errors.New("the store is broken")
+
+func (*failingGovernor) Bundle(context.Context, *record.Ticket) ([]byte, error)   { return nil, errStore }
+func (*failingGovernor) After(context.Context, *policy.Call, govern.Result) error { return errStore }
+func (*failingGovernor) Prompt(context.Context, record.Session, string) error     { return errStore }
+func (*failingGovernor) End(context.Context, record.Session) error                { return errStore }
+
+func TestServe_ReportsEachFailureOfGovernor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r failingGovernor
+		var out bytes.Buffer
+		send, wait := startServing(t.Context(), &r, &out)
+		send(`{"op":"prompt","session":"s","prompt":"hi"}`)
+		send(beginLine("s", "c", "t", "{}"))
+		send(`{"id":1,"op":"bundle","session":"s","call":"c"}`)
+		send(finishLine("s", "c", `"output":1`))
+		wait()
+
+		reported := out.String() + strings.Join(r.warnings, "\n")
+		for _, want := range []string{
+			"ignoring a prompt", "no bundle for this call", `result of call "c"`, `end of session "s"`,
+		} {
+			if !strings.Contains(reported, want+": "+errStore.Error()) {
+				t.Errorf("the responses and warnings lack %q with its cause:\n%s", want, reported)
+			}
+		}
+	})
+}
+
+func TestServe_DeniesMalformedOptionalFields(t *testing.T) {
+	for field, value := range map[string]string{"step": "7", "context": `{"a":1,"a":2}`, "defaults": "7", "rejected": "7"} {
+		var r fakeGovernor
+		got := r.serveLines(t, beginLine("s", "c", "t", fmt.Sprintf(`{},%q:%s`, field, value)))
+		if len(got) != 1 || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, field) || len(r.events) > 0 {
+			t.Errorf("%s: %+v and the events %q, want only a denial that names the field", field, got, r.events)
+		}
+	}
 }

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/test/kit/check"
+
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
@@ -100,5 +103,16 @@ func TestSidecar_SanitizesAndLimitsAgentNames(t *testing.T) {
 		}
 	}
 
+	noError(t, g.Close(t.Context()))
+}
+
+func TestSidecar_ReportsMissingSetupForPromptsAndResults(t *testing.T) {
+	setNewMachineEnv(t)
+	g := Open(t.Context(), io.Discard, Options{})
+	check.ErrorIs(t, g.Prompt(t.Context(), record.Session{ID: "s"}, "hello"), errNotSetUp)
+	check.ErrorIs(t, g.After(t.Context(), newReadCall("bot"), govern.Result{}), errNotSetUp)
+
+	// An empty prompt has nothing to record.
+	noError(t, g.Prompt(t.Context(), record.Session{ID: "s"}, ""))
 	noError(t, g.Close(t.Context()))
 }
