@@ -34,3 +34,15 @@ func TestStore_ReconnectsIfSharedMemoryIsDeleted(t *testing.T) {
 	}
 	wantItems(t, s, 2)
 }
+
+// SQLite would apply the write-ahead log of a deleted store to the new one.
+func TestStore_IsNotCreatedBesideOldWAL(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	check.NoError(t, os.MkdirAll(s.path()+suffixWAL+"/child", homefile.DirMode))
+	if err := s.Update(t.Context(), addItem); err == nil || !homefile.Missing(s.path()) {
+		t.Errorf("got %v, want an error and no store", err)
+	}
+
+	check.NoError(t, os.RemoveAll(s.path()+suffixWAL), s.Update(t.Context(), addItem))
+	wantItems(t, s, 1)
+}

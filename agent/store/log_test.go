@@ -2,11 +2,15 @@ package store
 
 import (
 	"encoding/json"
+	"errors"
+	"io"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
 
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -99,5 +103,26 @@ func TestLog_KeepsOverlongLine(t *testing.T) {
 	}
 	if len(all) != 1 || all[0].Command != command {
 		t.Errorf("the log has %d records, want the long one", len(all))
+	}
+}
+
+func TestRecords_ReportsDamagedStore(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	check.NoError(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
+
+	var errs []error
+	for _, err := range s.Records() {
+		errs = append(errs, err)
+	}
+	if len(errs) != 1 || !errors.Is(errs[0], ErrDamaged) {
+		t.Errorf("got %v, want only %v", errs, ErrDamaged)
+	}
+}
+
+func TestReadLog_KeepsCursorIfReceiverFails(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	s.Log(&LogLine{ID: NewID()})
+	if next, err := s.ReadLog("", 1, func(*LogLine) error { return io.ErrClosedPipe }); next != "" || !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("got the cursor %q and %v, want the first cursor and the receiver's error", next, err)
 	}
 }
