@@ -2,11 +2,14 @@ package disk_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/bizra/bizra/test/kit/check"
 
 	"github.com/bizra/bizra/guard/disk"
 )
@@ -89,4 +92,23 @@ func TestOpen_ReturnsNilWithoutProject(t *testing.T) {
 	if d := new(disk.Machine).Open(t.TempDir()+"/none", disk.View{}); d != nil {
 		t.Error("there is a disk for a project that is not there")
 	}
+}
+
+func TestRead_LimitsBytesOfCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := check.Must(filepath.EvalSymlinks(t.TempDir()))
+		text := strings.Repeat("a", 1<<20+1)
+		d := new(disk.Machine).Open(dir, disk.View{Files: map[string]string{dir + "/large": text, dir + "/fits": text[1:]}})
+		if _, err := d.Read(dir + "/large"); !strings.Contains(fmt.Sprint(err), "larger than 1 MiB") {
+			t.Errorf("a large file of the view: %v, want it unseen", err)
+		}
+
+		for range 17 {
+			_, err := d.Read(dir + "/fits")
+			check.NoError(t, err)
+		}
+		if _, err := d.Read(dir + "/fits"); err == nil || !strings.Contains(fmt.Sprint(d.Missed()), "more than 16 MiB") {
+			t.Errorf("after 17 MiB: %v, and the disk has missed %v; want the limit", err, d.Missed())
+		}
+	})
 }
