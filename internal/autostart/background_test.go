@@ -85,3 +85,13 @@ func TestBackground_StartsAndStopsService(t *testing.T) {
 		t.Errorf("process %d runs after it was stopped", pid)
 	}
 }
+
+func TestBackground_ReportsWhyServiceCannotStart(t *testing.T) {
+	check.E2E(t)
+	m := &backgroundManager{newTestService(t)}
+	m.service.Program = filepath.Join(t.TempDir(), "missing")
+	wantError(t, m.Start(t.Context(), false), "start the service")
+
+	m.service.LogFile = t.TempDir()
+	wantError(t, m.Start(t.Context(), false), "open the service log")
+}

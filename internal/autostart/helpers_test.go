@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -73,4 +74,22 @@ func awaitNewPID(t *testing.T, s Service, previousPID int) int {
 	log, _ := os.ReadFile(s.LogFile)
 	t.Fatalf("the service does not run; it said %q", log)
 	return 0
+}
+
+// wantError checks that the text of err contains want.
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v, want one with %q", err, want)
+	}
+}
+
+// fakePrograms replaces the PATH with a directory of shell scripts.
+func fakePrograms(t *testing.T, scripts map[string]string) {
+	t.Helper()
+	bin := t.TempDir()
+	t.Setenv("PATH", bin)
+	for name, script := range scripts {
+		check.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
+	}
 }

@@ -74,3 +74,24 @@ func TestSystemctl_InstallsStartsAndRemovesUnit(t *testing.T) {
 		t.Errorf("after Remove there is still %s", m.file)
 	}
 }
+
+func TestSystemctl_ReportsOutputOfFailedCommand(t *testing.T) {
+	check.E2E(t)
+	fakePrograms(t, map[string]string{"systemctl": "echo Access denied; exit 1"})
+	m := &systemdManager{newTestService(t), filepath.Join(t.TempDir(), "bizra-test.service")}
+
+	_, err := m.Install(t.Context())
+	wantError(t, err, "daemon-reload: exit status 1: Access denied")
+	wantError(t, m.Stop(t.Context()), "stop bizra-test: exit status 1: Access denied")
+}
+
+func TestSystemctl_AdvisesLingeringUnlessEnabled(t *testing.T) {
+	check.E2E(t)
+	for script, advises := range map[string]bool{"echo Linger=yes": false, "echo Linger=no": true, "exit 1": true} {
+		fakePrograms(t, map[string]string{"loginctl": script})
+		when, advice := new(systemdManager).Restarts(t.Context())
+		if strings.Contains(when, "log in") != advises || strings.Contains(advice, "enable-linger") != advises {
+			t.Errorf("with %q, the service %s, and the advice is %q", script, when, advice)
+		}
+	}
+}
