@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/test/kit/check"
+
 	"golang.org/x/crypto/ssh"
 
 	"github.com/bizra/bizra/internal/keyfile"
@@ -190,4 +192,26 @@ func TestOpen_SignsThroughSSHAgent(t *testing.T) {
 		t.Errorf("the agent has the key, but Check says: %v", err)
 	}
 	checkCanSign(t, k)
+}
+
+// agentSigner stands for a key whose private half is in an SSH agent.
+type agentSigner struct{ pci.Signer }
+
+func TestSave_WritesOnlyPublicKeyOfAgent(t *testing.T) {
+	key, path := pci.NewKeyFromSeed([32]byte{1}), filepath.Join(t.TempDir(), "key.pub")
+	check.NoError(t, keyfile.Save(agentSigner{key}, path))
+	if got, err := keyfile.PublicKey(path); err != nil || got != key.Public() {
+		t.Errorf("the file has %x (%v), want %x", got, err, key.Public())
+	}
+}
+
+func TestKeyFile_ReportsMissingAndDamagedFiles(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "key.pub")
+	_, err := keyfile.OpenProtected(path, nil)
+	check.ErrorIs(t, err, os.ErrNotExist)
+
+	check.NoError(t, os.WriteFile(path, []byte("damaged"), 0o600))
+	if _, err := keyfile.PublicKey(path); err == nil || !strings.Contains(err.Error(), "read public key file "+path) {
+		t.Errorf("got %v, want an error that names the file", err)
+	}
 }
