@@ -3,6 +3,7 @@ package proc_test
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -165,5 +166,24 @@ func TestPoll(t *testing.T) {
 	err := proc.Poll(ctx, "wait for nothing", func(context.Context) error { return errors.New("never") })
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "wait for nothing") || !strings.Contains(err.Error(), "never") {
 		t.Errorf("Poll = %v, want the deadline, its purpose and the last error", err)
+	}
+}
+
+func TestStart_ReportsMissingLogDirectoryAndBinary(t *testing.T) {
+	check.E2E(t)
+	dir := t.TempDir()
+	for log, want := range map[string]string{dir + "/missing/log": "open the node's log", dir + "/log": "start a node"} {
+		if _, err := proc.Start(proc.Config{Binary: dir + "/missing", Log: log}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestConfig_AllowsInsecureHTTPOnlyOffLoopback(t *testing.T) {
+	for address, insecure := range map[string]bool{"": false, "127.0.0.1:1": false, "10.0.0.1:1": true} {
+		args := strings.Join(proc.Config{HTTP: address, Join: []string{"a", "b"}}.Args(), " ")
+		if strings.Contains(args, "--insecure-http") != insecure || !strings.HasSuffix(args, "--join a --join b") {
+			t.Errorf("with the address %q, the arguments are %s", address, args)
+		}
 	}
 }
