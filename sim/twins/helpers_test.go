@@ -20,6 +20,20 @@ type customSteps map[string]func(*runner) error
 // runWithCustomSteps runs a schedule that begins with some regions. Its words for the setup must stand first.
 func runWithCustomSteps(t *testing.T, regions int, line string, extra customSteps) {
 	t.Helper()
+	result, steps, err := playCustomSteps(t, regions, line, extra)
+	check.NoError(t, err)
+
+	for _, v := range result.Violations {
+		t.Errorf("violated: %s: %s", v.Invariant, v.What)
+	}
+	if len(result.Steps) < steps {
+		t.Errorf("the schedule ended after %d of %d steps", len(result.Steps), steps)
+	}
+}
+
+// playCustomSteps is runWithCustomSteps without its assertions. It also returns the number of steps in the schedule.
+func playCustomSteps(t *testing.T, regions int, line string, extra customSteps) (*Result, int, error) {
+	t.Helper()
 	words := strings.Fields(line)
 	var plain Schedule
 	for _, word := range words {
@@ -41,12 +55,5 @@ func runWithCustomSteps(t *testing.T, regions int, line string, extra customStep
 	result := &Result{}
 	err = runSteps(t.TempDir(), setup, steps, result, nil)
 	t.Logf("\n%s", strings.Join(result.Steps, "\n"))
-	check.NoError(t, err)
-
-	for _, v := range result.Violations {
-		t.Errorf("violated: %s: %s", v.Invariant, v.What)
-	}
-	if len(result.Steps) < len(steps) {
-		t.Errorf("the schedule ended after %d of %d steps", len(result.Steps), len(steps))
-	}
+	return result, len(steps), err
 }

@@ -48,6 +48,9 @@ func TestKeptSchedules(t *testing.T) {
 		{"a region is partitioned during two changes", "cut:c rekey:b rekey:d join leave:e", "a region left"},
 		{"a region finds its disks again", "liar:d recover:b:0 join leave:a", "a recovery restored the attested entries"},
 		{"a region loses its disks", "regions:7 initial:7 delays:2 recover:b:0 rekey:c", "a recovered region was readmitted"},
+		{"an operator uses the keys of the parent", "initial:4 parent operate:0:parent:0", "a Byzantine operator changed its ledger"},
+		{"a liar rotates its keys while two regions are away", "initial:4 keep:0 away:b away:c rekey:a", "a Byzantine region rotated its keys"},
+		{"a liar shows its fork a day later", "initial:4 history:3 twin:0 write:0:1 write:1:1 days:1 show:1:b", "alarm: evidence"},
 		{"clients wait while a liar hides", "initial:4 voters:3 read-replicas:1 hide:all await:b:30", "an honest region sent messages directly"},
 	}
 
@@ -79,4 +82,30 @@ func (k keptSchedule) run(t *testing.T) {
 	if !slices.Contains(result.Reached, k.reaches) {
 		t.Errorf("the run reached %q, want %q among them", result.Reached, k.reaches)
 	}
+}
+
+// TestRun_SkipsImpossibleSteps checks what shrinking relies on: a schedule still runs without the steps that made a
+// later one possible.
+func TestRun_SkipsImpossibleSteps(t *testing.T) {
+	check.E2E(t)
+	const (
+		missingRegion  = "leave:z rekey:z restart:z:0 away:z cut:z revert:z stale:z recover:z:0 await:z:1 operate:0:z:0"
+		tooFewRegions  = "leave:b"
+		regionIsAbsent = "away:b restart:b:0 await:b:1"
+	)
+	line := strings.Join([]string{"initial:4", missingRegion, tooFewRegions, "@unchanged", regionIsAbsent, "@down"}, " ")
+	runWithCustomSteps(t, 4, line, customSteps{
+		"@unchanged": func(r *runner) error {
+			if version := r.world.Fed.Document.Version; version != 1 || r.hasOutage() {
+				t.Errorf("the document has version %d, and there is an outage: %t", version, r.hasOutage())
+			}
+			return nil
+		},
+		"@down": func(r *runner) error {
+			if len(r.world.RunningIn("b")) > 0 {
+				t.Error("a restart has ended the absence of b")
+			}
+			return nil
+		},
+	})
 }
