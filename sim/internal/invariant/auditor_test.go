@@ -11,10 +11,13 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/linear"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -254,35 +257,11 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 	} {
 		found[c.invariant] = true
 		t.Run(c.name, func(t *testing.T) {
-			dir := t.TempDir()
-			synctest.Test(t, func(t *testing.T) {
-				cfg := world.Config{Dir: dir, Voters: 1, Seed: 7, Prunes: c.invariant == Pruning}
-				if c.invariant == Gini || c.invariant == Credits {
-					cfg.Change = withMarkets
-				}
-
-				w := startFixture(t, cfg)
-
-				w.awaitCertificate(t, w.submitSessions(t, 2))
-				last := w.lastSeal(t)
-				if err := w.Auditor.Broken(); err != nil {
-					t.Fatalf("an invariant was violated before the test planted anything: %v", err)
-				}
-
-				w.Auditor.bounds.baseline = &size{
-					heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
-					goroutines: 1000,
-				}
-				c.plant(t, w, last)
-				err := w.Auditor.Audit()
-				var v *Violation
-				if !errors.As(err, &v) || v.Invariant != c.invariant || !strings.Contains(err.Error(), c.want) {
-					t.Fatalf("the auditor reports: %v", err)
-				}
-				if v.Seed != 7 || v.At == 0 || len(v.Last) == 0 || !strings.Contains(err.Error(), "received a certificate of a") {
-					t.Fatalf("the report lacks the seed, the time or the last events: %v", err)
-				}
-			})
+			cfg := world.Config{Voters: 1, Prunes: c.invariant == Pruning}
+			if c.invariant == Gini || c.invariant == Credits {
+				cfg.Change = withMarkets
+			}
+			wantViolation(t, cfg, c.invariant, c.want, c.plant)
 		})
 	}
 
@@ -291,6 +270,114 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 			t.Errorf("no test violates %q", name)
 		}
 	}
+}
+
+// TestAuditor_DetectsOtherViolations covers the further ways in which some invariants can be violated.
+func TestAuditor_DetectsOtherViolations(t *testing.T) {
+	check.E2E(t)
+	for _, c := range []struct {
+		name, invariant, want string
+		plant                 func(t *testing.T, w *fixture, last *entry.Seal)
+	}{
+		{
+			"a certificate of another region", Contradiction, "covers a different checkpoint",
+			func(t *testing.T, w *fixture, last *entry.Seal) {
+				note := testregion.Certify(t, w.Fed, last.Checkpoint())
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{Origin: "c", Size: last.Size, Note: note})
+			},
+		},
+		{
+			"a fork in the tree of roots", Contradiction, "contradict each other: 1 entries with root",
+			func(t *testing.T, w *fixture, last *entry.Seal) {
+				other := *last.Checkpoint()
+				other.Size = 1
+				w.Auditor.contradiction.mu.Lock()
+				defer w.Auditor.contradiction.mu.Unlock()
+				w.Auditor.contradiction.certified.put("a", other.Size, Certificate{body: other.Body(), root: other.Root})
+			},
+		},
+		{
+			"an acknowledged proof at another index", Survival, "found the entry at index",
+			func(_ *testing.T, w *fixture, _ *entry.Seal) { w.Auditor.survival.proofs["a"][0].index++ },
+		},
+		{
+			"an acknowledged proof whose entry changes", Survival, "found a different entry",
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
+				check.NoError(t, w.Auditor.Audit())
+				w.Auditor.survival.entries[w.Auditor.survival.proofs["a"][0].digest][0] ^= 1
+			},
+		},
+		{
+			"a tool call without an analysis", Valid, "the leader did not analyze",
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
+				decided := w.openSession(t)
+				decided.Receipt.Fate = &fate.Decision{Passed: true}
+				decided.Receipt.Fate.Scores.Fidelity.Value = fate.NotMeasured
+				w.Auditor.Decided("a", Proof{ToolCall: true}, &decided, "")
+			},
+		},
+		{
+			"a healthy store that cannot be pruned", Pruning, "cannot prune its healthy store: stuck",
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
+				w.Auditor.Pruned(w.Leader("a"), wire.RetentionStatus{WaitsFor: wire.WaitsForStore, Reason: "stuck"})
+			},
+		},
+		{
+			"an honest node that stops", Pruning, "has stopped",
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
+				// A voter stops if its disk lacks an entry that it has acknowledged.
+				follower := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *world.Node) bool { return n == w.Leader("a") })[0]
+				check.NoError(t, follower.Stop())
+				stale := check.Must(follower.BackUp())
+				check.NoError(t, follower.Start(t.Context()))
+				last := w.submitSessions(t, 1)
+				w.awaitCertificate(t, last)
+				check.NoError(t, w.Within(t.Context(), time.Minute, "the follower to catch up", func() (bool, error) {
+					return follower.Running().RaftStatus().Entries > last, nil
+				}))
+				w.awaitCertificate(t, w.submitSessions(t, 1))
+
+				check.NoError(t, follower.Stop(), follower.Restore(stale), follower.Start(t.Context()))
+				check.NoError(t, w.Within(t.Context(), time.Minute, "the follower to stop", func() (bool, error) {
+					return follower.Running().Failure() != nil, nil
+				}))
+			},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			wantViolation(t, world.Config{Voters: 3, Prunes: true}, c.invariant, c.want, c.plant)
+		})
+	}
+}
+
+// wantViolation plants a fault in a healthy federation, and checks the first violation that the auditor reports.
+func wantViolation(t *testing.T, cfg world.Config, invariant, want string, plant func(*testing.T, *fixture, *entry.Seal)) {
+	t.Helper()
+	cfg.Dir = t.TempDir()
+	cfg.Seed = 7
+	synctest.Test(t, func(t *testing.T) {
+		w := startFixture(t, cfg)
+
+		w.awaitCertificate(t, w.submitSessions(t, 2))
+		last := w.lastSeal(t)
+		if err := w.Auditor.Broken(); err != nil {
+			t.Fatalf("an invariant was violated before the test planted anything: %v", err)
+		}
+
+		w.Auditor.bounds.baseline = &size{
+			heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
+			goroutines: 1000,
+		}
+		plant(t, w, last)
+		err := w.Auditor.Audit()
+		var v *Violation
+		if !errors.As(err, &v) || v.Invariant != invariant || !strings.Contains(err.Error(), want) {
+			t.Fatalf("the auditor reports: %v", err)
+		}
+		if v.Seed != 7 || v.At == 0 || len(v.Last) == 0 || !strings.Contains(err.Error(), "received a certificate of a") {
+			t.Fatalf("the report lacks the seed, the time or the last events: %v", err)
+		}
+	})
 }
 
 func TestAuditor_KeepsMostRecentEvents(t *testing.T) {
