@@ -140,3 +140,16 @@ func fullReport() *Report {
 
 	return r
 }
+
+// reportWithLie returns a report with a convicted region and with stragglers.
+func reportWithLie() *Report {
+	r := fullReport()
+	r.Lies = []Lie{{
+		Regions: []string{"r007"}, Did: "signed two checkpoints", At: 1,
+		Found: &Event{2, "a fork"}, FoundBy: "r001",
+		Convicted: []string{"r007"}, ConvictedBy: 99, ConvictedAt: 3,
+	}}
+	r.ByzantineProofs = Proofs{Submitted: 17}
+	r.Stragglers = []Straggler{{Count: 9, Nodes: []string{"r002-7"}, To: "catch up", AfterSeconds: 4}}
+	return r
+}

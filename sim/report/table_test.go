@@ -35,3 +35,23 @@ func TestTable(t *testing.T) {
 		}
 	}
 }
+
+func TestTable_ShowsLiesStragglersAndOmittedFaults(t *testing.T) {
+	t.Parallel()
+	r := reportWithLie()
+	r.Faults = make([]Fault, faultsShown+2)
+	var b bytes.Buffer
+	if err := r.Table(&b); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, want := range []string{
+		"lie 1.000 s: Byzantine behavior. Region r007 signed two checkpoints.", "2.000 s: detected by r001",
+		"3.000 s: convicted", "excluded from all other metrics: 17 submitted",
+		"stragglers waited 4s for 9 nodes to catch up, including r002-7", "and 2 more; use --verbose",
+	} {
+		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
+			t.Errorf("the table lacks %q:\n%s", want, &b)
+		}
+	}
+}
