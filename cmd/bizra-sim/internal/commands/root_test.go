@@ -2,6 +2,7 @@ package commands
 
 import (
 	"io"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -44,6 +45,18 @@ func TestRun_SuggestsSizeThatFitsMemory(t *testing.T) {
 		code := run(t.Context(), "dev", strings.Fields(args), io.Discard, &errOut)
 		if code != exitFailure || !strings.Contains(errOut.String(), want) {
 			t.Errorf("%s ended with %d and %q, want %d and %q", args, code, errOut.String(), exitFailure, want)
+		}
+	}
+}
+
+func TestRun_ReportsUnusableFiles(t *testing.T) {
+	t.Parallel()
+	missing := filepath.Join(t.TempDir(), "missing", "file")
+	for _, args := range []string{"--nodes 20 --memory 8 --trace", "scale --html", "scale --data"} {
+		var out, errOut strings.Builder
+		code := run(t.Context(), "dev", append(strings.Fields(args), missing), &out, &errOut)
+		if code != exitFailure || out.Len() > 0 || !strings.Contains(errOut.String(), "no such file") {
+			t.Errorf("%s ended with %d, %q and %q, want only an error about the file", args, code, &out, &errOut)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,7 +19,24 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(Main("dev")) }})
+	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(mainOrCannedRun()) }})
+}
+
+// mainOrCannedRun is the command. But if $CANNED_RUNS names a directory, a child process prints its flags and the report
+// SEED.json from there instead of simulating, so that scripts can test the commands that start full-size runs.
+func mainOrCannedRun() int {
+	dir := os.Getenv("CANNED_RUNS")
+	if isChild := slices.Contains(os.Args, "--html="); dir == "" || !isChild {
+		return Main("dev")
+	}
+
+	fmt.Fprintln(os.Stderr, "child:", strings.Join(os.Args[3:], " "))
+	text, err := os.ReadFile(filepath.Join(dir, strings.TrimPrefix(os.Args[3], "--seed=")+".json"))
+	if err != nil {
+		return exitFailure
+	}
+	fmt.Fprintf(os.Stdout, "%s", text)
+	return exitOK
 }
 
 // TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
