@@ -1,6 +1,9 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -92,5 +95,60 @@ func TestRun_FindsSurvivorsAndResumes(t *testing.T) {
 		if err == nil || !hasScore || strings.Contains(out.String(), "compiling") != compiles {
 			t.Errorf("got %v after:\n%s\nwant 2 killed, 4 survivors, and a compilation: %t", err, &out, compiles)
 		}
+	}
+}
+
+// runWithFiles tries the first mutants of door/door.go in a new module with some files.
+func runWithFiles(ctx context.Context, t *testing.T, count uint, files map[string]string) error {
+	t.Helper()
+	module := fstest.MapFS{"go.mod": {Data: []byte("module github.com/bizra/bizra\ngo 1.26\n")}}
+	for name, text := range files {
+		module[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	t.Chdir(t.TempDir())
+	check.NoError(t, os.CopyFS(".", module))
+
+	opts := options{count: count, only: regexp.MustCompile(""), dir: "results", budget: time.Hour}
+	return run(ctx, io.Discard, []guarantee{{"doors", "door/door"}}, nil, opts)
+}
+
+func TestRun_RejectsUnusableInput(t *testing.T) {
+	for _, c := range []struct {
+		want  string
+		count uint
+		files map[string]string
+	}{
+		{"if the code has moved, update", 1, nil},
+		{"expected 'package'", 1, map[string]string{"door/door.go": "door"}},
+		{"door/door.go has no checks", 1, map[string]string{"door/door.go": "package door"}},
+		{"select none of the 6 mutants", 0, map[string]string{"door/door.go": door}},
+		{"results: not a directory", 1, map[string]string{"door/door.go": door, "results": ""}},
+		{"door.go.txt: is a directory", 1, map[string]string{"door/door.go": door, "results/door-door.go.txt/x": ""}},
+		{"results.jsonl: is a directory", 1, map[string]string{"door/door.go": door, "results/results.jsonl/x": ""}},
+	} {
+		if err := runWithFiles(t.Context(), t, c.count, c.files); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
+// TestRun_CountsNoBrokenTestAsKill checks that a test which fails for another reason than a mutant ends the run.
+func TestRun_CountsNoBrokenTestAsKill(t *testing.T) {
+	check.E2E(t)
+	for want, test := range map[string]string{
+		"compile the tests of door": doorTest + "var _ = undefined",
+		"fails without a mutant":    strings.Replace(doorTest, "if Opens", "if !Opens", 1),
+	} {
+		err := runWithFiles(t.Context(), t, 1, map[string]string{"door/door.go": door, "door/door_test.go": test})
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := runWithFiles(ctx, t, 1, map[string]string{"door/door.go": door, "door/door_test.go": doorTest})
+	if want := "run the same command to continue"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("an interrupted run gives %v, want %q", err, want)
 	}
 }
