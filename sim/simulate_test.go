@@ -3,10 +3,14 @@ package sim
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/bizra/bizra/sim/internal/harness"
+	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSimulate runs a small plan like cmd/bizra-sim, and checks the report.
@@ -67,5 +71,50 @@ func TestSimulate_ReturnsReportWhenInterrupted(t *testing.T) {
 	})
 	if !errors.Is(err, context.Canceled) || rep == nil || !rep.Interrupted || rep.OK() || rep.Proofs.Committed < 20 {
 		t.Fatalf("canceled Simulate = %v, %+v; want context.Canceled and an interrupted report of 20 proofs or more", err, rep)
+	}
+}
+
+// tinyPlan returns a plan without faults that takes a fraction of a second.
+func tinyPlan() Plan {
+	return Plan{Config: world.Config{Regions: 2, Voters: 1}, Work: Workload{Turns: 2, Rate: 5}}
+}
+
+func TestSimulate_FailsWithoutExpectedFinding(t *testing.T) {
+	check.E2E(t)
+	for want, expect := range map[string]Expect{
+		"a violation of: " + invariant.Contradiction: {Broken: invariant.Contradiction},
+		"an attestation stall":                       {Stall: true},
+	} {
+		plan := tinyPlan()
+		plan.Expect = expect
+		rep, err := Simulate(t.Context(), plan, nil)
+		check.NoError(t, err)
+		if rep.OK() || len(rep.Broken) != 1 || !strings.Contains(rep.Broken[0].What, "not observed: "+want) {
+			t.Errorf("the violations are %+v, want only the lack of %s", rep.Broken, want)
+		}
+	}
+}
+
+func TestSimulate_ReportsFaultWithoutTarget(t *testing.T) {
+	check.E2E(t)
+	plan := tinyPlan() // it has no read replicas
+	plan.Faults = []Planned{{Fault: check.Must(NewFault(FaultConfig{Kind: "crash", Target: ReadReplicas}))}}
+	rep, err := Simulate(t.Context(), plan, nil)
+	check.NoError(t, err)
+	if !rep.OK() || len(rep.Faults) != 1 || rep.Faults[0].TookEffect {
+		t.Errorf("the violations are %+v and the faults %+v, want only a fault without effect", rep.Broken, rep.Faults)
+	}
+}
+
+func TestBootstrap_NamesNodeThatIsNotReady(t *testing.T) {
+	check.E2E(t)
+	cfg := world.Config{Regions: 1, Voters: 3, Dir: t.TempDir()}
+	err := Run(func() error {
+		h := check.Must(harness.New(cfg))
+		h.Partition("all", func(_, _ *world.Node) bool { return true })
+		return errors.Join(h.Bootstrap(context.Background()), h.Close())
+	})
+	if want := "3 nodes are not ready, including a-1: "; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want a timeout with %q", err, want)
 	}
 }
