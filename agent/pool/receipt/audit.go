@@ -158,8 +158,14 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
 	whole, err := s.spell(ctx, ids)
 	if err != nil {
-		_, err = s.spell(ctx, r.Prompt) // if the server can spell these, the fault is the provider's
-		return "the response contains tokens that are not in the model's vocabulary", err
+		// The server reports an unknown token like any other failure. Blame the provider only if the server can spell
+		// the prompt, and then fails on the response again.
+		if _, err := s.spell(ctx, r.Prompt); err != nil {
+			return "", err
+		}
+		if whole, err = s.spell(ctx, ids); err != nil {
+			return "the response contains tokens that are not in the model's vocabulary", ctx.Err()
+		}
 	}
 	if strings.Trim(whole, loose) != strings.Trim(r.Text, loose) {
 		return "the tokens do not match the response text", nil

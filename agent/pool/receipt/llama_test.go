@@ -75,3 +75,29 @@ func TestServer_ReportsFailedRequests(t *testing.T) {
 		}
 	}
 }
+
+// flakyTokenizer fails its first request to /detokenize.
+type flakyTokenizer struct {
+	fakeLlama
+	hasFailed bool
+}
+
+func (m *flakyTokenizer) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == "/detokenize" && !m.hasFailed {
+		m.hasFailed = true
+		return nil, errInjected
+	}
+	return m.fakeLlama.RoundTrip(r)
+}
+
+func TestAudit_DoesNotBlameProviderForOwnTokenizer(t *testing.T) {
+	model := fakeLlama{ends: 12}
+	honest, _ := serveWithReceipt(t, model.open(t), "call", chatRequest(`,"temperature":0`))
+
+	flaky := &flakyTokenizer{fakeLlama: model}
+	auditor := model.open(t)
+	auditor.Client = &http.Client{Transport: flaky}
+	if reason, err := auditor.contradiction(t.Context(), honest); reason != "" || err != nil || !flaky.hasFailed {
+		t.Errorf("got %q and %v after a fault (%t), want no contradiction", reason, err, flaky.hasFailed)
+	}
+}
