@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestConfig_WitnessAndOTLPOptions: each option reaches the configuration, or its error says what is wrong.
@@ -53,6 +55,38 @@ func TestConfig_EmbeddingOptions(t *testing.T) {
 		}
 		if cfg, err := o.Config(); (err == nil) != valid || valid && cfg.Embeddings.Key != "sesame" {
 			t.Errorf("%s gives %+v, %v; want valid: %v", line, cfg.Embeddings, err, valid)
+		}
+	}
+}
+
+func TestConfig_RejectsInvalidOptions(t *testing.T) {
+	dir := t.TempDir()
+	secret := filepath.Join(dir, "secret")
+	check.NoError(t, os.WriteFile(secret, []byte(strings.Repeat("A", 44)), 0o600))
+	paths := strings.NewReplacer("MISSING", filepath.Join(dir, "missing"), "SECRET", secret, "FOLDER", dir)
+
+	const provider = "--oidc-issuer https://id.example --oidc-client bizra "
+	for line, want := range map[string]string{
+		"--data-dir=":                     "--data-dir is required",
+		"--min-free -1":                   "invalid --min-free -1",
+		"--request-rate -1":               "invalid --request-rate -1",
+		"--log-level loud":                `invalid --log-level "loud"`,
+		"--keep soon":                     `invalid --keep "soon"`,
+		"--open-http --http 0.0.0.0:8420": "without TLS",
+
+		"--oidc-role reader=groups=dev":                                 "--oidc-issuer is required",
+		"--oidc-issuer id.example":                                      "--oidc-issuer, --oidc-client, --oidc-role:",
+		provider + "--oidc-role reader":                                 "must be ROLE=CLAIM=VALUE",
+		provider + "--oidc-secret MISSING":                              "--oidc-secret:",
+		"--tls-cert FOLDER --tls-key SECRET":                            "is not a file",
+		"--approval-webhook *=MISSING --approval-webhook-secret SECRET": "--approval-webhook: ",
+
+		"--approval-webhook *=https://chat.example --approval-webhook-secret MISSING": "--approval-webhook-secret:",
+	} {
+		o := NewOptions()
+		check.NoError(t, o.Flags().Parse(strings.Fields(paths.Replace("--data-dir FOLDER "+line))))
+		if _, err := o.Config(); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s gives %v, want %q", line, err, want)
 		}
 	}
 }
