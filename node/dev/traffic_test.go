@@ -1,16 +1,25 @@
 package dev
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -84,6 +93,114 @@ func failedScores(t *testing.T, c *client.Client, agent string) (reasons []strin
 			if score.Value == 0 && !slices.Contains(reasons, string(score.Reason)) {
 				reasons = append(reasons, string(score.Reason))
 			}
+		}
+	}
+}
+
+// startFederation starts one region with one voter.
+func startFederation(t *testing.T) *Federation {
+	t.Helper()
+	dir := t.TempDir()
+	cfg := Config{Dir: dir, Document: check.Must(Open(dir, 1, 1)), HTTP: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler)}
+	f, err := Start(t.Context(), cfg)
+	check.NoError(t, err)
+	t.Cleanup(func() { check.NoError(t, f.Close()) })
+	return f
+}
+
+func TestReadReplica_JoinsWithoutOperator(t *testing.T) {
+	check.E2E(t)
+	f := startFederation(t)
+
+	ctx, stop := context.WithCancel(t.Context())
+	var replica sync.WaitGroup
+	replica.Go(func() { _ = f.keepReadReplicaRunning(ctx, time.Millisecond) }) // it may be stopped while it starts
+	defer replica.Wait()
+	defer stop()
+
+	check.Eventually(t, check.Patience, "the read replica has a grant and a data directory", func() bool {
+		grants, _ := f.clients["a"].Grants(ctx)
+		_, err := datadir.Open(filepath.Join(f.Dir, dirReadReplica))
+		return err == nil && slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.ReadReplica) })
+	})
+}
+
+func TestResetAgent_RestoresReputation(t *testing.T) {
+	check.E2E(t)
+	f := startFederation(t)
+	region := f.clients["a"]
+
+	const id = "example-" + rogueID
+	check.NoError(t, f.runExample(t.Context(), "a", instantExample(rogueID), time.Millisecond))
+	before := check.Must(region.Agent(t.Context(), id)).Reputation
+	check.NoError(t, f.resetAgent(t.Context(), "a", id))
+	if after := check.Must(region.Agent(t.Context(), id)).Reputation; after <= before {
+		t.Errorf("the reputation went from %v to %v, want it higher", before, after)
+	}
+}
+
+// instantExample returns an example whose steps take no time.
+func instantExample(id string) example {
+	all := examples()
+	e := all[slices.IndexFunc(all, func(e example) bool { return e.id == id })]
+	for i := range e.steps {
+		e.steps[i].took = 0
+	}
+	return e
+}
+
+var errInjected = errors.New("injected fault")
+
+// failingTransport fails all requests after the first few.
+type failingTransport struct{ remaining atomic.Int64 }
+
+func (f *failingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if f.remaining.Add(-1) < 0 {
+		return nil, errInjected
+	}
+	return http.DefaultTransport.RoundTrip(r)
+}
+
+// TestExamples_ReportUnreachableRegion lets the region fail after each request in turn.
+func TestExamples_ReportUnreachableRegion(t *testing.T) {
+	check.E2E(t)
+	f := startFederation(t)
+
+	for _, e := range examples() {
+		t.Run(e.id, func(t *testing.T) {
+			failEachRequest(t, f, instantExample(e.id))
+		})
+	}
+}
+
+func failEachRequest(t *testing.T, f *Federation, e example) {
+	t.Helper()
+	transport := &failingTransport{}
+	region := check.Must(client.New(client.Config{
+		URLs: []string{f.Nodes[0].HTTPAddress()}, RetriesMax: -1, HTTPClient: &http.Client{Transport: transport},
+	}))
+	defer region.Close()
+	failing := &Federation{Config: f.Config, clients: map[string]*client.Client{"a": region}}
+
+	for healthy := int64(0); ; healthy++ {
+		transport.remaining.Store(healthy)
+		id := fmt.Sprintf("%s-%d", e.id, healthy) // denials of earlier runs must not open its circuit breaker
+		agent, err := failing.register(t.Context(), "a", id, e.owner, id+".key", e.team)
+		if err == nil && e.team == supportTeam {
+			err = failing.addExampleRules(t.Context(), "a")
+		}
+		if err == nil {
+			err = e.runSession(t.Context(), region, agent, func(step, error) error { return nil })
+		}
+
+		if transport.remaining.Load() >= 0 {
+			if err != nil || healthy == 0 {
+				t.Errorf("without a fault: %v after %d requests", err, healthy)
+			}
+			return
+		}
+		if !errors.Is(err, errInjected) {
+			t.Fatalf("with a fault after %d requests: got %v, want the fault", healthy, err)
 		}
 	}
 }
