@@ -83,14 +83,22 @@ func (opts *tradeOptions) onLicense(
 ) *cobra.Command {
 	c.Args = cli.ExactArgs("a license")
 	c.RunE = opts.OnNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
-		number, err := strconv.ParseInt(args[0], 10, 64)
-		if err != nil || number < 0 {
-			return usage.Errorf("invalid license number %q: run `bizra market licenses` to list all licenses", args[0])
+		number, err := parseLicense(args[0])
+		if err != nil {
+			return err
 		}
 		return step(cmd, c, number)
 	})
 	opts.addTradeFlags(c)
 	return c
+}
+
+func parseLicense(arg string) (int64, error) {
+	number, err := strconv.ParseInt(arg, 10, 64)
+	if err != nil || number < 0 {
+		return 0, usage.Errorf("invalid license number %q: run `bizra market licenses` to list all licenses", arg)
+	}
+	return number, nil
 }
 
 // buyUnits gets a new license for free units of a resource, at the region's price.
@@ -162,26 +170,25 @@ type marketBuyOptions struct {
 
 func newCmdBuy() *cobra.Command {
 	opts := &marketBuyOptions{}
-	cmd := opts.onLicense(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
 		Short: "Buy free units, or buy a license at its declared price",
 		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
 			"  bizra market buy 7 --units 2 --max-price 30 --price 25 --key builder.key --agent-id builder",
-	}, opts.run)
-
-	buyLicense := cmd.RunE
-	cmd.Args = cobra.ArbitraryArgs
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		switch len(args) {
-		case 1:
-			return buyLicense(cmd, args)
-		case 2:
-			return opts.OnNode(opts.buyUnits)(cmd, args)
-		default:
-			return usage.Errorf("specify a resource and a number of units, or a license number")
-		}
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch len(args) {
+			case 1:
+				return opts.OnNode(opts.buyLicense)(cmd, args)
+			case 2:
+				return opts.OnNode(opts.buyUnits)(cmd, args)
+			default:
+				return usage.Errorf("specify a resource and a number of units, or a license number")
+			}
+		},
 	}
 
+	opts.addTradeFlags(cmd)
 	opts.addNeededPrice(cmd)
 	option.AddCredits(cmd, &opts.maxPrice, "max-price",
 		"maximum `credits` to pay for the license (default: its current price)")
@@ -189,7 +196,11 @@ func newCmdBuy() *cobra.Command {
 	return cmd
 }
 
-func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+func (opts *marketBuyOptions) buyLicense(cmd *cobra.Command, region *client.Client, args []string) error {
+	number, err := parseLicense(args[0])
+	if err != nil {
+		return err
+	}
 	if cmd.Flags().Changed("units") && (opts.units < 1 || opts.units > market.QuantityMax) {
 		return usage.Errorf("invalid --units %d: must be between 1 and %d", opts.units, market.QuantityMax)
 	}
