@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -170,5 +172,77 @@ func TestNotReady_NamesMissingBootstrapVoters(t *testing.T) {
 	}
 	if !check.Within(check.Patience, namesBoth) {
 		t.Errorf("it says: %s", n.NotReady())
+	}
+}
+
+func TestStart_RejectsInvalidConfig(t *testing.T) {
+	check.E2E(t)
+
+	dir, _ := newVoterDataDir(t)
+	for says, cfg := range map[string]Config{
+		"DataDir is required": {},
+		"when Alone is set":   {DataDir: dir, Alone: true, Join: []string{"x"}},
+		"nowhere":             {DataDir: dir, Join: []string{"nowhere"}},
+		"no-address":          {DataDir: dir, Listen: []string{"no-address"}},
+	} {
+		if _, err := Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("got %v, want an error that says %q", err, says)
+		}
+	}
+	closeNode(t, startNode(t, dir))
+}
+
+func TestStart_FetchesMissingDocument(t *testing.T) {
+	check.E2E(t)
+
+	dir, fed := newVoterDataDir(t)
+	voter := startNode(t, dir)
+	defer closeNode(t, voter)
+	awaitReady(t, voter)
+
+	dir = admitReadReplica(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter)
+	check.NoError(t, os.Remove(filepath.Join(dir, datadir.FileDocument)))
+	for says, join := range map[string][]string{"specify a node in the federation": nil, "nowhere": {"nowhere"}} {
+		if _, err := Start(t.Context(), Config{DataDir: dir, Join: join}); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("got %v, want an error that says %q", err, says)
+		}
+	}
+
+	closeNode(t, startNode(t, dir, voter.Addresses()...))
+	if saved := check.Must(datadir.Open(dir)).Document; saved == nil || saved.Digest() != fed.Document.Digest() {
+		t.Error("the read replica has not saved the voter's document")
+	}
+}
+
+func TestStart_ServesWithoutUnusableOptionalFiles(t *testing.T) {
+	check.E2E(t)
+
+	dir, _ := newVoterDataDir(t)
+	for _, name := range []string{datadir.FileCallIndex, datadir.FileSocket, datadir.FileCertificates} {
+		check.NoError(t, os.MkdirAll(filepath.Join(dir, name, "content"), 0o700))
+	}
+	n, err := Start(t.Context(), Config{
+		DataDir: dir, HTTP: "127.0.0.1:0", Socket: true, CallIndexPath: filepath.Join(dir, datadir.FileCallIndex),
+	})
+	check.NoError(t, err)
+	defer closeNode(t, n)
+
+	awaitReady(t, n)
+	check.Eventually(t, check.Patience, "the node has its vote", n.hasVote)
+	if !n.status.IndexFailed.Load() || n.LocalAddress() != n.HTTPAddress() {
+		t.Errorf("the local address is %s; want the HTTP address, and a status that reports the index", n.LocalAddress())
+	}
+}
+
+func TestAwaitReady_NamesReasonWhenContextEnds(t *testing.T) {
+	check.E2E(t)
+
+	n := startNode(t, fsmtest.New(1, 3).DataDir(t, "a", 0)) // the other voters never start
+	defer closeNode(t, n)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := AwaitReady(ctx, n); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "a-1 is not ready: ") {
+		t.Errorf("got %v, want an error that names the node", err)
 	}
 }
