@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestListenSocket listens where there is nothing, a socket that a killed process left, and a file that is not a
@@ -45,4 +47,14 @@ func TestListenSocket(t *testing.T) {
 	if text, err := os.ReadFile(path); err != nil || string(text) != "a letter" {
 		t.Errorf("the file is %q now (%v)", text, err)
 	}
+}
+
+func TestListen_ExplainsUnusableSocketPath(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := Listen("unix://" + filepath.Join(dir, strings.Repeat("s", 120))); err == nil || !strings.Contains(err.Error(), "100 bytes") {
+		t.Errorf("a long path: %v, want an error that names the limit", err)
+	}
+
+	_, err := ListenPrivate(filepath.Join(dir, "missing", "s"))
+	check.ErrorIs(t, err, os.ErrNotExist)
 }
