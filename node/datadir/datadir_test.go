@@ -10,8 +10,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
 )
 
@@ -165,5 +167,83 @@ func TestWithAdvice(t *testing.T) {
 		if !errors.Is(got, c.err) || (got.Error() == err.Error()) != (c.says == "") || !strings.Contains(strings.ReplaceAll(got.Error(), "./eu-1", "eu-1"), c.says) {
 			t.Errorf("%v becomes %q, which should say %q", err, got, c.says)
 		}
+	}
+}
+
+// obstruct puts a directory with content in place of a file. Not even root can read, replace or remove it like a file.
+func obstruct(t *testing.T, path string) {
+	t.Helper()
+	check.NoError(t, os.RemoveAll(path), os.MkdirAll(filepath.Join(path, "content"), 0o700))
+}
+
+// An unusable file must never pass for a missing one, or for a success.
+func TestDataDir_NamesUnusableFile(t *testing.T) {
+	check.E2E(t)
+
+	fed := fsmtest.New(1, 1)
+	next := fed.Document.Next()
+	keys := voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}
+
+	for _, c := range []struct {
+		file string
+		use  func(*DataDir) error
+	}{
+		{FileNode, func(d *DataDir) error { _, err := Open(d.Dir); return err }},
+		{fileLock, func(d *DataDir) error { _, err := Lock(d.Dir); return err }},
+		{fileLock, func(d *DataDir) error { _, err := InUse(d.Dir); return err }},
+		{FileLogKey, func(d *DataDir) error { return d.SaveRegionKeys(fed.Document, keys) }},
+		{FileRejected, func(d *DataDir) error { return ClearRejection(d.Dir) }},
+		{FileReadmission, (*DataDir).RemoveReadmission},
+		{"region-log-recovery-1.key", func(d *DataDir) error { _, _, err := d.RecoveryKeys(1); return err }},
+		{"federation-1.json", func(d *DataDir) error { return d.SaveDocument(next) }},
+		{"federation-1.json", func(d *DataDir) error {
+			d.Document = next
+			_, err := d.HasDocument(&[32]byte{1})
+			return err
+		}},
+	} {
+		d := check.Must(Open(fed.DataDir(t, "a", 0)))
+		obstruct(t, d.Path(c.file))
+		if err := c.use(d); err == nil || !strings.Contains(err.Error(), c.file) || errors.Is(err, ErrInUse) || errors.Is(err, ErrNotDataDir) {
+			t.Errorf("got %v, want an error about %s", err, c.file)
+		}
+
+		check.NoError(t, os.RemoveAll(d.Path(c.file)))
+		if c.file != FileNode {
+			check.NoError(t, c.use(d))
+		}
+	}
+}
+
+func TestOpen_RejectsOversizedFile(t *testing.T) {
+	dir := fsmtest.New(1, 1).DataDir(t, "a", 0)
+	check.NoError(t, os.Truncate(filepath.Join(dir, FileDocument), fileBytesMax+1))
+	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "exceeds the limit") {
+		t.Errorf("got %v, want an error that names the limit", err)
+	}
+}
+
+func TestDataDir_RejectsPathBelowFile(t *testing.T) {
+	parent := t.TempDir()
+	check.NoError(t, writeFile(parent, "file", "x"))
+	dir := filepath.Join(parent, "file", "data")
+
+	check.ErrorIs(t, checkUnused(dir, nil), syscall.ENOTDIR)
+	check.ErrorIs(t, checkUnused(filepath.Dir(dir), nil), syscall.ENOTDIR)
+	check.ErrorIs(t, Rejection(dir), syscall.ENOTDIR)
+}
+
+func TestLockNew_NamesUnusableFile(t *testing.T) {
+	for _, name := range []string{fileLock, FileNodeKey} {
+		dir := t.TempDir()
+		obstruct(t, filepath.Join(dir, name))
+		if _, _, err := LockNew(dir); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("got %v, want an error about %s", err, name)
+		}
+
+		check.NoError(t, os.RemoveAll(filepath.Join(dir, name)))
+		d, _, err := LockNew(dir)
+		check.NoError(t, err)
+		check.NoError(t, d.Unlock())
 	}
 }
