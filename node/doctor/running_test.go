@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -116,6 +118,15 @@ func TestChecker_DiagnosesRunningNode(t *testing.T) {
 		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, wire.SeverityWarning, "clock of a-3 is wrong", "ok clocks"},
 		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, wire.SeverityWarning, "clock of m is wrong", "ok clocks"},
 		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, wire.SeverityNotice, "Log time is .* ahead", "is wrong"},
+		{"reads fail without a cause", "a-1", func(f *facts) { f.readErr = errors.New(timedOut) }, wire.SeverityFault, "only stale reads.*on each voter", "is ready"},
+		{"growth and pruning", "a-1", func(f *facts) {
+			f.status.Disk = &wire.DiskStatus{FreeBytes: 1 << 40, GrowthBytes: new(int64(1 << 20))}
+			f.status.Retention.KeepDays = 30
+		}, wire.SeverityOK, "ok growth.*\nok pruning keeps", ""},
+		{"unknown version", "a-1", func(f *facts) {
+			f.status.Program = "v1"
+			f.status.Nodes = []wire.NodeStatus{{Version: "v1"}, {}}
+		}, wire.SeverityOK, "1 of 2 nodes are known to be running v1", "all nodes"},
 		{"cycle", "m", func(f *facts) {
 			f.status.Parent = &wire.ParentStatus{Error: "this region is its own ancestor"}
 		}, wire.SeverityWarning, "cannot anchor.*its own ancestor", ""},
@@ -183,6 +194,19 @@ func TestExamine_CollectsFactsFromOneNode(t *testing.T) {
 		found, err := examine(t.Context(), to)
 		if !errors.Is(err, want) || err == nil && found.status.PeerID != "a-1" {
 			t.Errorf("after %d changes of the node: %+v and %v, want the facts of a-1 or %v", mixed, found, err, want)
+		}
+	}
+}
+
+func TestAdviceForNode(t *testing.T) {
+	for says, err := range map[string]error{
+		"Specify a single node":   errSeveralNodes,
+		"--tls-cert":              x509.CertificateInvalidError{Reason: x509.Expired},
+		"temporarily unavailable": &wire.Problem{Status: http.StatusServiceUnavailable},
+		"bizra login --node":      &connect.NoVoterError{},
+	} {
+		if got := adviceForNode(err); !strings.Contains(got, says) {
+			t.Errorf("the advice for a %T is %q, want %q", err, got, says)
 		}
 	}
 }
