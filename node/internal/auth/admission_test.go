@@ -16,6 +16,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -317,6 +318,58 @@ func TestAdmission_RevealsNothingBeforeAcceptance(t *testing.T) {
 		r.server.cfg.Votes = func() bool { return false }
 		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "a voter's multiaddr") {
 			t.Errorf("a read replica responds with %+v, want the advice to ask a voter", got)
+		}
+	})
+}
+
+// fixedResultNode gives every submission the same result.
+type fixedResultNode struct {
+	*admissionRig
+	result submit.Result
+	err    error
+}
+
+func (n fixedResultNode) Submit(context.Context, [][]byte) ([]submit.Result, error) {
+	return []submit.Result{n.result}, n.err
+}
+
+// A node gives up after a refusal, and asks again after an error.
+func TestAdmission_RefusesOnlyIfRetryCannotHelp(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
+		denial := func(code pci.Code, reason string) fixedResultNode {
+			return fixedResultNode{result: submit.Result{Receipt: fsm.Receipt{Code: code, Reason: reason}}}
+		}
+
+		for says, node := range map[string]fixedResultNode{
+			"no leader":                   {err: errors.New("no leader")},
+			fsm.ErrInvitationBusy.Error(): denial(pci.RejectStateMismatch, grant.ReasonInvitationBusy),
+			p2p.ErrOperatorsOnly.Error():  denial(pci.RejectStateMismatch, documents.ReasonRecovered),
+			"has just changed":            denial(pci.RejectPolicyMismatch, ""),
+			"is malformed":                {result: submit.Result{Reject: &pci.Reject{Detail: "is malformed"}}},
+		} {
+			node.admissionRig = r
+			r.server.cfg.Node = node
+			from := p2p.AccessRequester{AccessRequest: r.joinRequest(t, "node", "pods"), ID: peerIDOf("node")}
+			response, err := r.server.Respond(t.Context(), from)
+			isFinal := node.result.Reject != nil
+			if (err == nil) != isFinal || response.Status.Accepted || !strings.Contains(fmt.Sprint(response.Refusal, err), says) {
+				t.Errorf("got %+v, %v; want %q, as a refusal: %t", response, err, says, isFinal)
+			}
+		}
+
+		r.server.cfg.Node = r
+		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))
+	})
+}
+
+func TestAdmission_SubmitsNoLeaseProofOfOtherOrUnknownKey(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
+		renewal := r.Fed.Agent("x", r.Now).Sign(action.AccessRenew, map[string]any{"region": "a"}, "")
+		for _, caller := range []string{"agent-x", "thief"} {
+			r.requestAndExpect(t, false, caller, p2p.AccessRequest{Proof: renewal.Canonical()})
+		}
+		if r.submitted != 0 {
+			t.Errorf("%d renewals reached the region's log", r.submitted)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestLoginHandler_StoresTokenInSecureCookie: a browser keeps the token in a cookie that no script and no other site
@@ -162,6 +163,20 @@ func TestLoginHandler_AcceptsOnlyOwnProviderCallback(t *testing.T) {
 
 		if res.StatusCode != tt.status || signedIn != (tt.status == http.StatusSeeOther) || signedIn && res.Header.Get("Location") != "/network" {
 			t.Errorf("%s: %s to %q, signed in: %v", name, res.Status, res.Header.Get("Location"), signedIn)
+		}
+	}
+}
+
+func TestLoginHandler_AdvisesTokenWhileProviderIsDown(t *testing.T) {
+	p := newFakeProvider(t)
+	p.down.Store(true)
+	h := check.Must(NewLoginHandler(p.newSSO(t), nil))
+
+	for _, path := range []string{providerPath, callbackPath} {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "or use a token") {
+			t.Errorf("%s: %d %s, want 503 and advice", path, w.Code, w.Body)
 		}
 	}
 }
