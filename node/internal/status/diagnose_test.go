@@ -281,3 +281,40 @@ func TestDiagnose_ReportsTooFewVotersOnlyOnServers(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagnose_ReportsProblemWithAdvice(t *testing.T) {
+	now := time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
+	expiry := func(at string) []wire.Expiry { return []wire.Expiry{{What: wire.ExpiresCertificate, At: at}} }
+	silent := func(name string) wire.VoterStatus {
+		return wire.VoterStatus{Name: name, Suffrage: wire.RoleVoter, Silent: true}
+	}
+
+	for _, c := range []struct {
+		status     wire.Status
+		want, says string
+	}{
+		{wire.Status{Expiries: expiry("2026-03-02T12:00:00Z")}, "fault expired", "--tls-cert"},
+		{wire.Status{Expiries: expiry("2026-03-04T12:00:00Z")}, "notice expires", "2026-03-04"},
+		{wire.Status{Twins: []wire.TwinStatus{{Kind: wire.TwinRegion}}}, "fault twin-region", "Region a is running twice"},
+		{wire.Status{Disk: &wire.DiskStatus{Low: true, FreeBytes: 1, MinBytes: 2}}, "fault disk-full", "left, so the node rejects"},
+		{
+			wire.Status{Disk: &wire.DiskStatus{FreeBytes: 1 << 30}, SetAside: []wire.SetAside{{Region: "b", Stores: 1, Bytes: 1 << 30}}},
+			"notice set-aside", "purge",
+		},
+		{wire.Status{Regions: []wire.RegionStatus{{Region: "b", Unverified: "x"}}}, "fault state-unverified", "A state is unverified"},
+		{wire.Status{Regions: []wire.RegionStatus{{Region: "b", Unproven: true}}}, "fault lock-unproven", "do not confirm anything"},
+		{
+			wire.Status{Voters: []wire.VoterStatus{{Name: "a-1", Suffrage: wire.RoleVoter}, silent("a-2"), silent("a-3")}},
+			"fault voter-silent", "a-2 and a-3 are not responding Region a cannot commit proofs with only 1 of 3",
+		},
+	} {
+		s := &c.status
+		s.Region, s.Node, s.Role, s.Ready, s.Raft.Leader = "a", "a-1", wire.RoleVoter, true, "a-1"
+		found := status.Diagnose(s, now)
+		if !slices.ContainsFunc(found, func(f wire.Finding) bool {
+			return string(f.Severity)+" "+f.Code == c.want && strings.Contains(f.Text+" "+f.Detail+" "+f.Advice, c.says)
+		}) {
+			t.Errorf("the findings are %+v, want %s with %q", found, c.want, c.says)
+		}
+	}
+}
