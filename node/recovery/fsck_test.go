@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -66,11 +64,7 @@ func fileDigests(t *testing.T, dir string) map[string]string {
 func TestFsckMirror_AdvisesJoinWithoutDocument(t *testing.T) {
 	check.E2E(t)
 
-	dir := t.TempDir()
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"read-replica"}`), 0o600),
-		fsmtest.Key("read replica").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {
-		t.Fatal(err)
-	}
+	dir := newUnjoinedDataDir(t)
 	_, err := FsckMirror(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})
 	if err == nil || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("got %v, want an error that says how to join", err)

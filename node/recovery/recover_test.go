@@ -1,11 +1,13 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -15,6 +17,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -181,4 +184,89 @@ func copyPrivate(to, from string) error {
 		}
 		return os.WriteFile(target, content, 0o600)
 	})
+}
+
+func wantError(t *testing.T, what string, err error, says string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), says) {
+		t.Errorf("%s: got %v, want an error that says %q", what, err, says)
+	}
+}
+
+// newUnjoinedDataDir returns the data directory of a read replica without a federation document.
+func newUnjoinedDataDir(t *testing.T) string {
+	dir := t.TempDir()
+	identity := `{"v":1,"name":"m","region":"a","role":"read-replica"}`
+	check.NoError(t, os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(identity), 0o600),
+		fsmtest.Key("read replica").Save(filepath.Join(dir, datadir.FileNodeKey)))
+	return dir
+}
+
+func TestOpen_RefusesUnsuitableInput(t *testing.T) {
+	check.E2E(t)
+
+	fed := fsmtest.New(1, 1)
+	voter := newStoppedVoter(t, fed)
+	before := mustFsck(t, voter)
+
+	backupWith := func(note []byte) backup.Dir {
+		dir := t.TempDir()
+		check.NoError(t, os.WriteFile(filepath.Join(dir, "checkpoint"), note, 0o600))
+		return backup.Dir(dir)
+	}
+	backupOf := func(region string, size int64) backup.Dir {
+		return backupWith(check.Must(checkpoint.Sign(&checkpoint.Checkpoint{
+			Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, TimeMillis: 1,
+			Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
+		}, fed.LogKeys["a"])))
+	}
+
+	damaged, unjoined := newUnjoinedDataDir(t), newUnjoinedDataDir(t)
+	check.NoError(t, os.Truncate(filepath.Join(damaged, datadir.FileNode), 5),
+		os.Mkdir(filepath.Join(unjoined, datadir.DirFollow), 0o700))
+
+	for name, c := range map[string]struct {
+		cfg  Config
+		says string
+	}{
+		"damaged identity":         {Config{DataDir: damaged}, "file is damaged"},
+		"never joined":             {Config{DataDir: unjoined}, "never connected"},
+		"never started":            {Config{DataDir: fed.DataDir(t, "a", 0)}, "use a voter that still has its disk"},
+		"invalid address":          {Config{Join: []string{"nowhere"}}, "nowhere"},
+		"foreign document":         {Config{Trusted: fsmtest.NewSeeded("foreign", 1, 1).Document}, "does not contain the federation document"},
+		"empty backup":             {Config{Backup: backup.Dir(t.TempDir())}, "checkpoint"},
+		"damaged backup":           {Config{Backup: backupWith([]byte("x"))}, "backup checkpoint"},
+		"backup of another region": {Config{Backup: backupOf("b", 1)}, "omit --backup"},
+		"backup of a fork":         {Config{Backup: backupOf("a", 1)}, "omit --backup; or"},
+		"longer backup":            {Config{Backup: backupOf("a", 999)}, "the backup has 999 entries"},
+		"backup without document":  {Config{DataDir: t.TempDir(), Backup: backupOf("a", 1)}, "not found"},
+	} {
+		c.cfg.DataDir = cmp.Or(c.cfg.DataDir, voter)
+		c.cfg.Operator = fed.Operators["a"]
+		_, err := runRecovery(t.Context(), c.cfg)
+		wantError(t, name, err, c.says)
+	}
+
+	if after := mustFsck(t, voter); after.Entries != before.Entries || after.State != before.State {
+		t.Errorf("the refusals have changed the ledger from %+v to %+v", before, after)
+	}
+}
+
+func TestOpen_WarnsOfLostDocumentAndDamagedCertificate(t *testing.T) {
+	check.E2E(t)
+
+	fed := fsmtest.New(1, 1)
+	var notes string
+	cfg := Config{
+		DataDir: newStoppedVoter(t, fed), Operator: fed.Operators["a"], Trusted: fed.Document.Next(),
+		Notef: func(format string, args ...any) { notes += fmt.Sprintf(format, args...) },
+	}
+	check.NoError(t, os.WriteFile(filepath.Join(cfg.DataDir, datadir.FileLost), []byte("x"), 0o600))
+
+	recovery, err := Open(t.Context(), cfg)
+	check.NoError(t, err)
+	check.NoError(t, recovery.Close())
+	if report := recovery.Report; report.LostDocument != 2 || report.Intact || !strings.Contains(notes, datadir.FileLost+" is damaged") {
+		t.Errorf("the report is %+v, with the notes %q; want both warnings", report, notes)
+	}
 }

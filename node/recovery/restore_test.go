@@ -227,3 +227,20 @@ func TestRestore_RejectsForgedHistories(t *testing.T) {
 		}
 	}
 }
+
+func TestRestore_RefusesUnsuitableDataDir(t *testing.T) {
+	from := backup.Dir(t.TempDir())
+	followed := newUnjoinedDataDir(t)
+	check.NoError(t, os.Mkdir(filepath.Join(followed, datadir.DirFollow), 0o700))
+
+	for dir, says := range map[string]string{
+		t.TempDir():                          datadir.ErrNotDataDir.Error(),
+		fsmtest.New(1, 1).DataDir(t, "a", 0): "could vote twice",
+		followed:                             "already contains a ledger",
+	} {
+		_, err := Restore(t.Context(), dir, Backup{Dir: from, Source: from})
+		wantError(t, "restore", err, says)
+		_, err = os.Stat(filepath.Join(dir, datadir.DirRestoring))
+		check.ErrorIs(t, err, os.ErrNotExist)
+	}
+}
