@@ -3,9 +3,11 @@ package retention
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,4 +61,34 @@ func TestAside_PurgeDeletesStoresOfOneRegion(t *testing.T) {
 		t.Errorf("Purge returns %+v and %v, want %+v", got, err, want)
 	}
 	rig.runAndExpectStores("after the purge", 0, 1)
+}
+
+func TestAside_KeepsStoreIfDirectoryIsUnusable(t *testing.T) {
+	dir, storeDir := filepath.Join(t.TempDir(), "aside"), t.TempDir()
+	aside := check.Must(OpenAside(dir, os.RemoveAll, slog.New(slog.DiscardHandler)))
+	check.NoError(t, os.WriteFile(dir, nil, 0o600))
+
+	check.ErrorIs(t, aside.Add("a", storeDir, time.Now()), syscall.ENOTDIR)
+	check.NoError(t, os.Remove(dir), aside.Add("a", storeDir, time.Now()))
+	check.ErrorIs(t, aside.Add("a", storeDir, time.Now()), os.ErrNotExist)
+}
+
+func TestAside_PurgeReportsFailedDeletionAndResumes(t *testing.T) {
+	errDisk := errors.New("the disk is failing")
+	dir := t.TempDir()
+	aside := check.Must(OpenAside(dir, func(string) error { return errDisk }, slog.New(slog.DiscardHandler)))
+	check.NoError(t, aside.Add("a", t.TempDir(), time.Now()))
+
+	for range 2 {
+		deleted, err := aside.Purge(t.Context(), "a")
+		if !errors.Is(err, errDisk) || deleted.Stores != 0 {
+			t.Errorf("Purge returns %+v and %v, want nothing and the disk's error", deleted, err)
+		}
+	}
+
+	aside.removeStore = os.RemoveAll
+	_, err := aside.Purge(t.Context(), "a")
+	if left := check.Must(os.ReadDir(dir)); err != nil || len(left) > 0 {
+		t.Errorf("Purge returns %v and leaves %v, want an empty directory", err, left)
+	}
 }
