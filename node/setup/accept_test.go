@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -249,5 +250,51 @@ func TestBootstrap_RejectsDocumentWithProposersKey(t *testing.T) {
 		w.wantError("the server", receive(w, "the end of the server", us.server.result), "different keys")
 		_, err = datadir.Open(us.server.Dir)
 		check.ErrorIs(t, err, datadir.ErrNotDataDir)
+	})
+}
+
+func TestRegionAcceptor_RejectsInvalidRequest(t *testing.T) {
+	w := &world{t: t}
+	key := federation.Key(fsmtest.Key("server").Public()).String()
+	for says, change := range map[string]func(*wire.Grant){
+		"is not a request from a region": func(g *wire.Grant) { g.Role = string(grant.Voter) },
+		"request from us":                func(g *wire.Grant) { g.Key = "x" },
+		"accept us: request from us":     func(g *wire.Grant) { g.Keys = map[string]string{string(grant.LoginKey): "x"} },
+		"remove --replace":               func(*wire.Grant) {},
+	} {
+		request := wire.Grant{
+			Name: "us", Label: "us", Role: string(grant.Region), Kind: string(grant.KindKey), State: string(grant.Pending), Key: key,
+		}
+		change(&request)
+		_, err := (&RegionAcceptor{Replace: "a"}).Plan(fsmtest.New(1, 1).Document, []wire.Grant{request})
+		w.wantError("Plan", err, says)
+	}
+}
+
+func TestRegionAcceptor_ProposesNothingForOwnNameOrChangedKeys(t *testing.T) {
+	check.E2E(t)
+
+	inWorld(t, func(t *testing.T, w *world) {
+		eu, invited := w.bootstrapFederation(1)
+		us := w.requestAdmission("us", invited, eu)
+		acceptor := &RegionAcceptor{Operator: eu, Probe: w.probeAddress, Logf: t.Logf}
+
+		for says, change := range map[string]func(*wire.Grant){
+			"requires a new invitation code": func(g *wire.Grant) { g.State = string(grant.Revoked) },
+			"same name as your own region":   func(g *wire.Grant) { g.Label = "eu" },
+			"is no longer pending as":        func(g *wire.Grant) { g.Key = federation.Key(newTestKey().Public()).String() },
+		} {
+			request := us.request
+			change(&request)
+			_, err := acceptor.Accept(t.Context(), &request)
+			w.wantError("Accept", err, says)
+		}
+
+		us.request.Name = "unknown"
+		_, err := acceptor.Accept(t.Context(), &us.request)
+		check.ErrorIs(t, err, wire.ErrNotFound)
+		if version := w.activeDocument(eu).Version; version != 1 {
+			t.Errorf("version %d is active, want 1", version)
+		}
 	})
 }

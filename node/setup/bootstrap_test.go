@@ -8,12 +8,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -227,5 +230,82 @@ func FuzzRequest(f *testing.F) {
 		// With the secret, the rest of it must not cause a panic.
 		keys := keyringOf(req.Consents, federation.Key{4}, federation.Key{5})
 		_, _ = firstDocument("acme", req.Constitution, keys.region("eu", federation.Key{6}, nil))
+	})
+}
+
+func TestBootstrap_OffersNoLoginCodeAfterFault(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		obstruct := func(name string) func(*BootstrapConfig) {
+			return func(cfg *BootstrapConfig) { w.must(os.MkdirAll(filepath.Join(cfg.Dir, name), dirMode)) }
+		}
+		for says, change := range map[string]func(*BootstrapConfig){
+			"contains other files":                 obstruct("notes"),
+			datadir.FileBootstrapProgress:          obstruct(datadir.FileBootstrapProgress),
+			datadir.FileBootstrapProgress + ".new": obstruct(datadir.FileBootstrapProgress + ".new"),
+			datadir.FileFirstLogin:                 obstruct(datadir.FileFirstLogin + ".new"),
+			"already has this name": func(cfg *BootstrapConfig) {
+				cfg.Invitation = &connect.Invitation{Federation: "acme", Region: "eu"}
+			},
+			"port in use": func(cfg *BootstrapConfig) {
+				cfg.NewHost = func(p2p.Config) (host.Host, error) { return nil, errors.New("port in use") }
+			},
+		} {
+			server := w.newMachine("acme/eu", nil)
+			change(&server.BootstrapConfig)
+			w.wantError("--init", receive(w, says, server.start().result), says)
+			if len(server.notices) > 0 || exists(filepath.Join(server.Dir, datadir.FileNode)) {
+				t.Errorf("%s: the server has offered a code, or has become a node", says)
+			}
+		}
+	})
+}
+
+func TestBootstrap_LoginResumesAfterEachLocalFault(t *testing.T) {
+	check.E2E(t)
+
+	inWorld(t, func(t *testing.T, w *world) {
+		code, owner := w.newMachine("acme/eu", nil).start().awaitLoginCode(), w.newAdmin()
+		logIn := func(change func(*Bootstrapper)) error {
+			b := &Bootstrapper{Invitation: new(*code), Store: owner.store, NewHost: w.NewHost}
+			b.Begin = func(req login.Request) (*login.Context, error) {
+				req.OperatorKey = owner.keyFile
+				return owner.store.Begin(req)
+			}
+			change(b)
+			_, err := b.Login(t.Context())
+			return err
+		}
+		errNoHost := errors.New("no network")
+		noHost := func(b *Bootstrapper) { b.NewHost = func(p2p.Config) (host.Host, error) { return nil, errNoHost } }
+
+		check.ErrorIs(t, logIn(func(b *Bootstrapper) { b.Invitation.Addresses = nil }), connect.ErrInvalidInvitation)
+		check.ErrorIs(t, logIn(noHost), errNoHost)
+		owner.wantNoLogin()
+
+		// From here on, the keys exist, and a login continues with them.
+		var own *login.Context
+		errInterrupted := errors.New("interrupted")
+		check.ErrorIs(t, logIn(func(b *Bootstrapper) {
+			b.SaveKeys = func(c *login.Context) error { own = c; return errInterrupted }
+		}), errInterrupted)
+		recovery := check.Must(pci.LoadKey(RecoveryKeyFile(own)))
+		check.ErrorIs(t, logIn(noHost), errNoHost)
+
+		other := w.newMachine("acme/eu", nil).start().awaitLoginCode()
+		w.wantError("another server", owner.login(other), "was started with another server")
+
+		request := check.Must(os.ReadFile(own.Path(fileSent)))
+		w.must(os.Truncate(own.Path(fileSent), 5))
+		w.wantError("a damaged request", owner.login(code), fileSent)
+		w.must(os.WriteFile(own.Path(fileSent), request, fileMode))
+
+		w.must(os.Mkdir(own.Path(fileLine+".new"), dirMode))
+		w.wantError("an unwritable file", owner.login(code), fileLine)
+		w.must(os.Remove(own.Path(fileLine + ".new")))
+
+		w.must(owner.login(code))
+		if _, doc := owner.currentLogin(); !doc.Regions[0].IsRecoveryKey(recovery.Public()) {
+			t.Error("the region does not have the recovery key of the first attempt")
+		}
 	})
 }

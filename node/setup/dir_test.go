@@ -4,7 +4,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestFillNewDir_LeavesNoKeysOnFailure: the folder is as it was before, so the command can be repeated.
@@ -25,4 +29,13 @@ func TestFillNewDir_LeavesNoKeysOnFailure(t *testing.T) {
 			t.Errorf("the second attempt: %v", err)
 		}
 	}
+}
+
+func TestFillNewDir_ReportsUnusablePath(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	check.NoError(t, os.WriteFile(file, nil, fileMode))
+	fill := func() error { return errors.New("the directory was filled") }
+
+	check.ErrorIs(t, fillNewDir(filepath.Join(file, "a", "b"), fill), syscall.ENOTDIR)
+	check.ErrorIs(t, fillNewDir(filepath.Join(t.TempDir(), strings.Repeat("x", 300)), fill), syscall.ENAMETOOLONG)
 }
