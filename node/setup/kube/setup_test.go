@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/internal/keyfile"
@@ -198,4 +199,34 @@ func TestSetup_BootstrapsRegionOnlyOnce(t *testing.T) {
 	if err := newPod(t, prepared, 0).createDataDir(t.Context()); !errors.Is(err, errNoLine) {
 		t.Errorf("the first pod with a new volume ends with %v, want it to wait for an invitation", err)
 	}
+}
+
+var errUnreadable = errors.New("the API server is down")
+
+// unreadableSecret fails the reads of one Secret. The others are missing, and a write panics.
+type unreadableSecret struct {
+	Secrets
+	name string
+}
+
+func (s unreadableSecret) Get(_ context.Context, name string) (Data, error) {
+	if name == s.name {
+		return nil, errUnreadable
+	}
+	return Data{}, nil
+}
+
+// A Secret that passed for a missing one would bootstrap the region a second time.
+func TestSetup_WritesNothingWhileSecretIsUnreadable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, name := range []string{secretRegion, secretOperator, secretInvitations} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			job := &Setup{Secrets: unreadableSecret{name: name}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+			check.ErrorIs(t, job.Run(ctx), errUnreadable)
+			if ctx.Err() == nil {
+				t.Errorf("the setup has given up on Secret %s, want it to retry", name)
+			}
+			cancel()
+		}
+	})
 }
