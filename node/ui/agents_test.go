@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -36,4 +38,30 @@ func TestAgentsPage(t *testing.T) {
 	}
 	expectWords(t, s.get("/agents", http.StatusOK), "Showing 50 agents", "Next page")
 	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 1 agent.", "fay-key")
+}
+
+func TestAgentsPage_RefusesStream(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	r := check.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/agents", nil))
+	r.Header.Set("Accept", wire.MediaEvents)
+	if _, res := s.do(r); res.StatusCode != http.StatusNoContent {
+		t.Errorf("got %s, want the status that ends a browser's attempts", res.Status)
+	}
+}
+
+func TestAgentsPage_NamesGapsOnOtherPagesOnce(t *testing.T) {
+	check.E2E(t)
+
+	status := wire.Status{Ready: true, Gaps: []outcome.Numbering{{AgentID: "elsewhere"}, {AgentID: "elsewhere"}}}
+	s := newSiteWithResponses(t, sharedNode.URL, map[string]any{
+		"/v1/status":     status,
+		"/v1/agents":     wire.Agents{Agents: []wire.Agent{{AgentID: "bot"}}},
+		"/v1/agents/bot": wire.AgentRecord{Agent: wire.Agent{AgentID: "bot", Inactive: true}},
+	})
+	text := withoutTags(s.get("/agents", http.StatusOK))
+	if strings.Count(text, "elsewhere") != 1 || !strings.Contains(text, "inactive") {
+		t.Errorf("the page says %q, want the other agent once, and an inactive one", text)
+	}
 }

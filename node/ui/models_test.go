@@ -2,6 +2,7 @@ package ui_test
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"net/http"
@@ -100,4 +101,13 @@ func TestModelsPage(t *testing.T) {
 		t.Errorf("false claims add up to %d tokens of a model with a name of %d bytes, want both to be limited",
 			u.Tokens, len(u.Model))
 	}
+}
+
+func TestModelsPage_ShowsFaultOfGateway(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, func(cfg *ui.Config) {
+		cfg.Backends = func(context.Context) ([]ui.Backend, error) { return nil, errors.New("the gateway is down") }
+	})
+	expectWords(t, s.get("/models", http.StatusOK), "The gateway is down")
 }

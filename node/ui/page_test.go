@@ -135,3 +135,49 @@ func TestPages_ShowLocalCallsIfRegionIsDown(t *testing.T) {
 		t.Errorf("the page Network does not say that the region is away:\n%s", text)
 	}
 }
+
+// Many empty lines would push the rest of a command out of view.
+func TestPages_ShowWhatCommandTriesToHide(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	check.NoError(t, s.index.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(time.Now(), &callindex.Row{Record: "bad", Row: calls.Row{Call: wire.Call{
+			At: "2020-03-02T23:30:00Z", Tool: "Bash", Verdict: outcome.Allowed, Effects: []effect.Effect{},
+			Command: "ls\x7f" + strings.Repeat("\n", 41) + "rm x",
+		}}})
+	}))
+	expectWords(t, s.get("/calls/bad", http.StatusOK), "ls␡", "(40 empty lines)")
+}
+
+func TestPages_NamePeriodOfFilter(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	for _, path := range []string{"/ledger?", "/calls?agent=bot&"} {
+		expectWords(t, s.get(path+"since=2020-03-01&until=2020-03-02", http.StatusOK), "since 2020-03-01 until 2020-03-02")
+	}
+}
+
+func TestPages_UseTimeZoneOfBrowser(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	r := check.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/calls", nil))
+	r.Header.Set("Cookie", "zone=Asia/Kathmandu")
+	text, _ := s.do(r)
+	expectSubstrings(t, text, `="345"`) // minutes east of UTC
+}
+
+func TestStatic_IsCachedOnlyWithCurrentVersion(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	current := submatches(`(/static/app\.css\?v=\w+)`, s.get("/calls", http.StatusOK))[0]
+	for path, want := range map[string]bool{current: true, "/static/app.css?v=old": false} {
+		_, res := s.do(check.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+path, nil)))
+		if got := res.Header.Get("Cache-Control"); strings.Contains(got, "immutable") != want {
+			t.Errorf("%s: %q, want it immutable: %t", path, got, want)
+		}
+	}
+}

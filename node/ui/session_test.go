@@ -269,3 +269,13 @@ func BenchmarkLongSession(b *testing.B) {
 		}
 	}
 }
+
+func TestSessionPage_MarksHeldCall(t *testing.T) {
+	check.E2E(t)
+
+	s := newRulesRig(t)
+	s.submitCall("goodwill", map[string]any{
+		"input": map[string]any{"amount": 900}, "amounts": map[string]any{"amount": 900_000_000},
+	})
+	expectWords(t, s.get("/sessions/s1", http.StatusOK), "requires approval")
+}
