@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -230,10 +231,14 @@ func Prove(ctx context.Context, region *client.Client, agent string) (string, er
 		return "", errors.New("the test agent's key is missing: run `helm test` to provide the key")
 	}
 
-	name := testAgentID + "-" + strings.ToLower(rand.Text())
-	session, err := region.OpenSession(ctx, name, client.Sender{Key: pci.NewKeyFromSeed(seed), AgentID: testAgentID})
+	sender := client.Sender{Key: pci.NewKeyFromSeed(seed), AgentID: testAgentID}
+	tester := &connect.Client{Region: region, Sender: sender}
+
+	// A [client.Recorder] would send nothing for a session without calls.
+	opened, err := tester.Open(ctx, testAgentID+"-"+strings.ToLower(rand.Text()))
 	if err != nil {
 		return "", err
 	}
-	return name, session.Close(ctx)
+	_, err = tester.Step(ctx, opened, session.Terminated.String(), session.NotReported)
+	return opened.Session, err
 }
