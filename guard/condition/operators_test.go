@@ -14,7 +14,7 @@ func TestOperators_AreStrict(t *testing.T) {
 		`args.flag == now`:         "can't compare a bool with a time",
 		`args.huge == [1]`:         "too large",
 		`[1] == args.huge`:         "too large",
-		`args.flag in args`:                "a field name must be a string",
+		`args.flag in args`:        "a field name must be a string",
 	} {
 		facts := Facts{Args: mustParse(t, `{"list":[1],"flag":true,"huge":[123456789012345678901234567890]}`)}
 		holds, err := NewCache().Begin(&facts).Evaluate(when)
