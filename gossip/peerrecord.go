@@ -58,7 +58,7 @@ func (o offense) String() string {
 
 // describe returns a phrase about a peer that has committed this offense count times, for [PeerStatus.Why].
 func (o offense) describe(count float64) string {
-	return fmt.Sprintf([...]string{ //nolint:gosec // these are no credentials
+	return fmt.Sprintf([...]string{
 		offenseSpam:           "sent about %.0f messages over its rate limit",
 		offenseInvalid:        "sent about %.0f invalid messages",
 		offenseReplay:         "repeated about %.0f messages",

@@ -113,7 +113,7 @@ func TestPeers_RejectsInvalidRequestsBeforeConnecting(t *testing.T) {
 	var peers Peers
 	request := func(ctx context.Context, body io.Reader) error {
 		r := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://peer/v1/chat/completions", body)
-		_, err := peers.To(address).RoundTrip(r) //nolint:bodyclose // there is no response
+		_, err := peers.To(address).RoundTrip(r)
 		return err
 	}
 

@@ -404,7 +404,10 @@ type failingGovernor struct{ fakeGovernor }
 
 var errStore = errors.New("the store is broken")
 
-func (*failingGovernor) Bundle(context.Context, *record.Ticket) ([]byte, error)   { return nil, errStore }
+func (*failingGovernor) Bundle(context.Context, *record.Ticket) ([]byte, error) {
+	return nil, errStore
+}
+
 func (*failingGovernor) After(context.Context, *policy.Call, govern.Result) error { return errStore }
 func (*failingGovernor) Prompt(context.Context, record.Session, string) error     { return errStore }
 func (*failingGovernor) End(context.Context, record.Session) error                { return errStore }

@@ -31,8 +31,10 @@ func ForgeProof(proof *pci.Envelope) *pci.Envelope {
 // The key ID stays valid. A signature by another key has another ID, and is rejected without being verified.
 func ForgeNote(signed []byte) []byte {
 	start := bytes.LastIndexByte(signed, ' ') + 1
-	signature, err := base64.StdEncoding.AppendDecode(nil, signed[start:])
-	must(err)
+	signature, ok := pci.DecodeBase64(string(bytes.TrimSuffix(signed[start:], []byte("\n"))))
+	if !ok {
+		panic("fsmtest: the note ends with no signature")
+	}
 
 	signature[len(signature)-32] ^= 1 // as in ForgeProof
 	return append(base64.StdEncoding.AppendEncode(slices.Clone(signed[:start]), signature), '\n')

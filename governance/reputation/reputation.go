@@ -49,7 +49,7 @@ var cleanHistory = steadyState()
 // Clean returns the history of an agent without violations. Its reputation is 0.83.
 func Clean() History { return cleanHistory }
 
-// steadyState returns the history of a new agent, which starts as if it had had [RestoreMinutes] minutes without a
+// steadyState returns the history of a new agent, which starts as if after [RestoreMinutes] minutes without a
 // violation. Each is an observation of 1 for the NTU, the sliding-window filter whose output (belief) drives the
 // reputation.
 func steadyState() History {

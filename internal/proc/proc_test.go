@@ -171,6 +171,7 @@ func TestPoll(t *testing.T) {
 
 func TestStart_ReportsMissingLogDirectoryAndBinary(t *testing.T) {
 	check.E2E(t)
+	program.Watch(t)
 	dir := t.TempDir()
 	for log, want := range map[string]string{dir + "/missing/log": "open the node's log", dir + "/log": "start a node"} {
 		if _, err := proc.Start(proc.Config{Binary: dir + "/missing", Log: log}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), want) {

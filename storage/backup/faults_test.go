@@ -200,7 +200,8 @@ func TestDir_ReadsAllOrFails(t *testing.T) {
 				if err != nil {
 					return nil, err
 				}
-				return contents, contents.Err()
+				err = contents.Err()
+				return contents, err
 			},
 			"PrunedAttachments": func() (any, error) {
 				records, _, err := dir.PrunedAttachments(s.region.View().Ledger(), nil, index, index, math.MaxInt32)

@@ -148,35 +148,35 @@ func (r *Receipt) prefix(n int) []int32 {
 
 // contradiction checks all tokens against the receipt's own claims, and returns the first fault. It needs only the
 // tokenizer.
-func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) {
-	if sampling, _, _ := r.plan(); r.Sampling != sampling {
+func (s *Server) contradiction(ctx context.Context, receipt *Receipt) (string, error) {
+	if sampling, _, _ := receipt.plan(); receipt.Sampling != sampling {
 		return "the seed or sampling parameters do not match the request", nil
 	}
 
-	ids := r.prefix(len(r.Tokens))[len(r.Prompt):]
-	draw := draws(r.Sampling.Seed)
+	ids := receipt.prefix(len(receipt.Tokens))[len(receipt.Prompt):]
+	draw := draws(receipt.Sampling.Seed)
 	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
 	whole, err := s.spell(ctx, ids)
 	if err != nil {
 		// The server reports an unknown token like any other failure. Blame the provider only if the server can spell
 		// the prompt, and then fails on the response again.
-		if _, err := s.spell(ctx, r.Prompt); err != nil {
+		if _, err := s.spell(ctx, receipt.Prompt); err != nil {
 			return "", err
 		}
 		if whole, err = s.spell(ctx, ids); err != nil {
 			return "the response contains tokens that are not in the model's vocabulary", ctx.Err()
 		}
 	}
-	if strings.Trim(whole, loose) != strings.Trim(r.Text, loose) {
+	if strings.Trim(whole, loose) != strings.Trim(receipt.Text, loose) {
 		return "the tokens do not match the response text", nil
 	}
 
 	// Bytes that never become a character could steer the model and the draws, unchecked.
 	broken := strings.Contains(whole, "\ufffd")
-	for i, t := range r.Tokens {
+	for i, t := range receipt.Tokens {
 		u := draw()
 		if t.reported() {
-			if !r.Sampling.allows(t, u) {
+			if !receipt.Sampling.allows(t, u) {
 				return fmt.Sprintf("token %d is inconsistent with the log probabilities and the seed", i+1), nil
 			}
 			continue

@@ -19,7 +19,7 @@ import (
 const faultyCommandsMax = 60
 
 // faultsByTest maps the name of each test that is in [RunWithStoreFaults] to its faults.
-var faultsByTest sync.Map
+var faultsByTest sync.Map //nolint:gochecknoglobals // a scenario receives only its *testing.T
 
 // RunWithStoreFaults runs other tests as scenarios for a failing disk. Each rig that they create also applies its
 // commands to a replica whose store operations fail in turn. That replica must stop at each fault, because a denial

@@ -64,34 +64,36 @@ func (r *Rig) queryWithFaults() {
 	r.requireNoError(v.Close(), m.Close())
 }
 
-func (r *Rig) regionQueries(ctx context.Context, m *fsm.Machine, v *fsm.View) []query {
+func (r *Rig) regionQueries(ctx context.Context, m *fsm.Machine, view *fsm.View) []query {
 	doc := m.ActiveDocument()
 	queries := []query{
-		ask(v.Sessions, "", 10), ask(v.Market), ask(v.Epochs, int64(1<<40), 10), ask(v.DayStarts, 10),
-		ask(v.CertifiedSize), ask(v.AttestedSize), ask(v.LatestCertificate), ask(v.CertificatesFrom, 0, 10),
-		ask(v.SealFrom, 1), ask(v.Verifications), ask(v.VerifiedFrom, doc), ask(v.ContinuesLedger, doc),
-		ask(v.NextLockReportDigest, doc.Version+1), ask(m.Erasures, 0),
-		ask(v.Export, ctx, func(fsm.SnapshotRecord) error { return nil }),
-		ask(v.Accounting().OpenBreakers, r.Now), ask(v.Accounting().FrequentlyDenied, r.Now),
-		ask(v.Approvals().Requests, approvals.RequestFilter{}, r.Now, 10),
-		ask(v.Attestation().ReportText, doc), ask(v.Attestation().HandoverDone),
-		ask(v.Children().List, "", 10), ask(v.Patterns().List, map[string]int64{}),
-		ask(v.Documents().At, m.Size()-1), ask(v.Documents().ByVersion, 1), ask(v.Documents().ByVersion, doc.Version),
-		ask(v.Documents().LockReport), ask(v.Documents().Generations), ask(v.Documents().DecisionOf, doc.Version),
-		ask(v.Ledger().Entries, 0, m.Size(), 1<<20), ask(v.Ledger().Edge, m.Size()),
-		ask(v.Registry().Agents, "", 10), ask(v.Registry().Grants, "", 10), ask(v.Registry().VoterChanges),
+		ask(view.Sessions, "", 10), ask(view.Market), ask(view.Epochs, int64(1<<40), 10), ask(view.DayStarts, 10),
+		ask(view.CertifiedSize), ask(view.AttestedSize), ask(view.LatestCertificate), ask(view.CertificatesFrom, 0, 10),
+		ask(view.SealFrom, 1), ask(view.Verifications), ask(view.VerifiedFrom, doc), ask(view.ContinuesLedger, doc),
+		ask(view.NextLockReportDigest, doc.Version+1), ask(m.Erasures, 0),
+		ask(view.Export, ctx, func(fsm.SnapshotRecord) error { return nil }),
+		ask(view.Accounting().OpenBreakers, r.Now), ask(view.Accounting().FrequentlyDenied, r.Now),
+		ask(view.Approvals().Requests, approvals.RequestFilter{}, r.Now, 10),
+		ask(view.Attestation().ReportText, doc), ask(view.Attestation().HandoverDone),
+		ask(view.Children().List, "", 10), ask(view.Patterns().List, map[string]int64{}),
+		ask(view.Documents().At, m.Size()-1), ask(view.Documents().ByVersion, 1),
+		ask(view.Documents().ByVersion, doc.Version),
+		ask(view.Documents().LockReport), ask(view.Documents().Generations),
+		ask(view.Documents().DecisionOf, doc.Version),
+		ask(view.Ledger().Entries, 0, m.Size(), 1<<20), ask(view.Ledger().Edge, m.Size()),
+		ask(view.Registry().Agents, "", 10), ask(view.Registry().Grants, "", 10), ask(view.Registry().VoterChanges),
 	}
 
-	for _, g := range must(v.Registry().Grants("", 8)) {
-		queries = append(queries, ask(v.Registry().Grant, g.Name), ask(v.Registry().Invitation, g.Key))
+	for _, g := range must(view.Registry().Grants("", 8)) {
+		queries = append(queries, ask(view.Registry().Grant, g.Name), ask(view.Registry().Invitation, g.Key))
 	}
-	requests, _, err := v.Approvals().Requests(approvals.RequestFilter{}, r.Now, 8)
+	requests, _, err := view.Approvals().Requests(approvals.RequestFilter{}, r.Now, 8)
 	r.requireNoError(err)
 	for _, request := range requests {
-		queries = append(queries, ask(v.Approvals().Request, request.Agent.ID, request.Call, r.Now))
+		queries = append(queries, ask(view.Approvals().Request, request.Agent.ID, request.Call, r.Now))
 	}
-	if seal, _, err := v.LatestCertificate(); err == nil && seal != nil {
-		queries = append(queries, ask(v.Bundle, seal, seal.Size-1))
+	if seal, _, err := view.LatestCertificate(); err == nil && seal != nil {
+		queries = append(queries, ask(view.Bundle, seal, seal.Size-1))
 	}
 	return queries
 }

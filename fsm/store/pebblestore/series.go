@@ -178,11 +178,11 @@ func resetBuffer(b []byte) []byte {
 
 // loadSegments finds the segment files of the series' index and values that hold e, the records and bytes that Pebble
 // counts. It returns the paths of other segments, which a crash has left behind. names lists the store's directory.
-func (s *series) loadSegments(names []string, e extent) (leftovers []string, err error) {
+func (s *series) loadSegments(names []string, stored extent) (leftovers []string, err error) {
 	// Load the index first, because it locates the values.
 	if s.index != nil {
 		leftovers, err = s.index.loadSegments(names,
-			e.position(e.First)*indexRecordBytes, e.position(e.End)*indexRecordBytes)
+			stored.position(stored.First)*indexRecordBytes, stored.position(stored.End)*indexRecordBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -190,21 +190,22 @@ func (s *series) loadSegments(names []string, e extent) (leftovers []string, err
 
 	// The last record must end at e.length. With a forged length, the next commit would overwrite records. If an
 	// indexed series has no records left, there is no last one to locate.
-	if s.index == nil || e.First < e.End {
-		offset, length, err := s.locateRecord(s.directReaders(), e.position(e.End)-1)
+	if s.index == nil || stored.First < stored.End {
+		offset, length, err := s.locateRecord(s.directReaders(), stored.position(stored.End)-1)
 		if err != nil {
 			return nil, err
 		}
-		if offset+length != e.length {
-			return nil, s.health.failDamaged("series %q ends at byte %d, not at %d", s.Prefix, offset+length, e.length)
+		if offset+length != stored.length {
+			return nil, s.health.failDamaged("series %q ends at byte %d, not at %d",
+				s.Prefix, offset+length, stored.length)
 		}
 	}
 
-	from, err := s.recordOffset(e, e.First)
+	from, err := s.recordOffset(stored, stored.First)
 	if err != nil {
 		return nil, err
 	}
-	more, err := s.values.loadSegments(names, from, e.length)
+	more, err := s.values.loadSegments(names, from, stored.length)
 	return append(leftovers, more...), err
 }
 

@@ -43,7 +43,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	promotions := make([]Promotion, len(changes))
 	for i, change := range changes {
 		promotions[i] = Promotion{Name: change.Joins.Name}
-		if listed(status, newcomers[i].Key) {
+		if listed(status, change.Joins.Key.String()) {
 			continue
 		}
 		if _, err := o.Do(ctx, change.Action()); err != nil && !errors.As(err, &promotions[i].Unfinished) {
