@@ -409,8 +409,10 @@ func (*failingGovernor) Bundle(context.Context, *record.Ticket) ([]byte, error) 
 }
 
 func (*failingGovernor) After(context.Context, *policy.Call, govern.Result) error { return errStore }
-func (*failingGovernor) Prompt(context.Context, record.Session, string) error     { return errStore }
-func (*failingGovernor) End(context.Context, record.Session) error                { return errStore }
+
+func (*failingGovernor) Prompt(context.Context, record.Session, string) error { return errStore }
+
+func (*failingGovernor) End(context.Context, record.Session) error { return errStore }
 
 func TestServe_ReportsEachFailureOfGovernor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
