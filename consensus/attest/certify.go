@@ -187,11 +187,13 @@ func (m *Machine) proposeCertificate(s *ownCheckpoint, cert []byte) {
 // reports a new certificate to the caller. Only a few checkpoints may be uncertified at a time, so it then signs any
 // that this limit had held back.
 func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
-	before := m.own.certifiedSeals
 	if err := m.readOwnState(m.loadCertified); err != nil {
 		return err
 	}
-	if m.own.certifiedSeals > before {
+
+	// The state can be ahead of the events, so an earlier event may have loaded this certificate already.
+	if m.own.certifiedSeals > m.own.reportedSeals {
+		m.own.reportedSeals = m.own.certifiedSeals
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: m.own.certifiedSize, Note: m.own.certificate})
 	}
 	if !res.Accepted() {

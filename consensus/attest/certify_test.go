@@ -103,3 +103,23 @@ func TestOwnCertificate_CoversSealsOfPreviousDocument(t *testing.T) {
 		t.Fatalf("after a restart: %+v", st)
 	}
 }
+
+// Raft applies commands while their events still wait for the machine, so an earlier event can load the certificate.
+func TestOwnCertificate_IsReportedIfStateIsAheadOfEvents(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	leader := w.nodes["a-1"]
+	sealed := w.sealNextCheckpoint()
+	leader.receiveCertificate(sealed)
+	leader.region.commit()
+
+	certify := fsm.Command{Index: uint64(len(leader.region.log)), Term: 1, Data: leader.region.log[leader.applied]}
+	results, err := leader.state.Apply([]fsm.Command{certify})
+	w.mustSucceed(err)
+
+	leader.step(attest.Leading{Leading: false})
+	leader.step(attest.Leading{Leading: true})
+	for range 2 {
+		leader.step(attest.Applied{Result: *results[0].Attested})
+		w.wantEvents("a-1: learned that a is attested", 1)
+	}
+}

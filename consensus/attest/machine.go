@@ -89,6 +89,7 @@ type Counts struct {
 type ownState struct {
 	agreedSeals             int64            // seals below this number may be signed
 	certifiedSeals          int64            // seals below this number are certified, or covered by a certificate
+	reportedSeals           int64            // certifiedSeals at the start, or at the last [NewCertificate] from Raft
 	certifiedSize           int64            // entries covered by the latest applied certificate
 	certificate             []byte           // the latest applied certificate
 	receivedCertificateSize int64            // entries covered by the latest received, unapplied certificate
@@ -207,6 +208,7 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return nil, err
 	}
+	m.own.reportedSeals = m.own.certifiedSeals
 	return m, nil
 }
 
