@@ -110,7 +110,7 @@ func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (a
 	return r.attachmentLog.Attachments.Count(ctx, erasure)
 }
 
-// awaitAttachments waits until the attachment store has the texts of every ledger entry that the caller may have seen.
+// awaitAttachments waits until the attachment store has those of every ledger entry that the caller may have seen.
 // They are stored only after their entry is applied. It returns ErrClosed before Raft runs.
 func (r *Region) awaitAttachments() error {
 	select {

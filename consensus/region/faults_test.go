@@ -15,12 +15,12 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestRandomFaults runs a region of five with crashes, cuts (also in one direction), leadership transfers and resets,
+// TestRegion_SurvivesRandomFaults runs a region of five with crashes, cuts (also in one direction), leadership transfers and resets,
 // while clients propose and read. No acknowledged proof may be lost or applied twice. All replicas must end with the
 // same ledger. A read must return everything that was acknowledged before it.
 //
 // RAPID_SEED repeats a run. With virtual time, most of it is the same, but not all.
-func TestRandomFaults(t *testing.T) {
+func TestRegion_SurvivesRandomFaults(t *testing.T) {
 	check.E2E(t)
 
 	first := check.Seed(t)

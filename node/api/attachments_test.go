@@ -22,7 +22,7 @@ func TestAttachments_DeniedToAgentWithoutProviderReceipt(t *testing.T) {
 	w := visitor{peer: fsmtest.Key("agent-alice")}.send(s, http.MethodGet, "/v1/proofs/"+ids[1]+"/attachments", "")
 	const want = "this proof has no provider's receipt"
 	if w.Code == http.StatusOK || !strings.Contains(w.Body.String(), want) {
-		t.Errorf("asking for the texts of its own proof gives %d %s, want an error with %q", w.Code, w.Body, want)
+		t.Errorf("asking for the attachments of its own proof gives %d %s, want an error with %q", w.Code, w.Body, want)
 	}
 }
 

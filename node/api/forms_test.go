@@ -6,7 +6,7 @@ import "github.com/invopop/jsonschema"
 var forms = map[form]any{
 	"envelope":    envelope{},
 	"submission":  submission{},
-	"attachments": texts{},
+	"attachments": attachmentList{},
 	"bundle":      bundle{},
 	"packed":      packedReceipt(""),
 }
@@ -50,16 +50,16 @@ type envelope struct {
 
 // submission is an envelope with the attachments for the digests in it.
 type submission struct {
-	Proof envelope `json:"proof"`
-	Texts []text   `json:"attachments"`
+	Proof       envelope           `json:"proof"`
+	Attachments []saltedAttachment `json:"attachments"`
 }
 
-type texts struct {
-	Texts []text `json:"attachments" jsonschema_description:"empty if the proof had none, or if they were erased"`
+type attachmentList struct {
+	Attachments []saltedAttachment `json:"attachments" jsonschema_description:"empty if the proof had none, or if they were erased"`
 }
 
-// text is an attachment of a proof (docs/reference/envelope.md).
-type text struct {
+// saltedAttachment is an attachment of a proof (docs/reference/envelope.md).
+type saltedAttachment struct {
 	Salt string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text string `json:"text"`
 }
@@ -84,5 +84,5 @@ type bundle struct {
 		Rest   string   `json:"rest"`
 		Root   string   `json:"root"`
 	} `json:"state,omitempty" jsonschema_description:"proves the session's state after the entry, and that no later entry changed it"`
-	Texts []text `json:"attachments,omitempty" jsonschema_description:"beside the proof"`
+	Attachments []saltedAttachment `json:"attachments,omitempty" jsonschema_description:"beside the proof"`
 }

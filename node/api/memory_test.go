@@ -343,7 +343,7 @@ func TestMemories_LateAndErasedAttachments(t *testing.T) {
 		_, sendNew := m.storeWithoutAttachment("alice", "person", "new", m.store("alice", "person", "old", ""))
 		_, sendErased := m.storeWithoutAttachment("rita", "person", "erased", "")
 		m.store("bob", "person", "bobs", "")
-		expect("while texts are missing", "bobs old")
+		expect("while attachments are missing", "bobs old")
 		erase("agent_id", "rita")
 		sendNew()
 		sendErased()

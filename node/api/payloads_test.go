@@ -36,7 +36,7 @@ func payloadSchemas() object {
 		{"SessionRollback", action.SessionRollback, laterStep, rollbackData()},
 	}
 
-	schemas := object{"TextDigest": textDigestSchema(), "SignedEffect": effectSchema()}
+	schemas := object{"AttachmentDigest": attachmentDigestSchema(), "SignedEffect": effectSchema()}
 	var variants []object
 	for _, step := range steps {
 		schemas[step.name+"Data"] = step.data
@@ -120,9 +120,9 @@ func transitionData() object {
 			"recovered", "terminated"), "the next state; defaults to computing, which makes the step a tool call"),
 		"tool": described(textUpTo(1024), "tool name that rules match on; required for a tool call"),
 		"input": described(object{},
-			"the tool's arguments as any JSON value, or the TextDigest of their canonical form"),
+			"the tool's arguments as any JSON value, or the AttachmentDigest of their canonical form"),
 		"folders": described(openObject(nil),
-			"dir, project and home, against which the region resolves paths; or the TextDigest of that object"),
+			"dir, project and home, against which the region resolves paths; or the AttachmentDigest of that object"),
 		"previous": described(choice("done", "failed"), "result of the previous call; omit if unknown"),
 		"tier":     tierSchema(),
 		"type":     choice("standard", "recovery"),
@@ -141,7 +141,7 @@ func transitionData() object {
 			"IDs of the conditions that the sender evaluated as false"),
 		"amounts": described(object{"type": "object", "additionalProperties": object{"type": "integer"}},
 			"argument values that count toward limits, in millionths"),
-		"request": described(ref("TextDigest"), "text shown to approvers; if set, the step only requests approval"),
+		"request": described(ref("AttachmentDigest"), "text shown to approvers; if set, the step only requests approval"),
 		"approval": described(matching("^(click|[0-9a-f]{64})$"),
 			"ID of the approved call, or click if a user approved it on the agent's machine"),
 		"conversation": described(matching("^[0-9a-f]{32}$"), "keyed tag of the conversation, which limits its requests"),
@@ -180,12 +180,12 @@ func effectSchema() object {
 	}, "does", "what", "where"), "SignedEffect is an effect that the sender declares (docs/reference/governance.md).")
 }
 
-func textDigestSchema() object {
+func attachmentDigestSchema() object {
 	return described(closedObject(object{
 		"sha256":  described(matching(hashPattern), "digest of the salt and the text"),
 		"length":  described(integer(1, attachment.TextBytesMax), "in code points"),
 		"entropy": object{"type": "number", "minimum": 0, "maximum": 1},
-	}, "sha256", "length", "entropy"), "TextDigest stands for an erasable attachment (docs/reference/envelope.md).")
+	}, "sha256", "length", "entropy"), "AttachmentDigest stands for an erasable attachment (docs/reference/envelope.md).")
 }
 
 func ref(name string) object { return object{"$ref": "#/components/schemas/" + name} }
@@ -229,7 +229,7 @@ func integer(low, high int64) object {
 func textUpTo(bytesMax int) object { return object{"type": "string", "maxLength": bytesMax} }
 
 func textOrDigest(bytesMax int) object {
-	return object{"oneOf": []object{textUpTo(bytesMax), ref("TextDigest")}}
+	return object{"oneOf": []object{textUpTo(bytesMax), ref("AttachmentDigest")}}
 }
 
 func identifier(bytesMax int) object {

@@ -24,7 +24,7 @@ type Erasure struct {
 // the author sent outside of sessions, including attempts that were pending approval.
 type MemoryAttachment struct {
 	Author string
-	Text   [32]byte
+	Text   [32]byte // digest of the text
 }
 
 // ReadErasure reads the payload.data of attachment.erase, which selects the off-ledger texts to erase by their digests,

@@ -228,7 +228,7 @@ func (b *badInputFixture) size(t *testing.T) int64 {
 	return s.Ledger.Size
 }
 
-func TestBadInput_IsRefused(t *testing.T) {
+func TestCommands_RejectBadInput(t *testing.T) {
 	t.Parallel()
 	b := newBadInputFixture(t)
 	t.Run("proofs", func(t *testing.T) { checkProofsRefused(t, b) })
