@@ -121,7 +121,7 @@ def test_record_says_who_approved() -> None:
 def test_record_has_the_signed_and_the_added_effects() -> None:
     signed = verify(*CASES["an approved call"])
     assert (signed.tool, signed.effects) == ("refund", [{"does": "send", "what": "money", "where": "remote"}])
-    added = verify(*CASES["an outcome with every member"])
+    added = verify(*CASES["an outcome with every field"])
     assert (added.tool, added.effects) == (None, [{"does": "read", "what": "files", "where": "project"}])
 
 

@@ -66,7 +66,7 @@ test("a valid bundle has the signed and the added effects, and says what was not
   const call = sdk.verify(...named("an approved call"));
   assert.deepEqual([call.tool, call.effects.map((e) => e.what)], ["refund", ["money"]]);
   assert.match(call.steps.find((s) => s.name === "entry").result, /tool "refund".*was not replayed/);
-  assert.deepEqual(sdk.verify(...named("an outcome with every member")).effects.map((e) => e.what), ["files"]);
+  assert.deepEqual(sdk.verify(...named("an outcome with every field")).effects.map((e) => e.what), ["files"]);
 });
 
 test("the entry of a child is never taken for an own one", () => {
