@@ -180,8 +180,8 @@ func (h *history) firstUnseen(peerHead *head) (position int) {
 	return position
 }
 
-// acceptsLogKey reports whether changes whose list is signed with key may extend this voter history to next. logKeys
-// holds the region's signing key from each federation document, starting with the trusted one.
+// acceptsLogKey reports whether key may sign the list of changes that extends this voter history to next. logKeys holds
+// the region's signing key from each federation document, starting with the trusted one.
 //
 // Normally, key must be that of this history's latest document. A later key is not enough, because the operators alone
 // can sign a document that introduces one. It is accepted only if isVouchedFor is set, which means that the sender is a

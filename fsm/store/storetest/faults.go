@@ -80,7 +80,10 @@ func (f *Faults) setArmed(isArmed bool) (injected *callStack) {
 	if f.failed == nil {
 		f.failed = map[callStack]bool{}
 	}
-	injected, f.injected, f.isArmed = f.injected, nil, isArmed
+
+	injected = f.injected
+	f.injected = nil
+	f.isArmed = isArmed
 	return injected
 }
 
@@ -100,7 +103,10 @@ func (f *Faults) inject(key []byte) error {
 	if f.failed[stack] {
 		return nil
 	}
-	f.failed[stack], f.injected, f.failedKey = true, &stack, string(key)
+
+	f.failed[stack] = true
+	f.injected = &stack
+	f.failedKey = string(key)
 	return ErrFault
 }
 
