@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // Files and folders in a home.
@@ -41,6 +42,19 @@ type Home struct{ *Settings }
 
 // Open opens a home. If there is none, it creates one with the default configuration.
 func Open(dir string) (*Home, error) {
+	home, err := openHome(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	// The URLs in the configuration have been validated, but those of a container's volume come from the environment.
+	if _, err := client.New(client.Config{URLs: home.Nodes()}); err != nil {
+		return nil, fmt.Errorf("invalid $BIZRA_NODE: %w", err)
+	}
+	return home, nil
+}
+
+func openHome(dir string) (*Home, error) {
 	loaded, err := load(dir, &shared{settle: homefile.SettleTime})
 	if err != nil {
 		return nil, err

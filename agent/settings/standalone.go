@@ -42,7 +42,7 @@ func CheckStandalone(dir string) error {
 
 // OpenStandalone opens a home that reaches its region as an agent. It refuses the home of a user, or of another region.
 func OpenStandalone(dir string, agent Standalone) (*Home, error) {
-	home, err := Open(dir)
+	home, err := openHome(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (s *Settings) Nodes() []string {
 		return s.Config.Nodes
 	}
 
-	// The client refuses a value that is no URL. Otherwise the records would go to another region than was meant.
+	// There is no fallback for an invalid value, which Open rejects. The records would go to the wrong region.
 	if named := os.Getenv("BIZRA_NODE"); named != "" {
 		return strings.Split(named, ",")
 	}

@@ -3,10 +3,13 @@ package settings_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestConnect_SendsTokenOnlyToItsNode(t *testing.T) {
@@ -25,5 +28,15 @@ func TestConnect_SendsTokenOnlyToItsNode(t *testing.T) {
 		if header := <-got; header != want {
 			t.Errorf("with BIZRA_NODE=%s, the home's node got %q, want %q", named, header, want)
 		}
+	}
+}
+
+func TestOpen_RejectsInvalidNodeForContainerVolume(t *testing.T) {
+	volume := governtest.NewHome(t, "http://127.0.0.1:1")
+	check.NoError(t, volume.Configure(func(c *settings.Config) { c.Standalone = true }))
+
+	t.Setenv("BIZRA_NODE", "not a URL")
+	if _, err := settings.Open(volume.Dir); err == nil || !strings.Contains(err.Error(), "$BIZRA_NODE") {
+		t.Errorf("Open = %v, want an error that names $BIZRA_NODE", err)
 	}
 }
