@@ -28,6 +28,7 @@ func TestAdopt_AcceptsPendingOperatorsAndRegions(t *testing.T) {
 	wantRole(r, "", "a", "eve")
 	r.MustAccept(r.RevokeProof("people"))
 	wantRole(r, grant.Operator, "bob")
+	wantIssuer(r, "bob-operator", grant.NameFor("people", fsmrig.PublicKey("bob")))
 
 	r.Adopt(r.Fed.Next(func(d *federation.Document) {
 		joins := fsmtest.New(2, 1).Document.Regions[1]

@@ -98,6 +98,17 @@ func TestAssemble_SkipsInvalidLines(t *testing.T) {
 	}
 }
 
+func TestAssemble_DoesNotBlameSilentRegions(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	c := newCheckpoint(fed, "a", 7)
+	lines := map[string][]byte{"b": cosignCheckpoint(t, fed, c, "b")}
+
+	_, err := certificate.Assemble(signCheckpoint(t, fed, c), lines, fed.Document)
+	if !errors.Is(err, certificate.ErrNoQuorum) || !strings.HasSuffix(err.Error(), "1 more needed") {
+		t.Errorf("Assemble with one cosignature of two = %v, want only ErrNoQuorum", err)
+	}
+}
+
 func TestAssemble_RejectsForgedOriginSignature(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := newCheckpoint(fed, "a", 7)
