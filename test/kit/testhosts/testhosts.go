@@ -78,7 +78,7 @@ func newRegion(t testing.TB, voters, replicas int, newHost func(*pci.PrivateKey)
 	r := &Region{Fed: fsmtest.New(1, max(voters, 1), fsmtest.OpenRegistration), newHost: newHost}
 	keys := r.Fed.Nodes["a"][:voters]
 	for i := range replicas {
-		keys = append(keys, fsmtest.Key(fmt.Sprintf("member-%d", i)))
+		keys = append(keys, fsmtest.Key(fmt.Sprintf("replica-%d", i)))
 	}
 
 	var ids []peer.ID

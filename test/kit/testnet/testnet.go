@@ -68,7 +68,7 @@ func New(regions, voters, replicas int) *Net {
 	for _, r := range network.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), network.Fed.Nodes[r.Name]...)
 		for i := range replicas {
-			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
+			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-replica-%d", r.Name, i)))
 		}
 
 		for i, k := range keys {
