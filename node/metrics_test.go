@@ -68,8 +68,10 @@ func TestMetrics_CountScoresOnce(t *testing.T) {
 			}
 		}
 
-		if r.Fate != nil {
+		if r.Fate != nil && r.Fate.HasMeasuredEthics() {
 			add("bizra_fate_composite", "", r.Fate.Composite)
+		}
+		if r.Fate != nil {
 			for _, score := range r.Fate.Scores.All() {
 				if score.Measured() {
 					add("bizra_fate_score", score.Name, float64(score.Value))

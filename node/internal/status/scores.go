@@ -26,7 +26,7 @@ func newScores(s *instrument.Set) scores {
 	}, []string{"dimension"}))
 	m := scores{
 		composite: s.Histogram("fate_composite",
-			"Product of each tool call's measured FATE scores, reported by the leader.",
+			"Product of the FATE scores of each tool call whose ethics the region measured, reported by the leader.",
 			buckets),
 		belief: s.Histogram("ntu_belief",
 			"Session NTU belief after each reported result, reported by the leader. This is not a success rate.",
@@ -46,7 +46,11 @@ func newScores(s *instrument.Set) scores {
 // Appended records the scores of a new ledger entry.
 func (m *scores) Appended(r *fsm.Receipt) {
 	if r.Fate != nil {
-		m.composite.Observe(r.Fate.Composite)
+		// Without ethics, the product would be 1 for a call that no rule could evaluate.
+		if r.Fate.HasMeasuredEthics() {
+			m.composite.Observe(r.Fate.Composite)
+		}
+
 		for i, score := range r.Fate.Scores.All() {
 			if score.Measured() {
 				m.dimensions[i].Observe(float64(score.Value))
