@@ -105,7 +105,7 @@ func (f *Fault) toleratedBy(cfg world.Config) bool {
 	}
 }
 
-// checkRegions returns an error if the fault asks for a region that is not among all.
+// checkRegions returns an error if the fault asks for a region that is not among all, or makes all of them lie.
 func (f *Fault) checkRegions(all []string) error {
 	if f.Name() == "halves" && len(all) < 2 {
 		return errors.New("splitting the federation requires at least 2 regions")
@@ -115,6 +115,12 @@ func (f *Fault) checkRegions(all []string) error {
 	if needed := skipped + f.regionCount(len(all)); needed > len(all) {
 		return fmt.Errorf("fault %s requires %d regions, but there are only %d", f.Name(), needed, len(all))
 	}
+
+	// The report covers only the proofs of honest regions.
+	if f.isByzantine() && max(len(f.cfg.Named), f.regionCount(len(all))) >= len(all) {
+		return fmt.Errorf("fault %s leaves no honest region; increase --regions", f.Name())
+	}
+
 	for _, name := range f.cfg.Named {
 		if !slices.Contains(all, name) {
 			return fmt.Errorf("sim: fault %s: unknown region %q; the regions are %s to %s",

@@ -134,8 +134,11 @@ func removeAttestation(rep *report.Report) {
 		rep.Availability.Attested = 0
 	}
 
+	rep.Example = nil // all nodes are in one place, so a map shows nothing
+
+	needQuorum := []string{report.TimingAttestation, report.TimingWaiting, report.TimingCertificate}
 	rep.Timings = slices.DeleteFunc(rep.Timings, func(t report.Timing) bool {
-		return t.Name == report.TimingAttestation || t.Name == report.TimingWaiting
+		return slices.Contains(needQuorum, t.Name)
 	})
 }
 

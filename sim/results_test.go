@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"bytes"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -98,10 +98,21 @@ func TestReport_OmitsFailoverThatNoProofWaitedFor(t *testing.T) {
 func TestReport_SingleRegionAttestsNothing(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 2, regions: 1, rate: 20, duration: 2s, waiting: true}"))
 
-	var brief bytes.Buffer
-	check.NoError(t, rep.Brief(&brief))
-	if rep.Proofs.Committed == 0 || rep.Proofs.Attested > 0 || strings.Contains(brief.String(), "attested") {
-		t.Errorf("%d of %d proofs count as attested, want none, in:\n%s",
-			rep.Proofs.Attested, rep.Proofs.Committed, &brief)
+	if rep.Proofs.Committed == 0 || rep.Proofs.Attested > 0 {
+		t.Errorf("%d of %d proofs count as attested, want none", rep.Proofs.Attested, rep.Proofs.Committed)
+	}
+
+	for name, write := range map[string]func(io.Writer) error{"text": rep.Table, "HTML": rep.HTML} {
+		var out strings.Builder
+		check.NoError(t, write(&out))
+		if !strings.Contains(out.String(), "no other region to sign") {
+			t.Errorf("the %s does not say why nothing is attested", name)
+		}
+
+		for _, wrong := range []string{"attested all", "attested by", "1 regions", "1 locations", "1 were"} {
+			if strings.Contains(out.String(), wrong) {
+				t.Errorf("the %s says %q", name, wrong)
+			}
+		}
 	}
 }

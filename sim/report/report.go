@@ -59,7 +59,7 @@ type Report struct {
 	// certificates are 0.
 	Tree *Tree `json:"tree,omitempty"`
 
-	Example *Example `json:"example"` // nil without certificates
+	Example *Example `json:"example"` // nil without certificates, and for a single region
 
 	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in
 	// ByzantineProofs and in no other figure, except for [Moment.Byzantine].

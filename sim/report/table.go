@@ -104,8 +104,8 @@ func (t *table) head(r *Report) {
 	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s",
 		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go,
 		r.Machine.OS, r.Machine.Arch)
-	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d read replicas",
-		r.Nodes, r.Routers, r.Regions, r.Voters, r.ReadReplicas)
+	t.section("nodes", "%d (%d running GossipSub routers) in %s; %s, %s",
+		r.Nodes, r.Routers, count(r.Regions, "region"), count(r.Voters, "voter"), count(r.ReadReplicas, "read replica"))
 	t.section("regions", "%d of %d active concurrently (%s); %d active at some point",
 		r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
 }
@@ -113,9 +113,8 @@ func (t *table) head(r *Report) {
 func (t *table) work(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %d denied, %d without a response; "+
-		"%d\u00a0attested by %d certificates", p.Submitted,
-		p.Committed, p.Denied+p.Declined, p.Failed, p.Attested, r.Certificates)
+	t.section("proofs", "%d submitted, %d committed, %d denied, %d without a response, %d\u00a0attested; %s",
+		p.Submitted, p.Committed, p.Denied+p.Declined, p.Failed, p.Attested, count(r.Certificates, "certificate"))
 	if len(r.Lies) > 0 {
 		t.section("Byzantine", "excluded from all other metrics: %s", r.byzantineProofs())
 	}

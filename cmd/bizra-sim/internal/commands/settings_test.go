@@ -31,6 +31,8 @@ func TestFlags_ErrorsExplainValidValues(t *testing.T) {
 		{"--loss 5", `"5" is not a percentage`},
 		{"--regions 7 --byzantine 8", "requires 8 regions, but there are only 7"},
 		{"--nodes 6 --regions 1 --partition 3s", "requires at least 2 regions"},
+		{"--nodes 6 --regions 1 --byzantine 1", "leaves no honest region"},
+		{"--nodes 12 --regions 4 --byzantine 4", "leaves no honest region"},
 		{"--crash -1", "must not be negative"},
 		{"--partition 10s --duration 5s", "use a longer --duration"},
 		{"--swarm --loss 5%", "remove --loss"},
