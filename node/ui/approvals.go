@@ -268,6 +268,11 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 		}
 	}
 
+	// The title already states a single known effect. The list would add only that it cannot be undone.
+	if len(waiting.Effects) == 1 && waiting.Effects[0] != effect.UnknownTool() && !question.Final {
+		question.Touches = nil
+	}
+
 	hasRun := waiting.Equal != nil && !waiting.Equal.Unknown
 	question.Doubtful = question.Final || waiting.Origins != "" || hasRun
 

@@ -134,6 +134,28 @@ func TestApprovalsPage_ShowsRepeatNoticeAboveSenderText(t *testing.T) {
 	}
 }
 
+func TestApprovalsPage_ListsEffectsOnlyIfTitleOmitsSomething(t *testing.T) {
+	check.E2E(t)
+
+	pay := effect.Effect{Does: "send", What: "money", Where: "remote"}
+	wipe := effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: true}
+	for id, c := range map[string]struct {
+		effects  []effect.Effect
+		wantList bool
+	}{
+		"single":       {[]effect.Effect{pay}, false},
+		"several":      {[]effect.Effect{pay, {Does: "read", What: "files", Where: "project"}}, true},
+		"irreversible": {[]effect.Effect{wipe}, true},
+		"unknown":      {[]effect.Effect{effect.UnknownTool()}, true},
+	} {
+		waiting := &fakeApprovals{calls: []operate.PendingCall{newPendingCall(id, "bot", time.Now(), c.effects...)}}
+		s := newSite(t, func(cfg *ui.Config) { cfg.Approvals = waiting })
+		if got := strings.Contains(s.get("/approvals", http.StatusOK), "What it would do"); got != c.wantList {
+			t.Errorf("call %s lists its effects: %t, want %t", id, got, c.wantList)
+		}
+	}
+}
+
 func TestApprovalsPage_LimitsListedCalls(t *testing.T) {
 	check.E2E(t)
 

@@ -71,7 +71,7 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 		page.Pruned = req.state.Ledger.First > 0
 	}
 
-	title := "Activity"
+	title := "Audit log"
 	id := req.PathValue("id")
 	if id != "" {
 		if page.Panel, err = h.callPanel(req, id, filters); err != nil {

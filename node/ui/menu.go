@@ -19,8 +19,8 @@ type menuItem struct {
 // menu returns the sections of the navigation, and marks the section and the tab of a template.
 func menu(page string) (sections []menuItem, current menuItem) {
 	sections = []menuItem{
-		{Name: "Activity", Path: "/calls", Icon: "list", Tabs: []menuItem{
-			{Name: "Log", Path: "/calls", pages: []string{"calls"}},
+		{Name: "Audit log", Path: "/calls", Icon: "list", Tabs: []menuItem{
+			{Name: "Calls", Path: "/calls", pages: []string{"calls"}},
 			{Name: "Approvals", Path: "/approvals", pages: []string{"approvals"}},
 			{Name: "Agents", Path: "/agents", pages: []string{"agents"}},
 			{Name: "Models", Path: "/models", pages: []string{"models"}},

@@ -1,4 +1,4 @@
-// Package ui serves the web UI, which shows agent activity, pending approvals, region health and blocked calls.
+// Package ui serves the web UI, which shows the audit log, pending approvals and region health.
 //
 // It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
 // page works without JavaScript and has its own URL. JavaScript is used only to avoid page reloads and show new calls.

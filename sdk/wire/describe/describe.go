@@ -36,10 +36,7 @@ func Does(e effect.Effect) string {
 	return verb + "s " + rest
 }
 
-// Would describes an effect that did not happen: "Would delete all data in production for good".
-func Would(e effect.Effect) string { return "Would " + To(e) }
-
-// To describes an effect for use after words such as "wanted to".
+// To describes an effect for use after words such as "would": "delete all data in production permanently".
 func To(e effect.Effect) string {
 	text := e.String()
 	if e.Lost && e.Does == effect.Delete {

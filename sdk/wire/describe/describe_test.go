@@ -9,36 +9,36 @@ import (
 
 func TestEffect(t *testing.T) {
 	for _, c := range []struct {
-		effect      effect.Effect
-		does, would string
+		effect   effect.Effect
+		does, to string
 	}{
-		{effect.Effect{Does: "run", What: "code", Where: "project"}, "runs project code", "Would run project code"},
+		{effect.Effect{Does: "run", What: "code", Where: "project"}, "runs project code", "run project code"},
 		{
 			effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true},
 			"runs code from the internet",
-			"Would run code from the internet",
+			"run code from the internet",
 		},
-		{effect.Effect{Does: "write", What: "files", Where: "project"}, "changes files", "Would change files"},
+		{effect.Effect{Does: "write", What: "files", Where: "project"}, "changes files", "change files"},
 		{
 			effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
 			"deletes uncommitted work",
-			"Would delete uncommitted work permanently",
+			"delete uncommitted work permanently",
 		},
 		{
 			effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"},
 			"deletes all data",
-			"Would delete all data in production permanently",
+			"delete all data in production permanently",
 		},
 		{
 			effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true},
 			"deletes all personal files in the home directory",
-			"Would delete all personal files in the home directory",
+			"delete all personal files in the home directory",
 		},
-		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "Would send secrets"},
-		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "Would deploy code"},
+		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "send secrets"},
+		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "deploy code"},
 	} {
-		if does, would := describe.Effect(c.effect), describe.Would(c.effect); does != c.does || would != c.would {
-			t.Errorf("%v: %q, %q; want %q, %q", c.effect, does, would, c.does, c.would)
+		if does, to := describe.Effect(c.effect), describe.To(c.effect); does != c.does || to != c.to {
+			t.Errorf("%v: %q, %q; want %q, %q", c.effect, does, to, c.does, c.to)
 		}
 	}
 }
