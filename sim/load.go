@@ -153,7 +153,10 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	r.Accepted = len(took)
 	r.AttestedMS = report.QuantilesOf(took)
 	r.NetworkBytes = r.measure.report(len(bed.All()), 0).BytesPerNode
-	if want := r.Rate * r.Seconds; r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
+
+	// The market is meant to decline some trades, which says nothing about keeping up.
+	want := r.Rate*r.Seconds - k.counts().Declined
+	if r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
 		return fmt.Errorf("the federation can't keep up: it accepted %d of %d proofs, "+
 			"and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
 	}

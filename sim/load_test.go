@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestRunLoad runs a small leaf and a small parent.
@@ -31,6 +32,18 @@ func TestRunLoad(t *testing.T) {
 			t.Errorf("%+v: a voter received %.0f bytes and stored %d, although the entries have %d",
 				l, r.NetworkBytes, r.DiskBytes, entries)
 		}
+	}
+}
+
+func TestRunLoad_KeepsUpDespiteDeclinedTrades(t *testing.T) {
+	check.E2E(t)
+
+	load := Load{Regions: 2, Rate: 200, Seconds: 3}
+	r, err := RunLoad(t.Context(), load)
+	check.NoError(t, err)
+
+	if r.Accepted >= load.Rate*load.Seconds {
+		t.Errorf("%d proofs were accepted, so the market declined too few trades for this test", r.Accepted)
 	}
 }
 
