@@ -125,8 +125,34 @@ func TestPages_Approver(t *testing.T) {
 	})
 }
 
+// TestPages_Dev: a newcomer finds out who approved a refund. The task also takes the README's screenshot.
+func TestPages_Dev(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "dev")
+	address := startCommand(t, t.TempDir(), "dev", "--http", "127.0.0.1:0", "--data-dir", dir).
+		await(`(?s)is up.*?(http://127\.0\.0\.1:\d+)\D`)
+
+	step := func(wantCode int, flags ...string) {
+		t.Helper()
+		args := []string{"session", "step", "s1", "--node", address, "--key", filepath.Join(dir, "agent.key")}
+		if out, errOut, code := Run(t, "", builtPrograms(t).bizra, append(args, flags...)...); code != wantCode {
+			t.Fatalf("the step %q: exit %d, want %d\n%s%s", flags, code, wantCode, out, errOut)
+		}
+	}
+
+	const allowed, stopped = 0, 3
+	step(allowed, "--command", "git push origin fix-cart", "--description", "Read the changelog")
+	step(stopped, "--previous", "done", "--command", "git push --force origin main")
+	step(allowed, "--previous", "done", "--tool", "get_order", "--args", `{"order":"A-1042"}`)
+	step(stopped, "--previous", "done", "--tool", "refund", "--args", `{"amount":900}`)
+	step(allowed, "--previous", "done", "--tool", "refund", "--args", `{"amount":900}`,
+		"--approver-key", filepath.Join(dir, "operators", "a.key"))
+	step(allowed, "--previous", "done", "--to", "terminated", "--wait", "attested")
+
+	browse(t, map[string]any{"task": "dev", "address": address}, nil)
+}
+
 // TestPages_Federation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node
-// join, and sees the next leader after a crash. The task also checks every page, and takes the README's screenshots.
+// join, and sees the next leader after a crash. The task also checks every page.
 func TestPages_Federation(t *testing.T) {
 	regions := BootstrapFederation(t, Options{
 		Name:       "demo",

@@ -196,11 +196,11 @@ hsm) ## Sign checkpoints, a federation document and voter changes with keys in a
 	;;
 browser) ## Test the web UI in a browser: filter, step through a session, approve a call, find a denial, join a node, kill a leader (requires chromium and npm)
 	test/tools/browser.sh
-	"$GO" test -count=1 -tags browser -timeout "$timeout" -run '^TestSessions_Pagination' ./test/e2e
+	exactly 'TestPages_Workstation TestPages_Approver TestPages_Dev TestPages_Federation TestPages_Simulator' -tags browser ./test/e2e
 	;;
 screenshots) ## Regenerate the web UI screenshots in docs/images (requires chromium and npm)
 	test/tools/browser.sh
-	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPages_Federation|TestPages_Approver)$' ./node/ui ./test/e2e
+	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPages_Dev|TestPages_Approver)$' ./node/ui ./test/e2e
 	;;
 monitoring) ## Test the alerts and dashboards against a real Prometheus while killing leaders (requires prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml

@@ -209,6 +209,20 @@ const tasks = {
     check((await stranger.goto(task.address)).status() === 403, 'the address works twice')
   },
 
+  // A newcomer opens the start page of `bizra dev`, and selects the approved refund.
+  async dev() {
+    const page = await open(task.address)
+    await until(page, '.nav [aria-current]', 'Audit log')
+    await until(page, '.log code', 'git push origin fix-cart')
+    check(!(await text(page, '.log')).includes('Read the changelog'), 'the log shows the description of a call')
+
+    await until(page, '.log tr.is-allowed', 'Approved by')
+    await page.locator('.log tr.is-allowed .cmd a').click()
+    for (const words of ['refund amount=900', 'signed by operator', 'of 4 regions', 'done']) await until(page, '.call', words)
+    await page.setViewport({ width: 1280, height: 620 })
+    await picture(page, 'ledger')
+  },
+
   // An operator watches a federation at work.
   async federation() {
     let address = Object.values(task.voters)[0]
@@ -226,9 +240,6 @@ const tasks = {
     await until(page, '.call', 'by the leader')
     await until(page, '.call .proof', 'of 4 regions: eu')
     const entry = new URL(page.url()).pathname
-    await page.setViewport({ width: 1440, height: 960 })
-    await page.evaluate(() => scrollTo(0, 0))
-    await picture(page, 'ledger')
     await page.keyboard.press('Escape')
     await page.waitForSelector('.call', { hidden: true })
 
@@ -245,8 +256,6 @@ const tasks = {
       await tabs(page, path)
     }
     await page.goto(address + '/network')
-    await page.setViewport({ width: 1440, height: 960 })
-    await picture(page, 'network')
 
     const leader = but => page.waitForFunction((voters, but) => voters.find(v => v !== but && /Leader/.test(document.getElementById('node-' + v)?.textContent)),
       {}, Object.keys(task.voters), but).then(name => name.jsonValue())
