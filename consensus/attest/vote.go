@@ -465,6 +465,11 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 
 	switch {
 	case res.Accepted():
+	case res.Refusal == attestation.RefusedNotBootstrapped:
+		// The first leader of a new region can vote just before it commits the region's first entry. Retry at the next
+		// tick, because RetryMillis would delay the origin's certificate until its status reports a problem.
+		origin.voteProposal = proposal{}
+		return nil
 	case res.Size == origin.voteProposal.size && origin.lock != origin.voteProofFrom:
 		// A new leader can propose a vote before it has applied its predecessor's last vote. Its proof then begins at
 		// an old lock, so retry immediately.

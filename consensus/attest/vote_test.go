@@ -33,6 +33,24 @@ func TestRefusal_BelowLockOnlyForFork(t *testing.T) {
 	w.wantEvents("propose vote", 0)
 }
 
+func TestVote_IsRetriedAtNextTickAfterBootstrap(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	voter := w.nodes["b-1"]
+	first := w.sealNextCheckpoint()
+	voter.syncMirror("a")
+	voter.receiveCheckpoint(first)
+	w.wantEvents("propose vote", 1)
+
+	// An immediate retry would fill the Raft log until the region has its first entry.
+	voter.step(attest.Applied{Result: attestation.Result{
+		Kind: attestation.KindVote, Origin: "a", Refusal: attestation.RefusedNotBootstrapped,
+	}})
+	w.wantEvents("propose vote", 1)
+
+	voter.step(attest.Tick{})
+	w.wantEvents("propose vote", 2)
+}
+
 func TestVote_MustExtendLockCertificateAndLogTime(t *testing.T) {
 	for _, c := range []struct {
 		name    string
