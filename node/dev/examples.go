@@ -71,6 +71,7 @@ func examples() []example {
 	inProduction := func(command, description string, what effect.Noun) client.Action {
 		a := shell(command, description)
 		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}
+		a.Targets = effect.Targets{Signal: 1} // as a guard reports an address that the user has named
 		return a
 	}
 
