@@ -121,10 +121,9 @@ func TestClockSkew_ReadReplicaLogsOffset(t *testing.T) {
 	dir, fed := newVoterDataDir(t)
 	voter := new(skewedEnv).startNode(t, dir)
 	wrong := &skewedEnv{ahead: 3 * time.Hour, warning: "clock skew detected"}
-	replica := wrong.startNode(t, admitReadReplica(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
+	wrong.startNode(t, admitReadReplica(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
 
-	awaitGaugeNear(t, replica, "bizra_raft_clock_offset_seconds", wrong.ahead.Seconds())
-	if !wrong.warned.Load() {
+	if !check.Within(check.Patience, wrong.warned.Load) {
 		t.Errorf("the log lacks %q", wrong.warning)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/node/internal/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -72,6 +73,13 @@ func (n *Node) startHTTP() (err error) {
 	// These metrics describe the process. Programs with many nodes per process do not listen for HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	cfg.Metrics = &status.Scraper{
+		Registry: n.registry,
+		Status:   backend{n}.Status,
+		Node:     n.Name(),
+		Program:  n.cfg.Version,
+	}
+
 	if cfg.CallIndex, err = n.startCallIndex(); err != nil {
 		return err
 	}
@@ -181,7 +189,7 @@ func (n *Node) Handler() http.Handler {
 	return n.http.api.Handler()
 }
 
-// SetReloadFailed sets whether the status and the metrics report that the program could not reload its configuration.
+// SetReloadFailed sets whether the status reports that the program could not reload its configuration.
 func (n *Node) SetReloadFailed(failed bool) { n.status.ReloadFailed.Store(failed) }
 
 // LocalAddress returns the URL of the private socket, which requires no login, or else [Node.HTTPAddress].

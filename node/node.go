@@ -275,7 +275,6 @@ func (n *Node) loadDocument(ctx context.Context) error {
 // initStatusReporter creates the status reporter from the node's parts, and registers its gauges.
 func (n *Node) initStatusReporter() error {
 	n.status = &status.Reporter{
-		ClockOff:     n.metrics.ClockOff,
 		Program:      n.cfg.Version,
 		Started:      n.startedAt,
 		DataDir:      n.dataDir,
@@ -359,7 +358,7 @@ func (n *Node) Status() (*wire.Status, error) {
 // before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
-// Metrics returns the metrics that /metrics serves.
+// Metrics returns the metrics that /metrics serves, except for those of [status.Scraper].
 func (n *Node) Metrics() prometheus.Collector { return n.registry }
 
 // Name returns the node's name in its federation.

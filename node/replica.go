@@ -98,7 +98,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		Leading:    n.onLeadershipChanged,
 		Snapshot:   n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
-		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
+		LogSynced:  n.metrics.LogSynced,
 	}
 
 	if n.memories != nil {

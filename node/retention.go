@@ -87,7 +87,6 @@ func (n *Node) initRetention() error {
 
 	n.pruning.meter = retention.OpenDiskMeter(n.dataDir.Dir)
 	set := instrument.New(n.registry, "bizra", nil)
-	n.pruning.pruner.RegisterMetrics(set)
 	set.GaugeFunc("disk_used_bytes", "Size of the node's data directory in bytes.", func() float64 {
 		return float64(n.pruning.meter.Used())
 	})

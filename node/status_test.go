@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/wire"
@@ -60,18 +58,14 @@ func TestStatus_ReportsLowDisk(t *testing.T) {
 		t.Errorf("the status is %s: %v", text, err)
 	}
 
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(n.Metrics())
-	families, err := registry.Gather()
+	res, err = http.Get(n.HTTPAddress() + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for _, f := range families {
-		if f.GetName() == "bizra_disk_low" && f.GetMetric()[0].GetGauge().GetValue() == 1 {
-			return
-		}
+	body, err = io.ReadAll(res.Body)
+	const finding = `bizra_finding{code="disk-full",severity="fault"} 1`
+	if err := errors.Join(err, res.Body.Close()); err != nil || !strings.Contains(string(body), finding) {
+		t.Errorf("the metrics lack %s: %v", finding, err)
 	}
-
-	t.Error("bizra_disk_low is not 1")
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -45,10 +44,5 @@ func TestClonedVoter_IsReportedAndStops(t *testing.T) {
 		return p.Severity == wire.SeverityFault && strings.Contains(p.Text, original.Name()+", at "+first+" and at "+second)
 	}) {
 		t.Errorf("no problem names both addresses: %+v", findings)
-	}
-
-	families, err := observer.registry.Gather()
-	if text := fmt.Sprint(families); err != nil || !strings.Contains(text, "bizra_node_twin") || !strings.Contains(text, second) {
-		t.Errorf("no metric names the clone: %v", err)
 	}
 }

@@ -49,7 +49,6 @@ type Driver struct {
 	lastStep          string    // stepName of the step that this node committed last
 	endedByVersion    atomic.Int64
 	replacedByVersion atomic.Int64
-	pendingOrigins    atomic.Int64
 }
 
 // EndedBy returns the version of the federation document that removed or replaced this region, or 0. Any goroutine may
@@ -60,16 +59,10 @@ func (d *Driver) EndedBy() int64 { return d.endedByVersion.Load() }
 // keys, if the signatures of that decision are verified. Otherwise, it returns 0. Any goroutine may call it.
 func (d *Driver) ReplacedBy() int64 { return d.replacedByVersion.Load() }
 
-// Pending returns the number of regions whose checkpoints this region does not cosign, because it has not learned yet
-// what the others cosigned for them before the last change of the federation document. It is 0 unless this node was the
-// leader at the last poll. Any goroutine may call it.
-func (d *Driver) Pending() int64 { return d.pendingOrigins.Load() }
-
 // Poll takes the region's next step in changing the federation document, which lists the regions and their keys, if
 // there is one and this node is the leader. It returns the delay until the next call. Calls must not overlap.
 func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
-		d.pendingOrigins.Store(0)
 		return IdleInterval
 	}
 

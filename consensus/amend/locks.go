@@ -58,8 +58,6 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 		return false, err
 	}
 
-	d.pendingOrigins.Store(int64(len(progress.pending)))
-
 	// A recovered region takes no part until a document gives it new keys.
 	if progress.needsKeys {
 		return false, nil

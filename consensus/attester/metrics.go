@@ -109,10 +109,6 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 				desc("refused_by", "1 if another region is refusing to cosign a checkpoint from this region.", "of"),
 				func(r *attest.RegionStatus) int64 { return boolValue(r.Refuses != "") },
 			},
-			{
-				desc("refusing", "1 if this region is refusing to cosign a checkpoint from another region.", "of"),
-				func(r *attest.RegionStatus) int64 { return boolValue(r.Refused != "") },
-			},
 		},
 	}
 }

@@ -51,6 +51,10 @@ func TestMirror_StaysReadableWhilePaused(t *testing.T) {
 				t.Errorf("standby %v: a paused mirror cannot be read: %v", standby, err)
 			}
 
+			if st := after(2 * time.Minute); st.Staleness() < 2*time.Minute {
+				t.Errorf("standby %v: after a pause of two minutes, it is out of date by %v", standby, st.Staleness())
+			}
+
 			s.SetStandby(!standby) // leadership changes; a paused mirror must not delay the others, or the shutdown
 			if st := after(3 * pauseCheckInterval); st.Size != before.Size || st.Paused != "the disk is full" {
 				t.Errorf("standby %v: while paused in the other mode: %+v", standby, st)
@@ -61,6 +65,8 @@ func TestMirror_StaysReadableWhilePaused(t *testing.T) {
 			full.Store(false)
 			if st := after(3 * pauseCheckInterval); st.Size != size() || st.Paused != "" || st.Rebuilt != 0 {
 				t.Errorf("standby %v: afterward: %+v, want %d entries", standby, st, size())
+			} else if st.Staleness() > time.Minute {
+				t.Errorf("standby %v: afterward, it is out of date by %v", standby, st.Staleness())
 			}
 			closeMirrors(t, s)
 		})

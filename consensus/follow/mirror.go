@@ -74,6 +74,7 @@ type Mirror struct {
 type MirrorStatus struct {
 	FollowerStatus
 	Region  string
+	Created time.Time // when this process began to mirror the region
 	Open    bool
 	Standby bool        // it is updated periodically instead of following its region; see [Mirrors.SetStandby]
 	Paused  string      // why it may not grow for now; see [MirrorsConfig.Pause]
@@ -85,11 +86,24 @@ type MirrorStatus struct {
 	Unverified checkpoint.StateID
 }
 
+// Staleness returns an upper bound for how long the mirror has been out of date, not counting the time before Created.
+// A mirror that has just started has never been up to date, but is not late yet.
+func (s *MirrorStatus) Staleness() time.Duration {
+	sinceCreated := time.Since(s.Created)
+
+	// Age stops growing when the follower stops.
+	if !s.Open || s.Paused != "" {
+		return sinceCreated
+	}
+	return min(s.Age, sinceCreated)
+}
+
 // newMirror returns a closed mirror, this node's copy of the ledger of another region. It registers the mirror's
 // metrics and starts the task that detects a silent peer, both of which [Mirrors.Close] undoes.
 func newMirror(parent *Mirrors, region string) *Mirror {
 	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
 	m.status.Region = region
+	m.status.Created = time.Now()
 	if parent.cfg.Sync != nil {
 		m.sync = parent.cfg.Sync(region)
 	}
@@ -100,15 +114,6 @@ func newMirror(parent *Mirrors, region string) *Mirror {
 	m.metrics.Flag("open", "1 while the mirror of another region's ledger is open.", func() bool {
 		return m.Status().Open
 	})
-	m.metrics.Flag("paused", "1 while mirroring of another region's ledger is paused because disk space is low or "+
-		"there is evidence against that region.", func() bool {
-		return m.Status().Paused != ""
-	})
-	m.metrics.Flag("blamed", "1 while most of a region's nodes are sending entries or checkpoints that fail "+
-		"replay, or after a panic has stopped its mirror.",
-		func() bool {
-			return m.Status().Blame != nil
-		})
 	m.silenceCheck.Start(silenceCheckIdle, m.checkSilence)
 	return m
 }

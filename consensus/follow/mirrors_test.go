@@ -44,7 +44,7 @@ func TestMirrors_FollowEachRegionAndResumeAfterRestart(t *testing.T) {
 			}
 		}
 
-		if families, err := reg.Gather(); err != nil || len(families) < 12 {
+		if families, err := reg.Gather(); err != nil || len(families) < 10 {
 			t.Errorf("%d metrics: %v", len(families), err)
 		}
 
@@ -193,4 +193,17 @@ func TestStoreError_MarksOnlyPermanentErrorsUnusable(t *testing.T) {
 			t.Errorf("%s: discarded %v", name, got)
 		}
 	}
+}
+
+func TestMirror_IsStaleOnlySinceItsStart(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		unreachable := map[string][]peer.ID{"a": {"a1"}}
+		s := startMirrors(t, newMirrorStores(openFed()), &foreignRecorder{}, n, unreachable)
+		defer closeMirrors(t, s)
+
+		<-time.After(3 * time.Second)
+		if st := s.Of("a").Status(); !st.Open || st.Staleness() != 3*time.Second {
+			t.Errorf("3 s after its start, it is out of date by %v: %+v", st.Staleness(), st)
+		}
+	})
 }

@@ -144,12 +144,10 @@ func (r *Region) checkClock(ctx context.Context) error {
 	}
 
 	if offset.Abs() <= ClockOffMax {
-		r.cfg.Hooks.ClockOff(0)
 		r.lastGoodClock.Store(sample)
 		return nil
 	}
 
-	r.cfg.Hooks.ClockOff(-offset)
 	return fmt.Errorf("%w: %v from the median (limit %v). Synchronize the clocks with chrony or ntpd: %s",
 		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.describeClocks(clocks))
 }

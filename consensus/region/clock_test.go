@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,18 +139,7 @@ func TestClock_SingleVoterFollowsJump(t *testing.T) {
 
 func TestClock_SkewedLeaderRejectsProofsAndTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var mu sync.Mutex
-		var off time.Duration
-		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-			cfg.Hooks.ClockOff = func(d time.Duration) {
-				mu.Lock()
-				defer mu.Unlock()
-				if d != 0 {
-					off = d
-				}
-			}
-		})
-
+		c := newCluster(t, 3, nil)
 		c.start()
 		l := c.awaitLeader(10 * time.Second)
 		l.skew.Store(int64(3 * time.Second))
@@ -162,13 +150,6 @@ func TestClock_SkewedLeaderRejectsProofsAndTransfers(t *testing.T) {
 		now := c.awaitLeader(10 * time.Second)
 		if now == l {
 			t.Fatal("the node with the wrong clock leads and stamps")
-		}
-
-		mu.Lock()
-		defer mu.Unlock()
-
-		if off < 2900*time.Millisecond || off > 3100*time.Millisecond {
-			t.Errorf("the clock was found off by %v, want about 3 s", off)
 		}
 		c.stop()
 	})

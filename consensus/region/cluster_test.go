@@ -70,7 +70,7 @@ func (c *Config) setNoopCallbacks() {
 	c.Hooks = Hooks{
 		RPCRefused: func(raft.ServerID, error) {},
 		Leading:    func(bool) {},
-		ClockOff:   func(time.Duration) {},
+		LogSynced:  func(time.Duration) {},
 		Snapshot:   func(time.Duration, error) {},
 	}
 }

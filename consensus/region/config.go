@@ -105,9 +105,8 @@ type Peer struct {
 type Hooks struct {
 	RPCRefused func(from raft.ServerID, err error)
 	Leading    func(leading bool)
-	// ClockOff is called after each clock comparison with this leader's skew, or with 0 if that is within the limit.
-	ClockOff func(offset time.Duration)
-	Snapshot func(took time.Duration, err error)
+	LogSynced  func(took time.Duration) // after each append to the Raft log
+	Snapshot   func(took time.Duration, err error)
 }
 
 // singleVoterInterval replaces the timeouts and intervals if [Config.Alone] is set. The voter still becomes the leader

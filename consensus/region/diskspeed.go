@@ -54,6 +54,12 @@ func (w *writeTimes) median() time.Duration {
 	return sorted[writeSamples/2]
 }
 
+// recordWrite records an append to Raft's log that began at start and has just been synced.
+func (r *Region) recordWrite(start time.Time) {
+	r.writeTimes.add(start)
+	r.cfg.Hooks.LogSynced(time.Since(start))
+}
+
 // transferIfDiskSlow transfers leadership if this leader's disk is slow and another voter's is much faster. It tries at
 // most once per diskTransferInterval.
 func (r *Region) transferIfDiskSlow(ctx context.Context) {

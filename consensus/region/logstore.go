@@ -25,7 +25,7 @@ type watchedStore struct {
 	backing    LogBacking
 	timeout    time.Duration
 	onFailure  func(error)
-	writeTimes *writeTimes // may be nil
+	onAppended func(start time.Time) // may be nil
 }
 
 // watchCall runs one operation of the store, which op names in errors. It calls onFailure if the operation stalls or
@@ -70,8 +70,8 @@ func (w *watchedStore) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raf
 
 // StoreLogs implements raft.LogStore. It also records how long the write took, so that a leader can detect a slow disk.
 func (w *watchedStore) StoreLogs(logs []*raft.Log) error {
-	if w.writeTimes != nil {
-		defer w.writeTimes.add(time.Now())
+	if w.onAppended != nil {
+		defer w.onAppended(time.Now())
 	}
 	return w.watch("append", func() error { return w.backing.StoreLogs(logs) })
 }

@@ -224,7 +224,7 @@ func (r *Region) openDataDir() error {
 	// From the disk up, attachmentLog keeps attachments out of Raft's files, watchedStore detects a failing disk,
 	// overlappedLog writes in the background, and logStore caches and compacts.
 	backing = &attachmentLog{Log: r.attachmentLog, StableStore: backing, backing: backing}
-	store := &watchedStore{backing: backing, timeout: r.cfg.StoreTimeout, onFailure: r.fail, writeTimes: &r.writeTimes}
+	store := &watchedStore{backing: backing, timeout: r.cfg.StoreTimeout, onFailure: r.fail, onAppended: r.recordWrite}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.onStoring = r.onStoring
 	r.logs.oldestRetained = r.oldestRetainedIndex

@@ -85,7 +85,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		Hooks: region.Hooks{
 			RPCRefused: func(raft.ServerID, error) {},
 			Leading:    func(bool) {},
-			ClockOff:   func(time.Duration) {},
+			LogSynced:  func(time.Duration) {},
 			Snapshot:   func(time.Duration, error) {},
 		},
 		HeartbeatTimeout: 400 * time.Millisecond,

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/internal/auth"
@@ -32,8 +34,10 @@ const (
 
 // Config configures a [Server]. Zero fields have the default in parentheses.
 type Config struct {
-	// Registry gets the API's metrics, and /metrics serves it. Required.
+	// Registry gets the API's metrics. Required.
 	Registry instrument.Registry
+	// Metrics is what /metrics serves (Registry).
+	Metrics prometheus.Gatherer
 	// Log gets a debug message for each request, and the node's faults as errors (discarded).
 	Log *slog.Logger
 
@@ -86,6 +90,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
+	c.Metrics = cmp.Or[prometheus.Gatherer](c.Metrics, c.Registry)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	c.ConnectionsMax = cmp.Or(c.ConnectionsMax, 1024)
 	c.RequestsMax = cmp.Or(c.RequestsMax, 256)

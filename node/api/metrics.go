@@ -13,6 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
+const metricsPath = "/metrics"
+
 // metrics are the metrics of the HTTP API. Clients cannot create new label values.
 type metrics struct {
 	requests      *prometheus.CounterVec   // route, status

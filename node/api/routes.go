@@ -377,7 +377,7 @@ func (s *Server) ledgerRoutes() []route {
 }
 
 func (s *Server) nodeRoutes() []route {
-	metrics := promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{
+	metrics := promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{
 		Registry:            s.cfg.Registry,
 		MaxRequestsInFlight: 4,
 		Timeout:             requestTimeout,
@@ -453,7 +453,7 @@ func (s *Server) nodeRoutes() []route {
 			}),
 		{
 			method:         http.MethodGet,
-			path:           "/metrics",
+			path:           metricsPath,
 			role:           auth.Agent,
 			summary:        "Get Prometheus metrics",
 			responseTypes:  map[string]any{"text/plain": ""},

@@ -120,7 +120,7 @@ func TestChecker_DiagnosesRunningNode(t *testing.T) {
 		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, wire.SeverityNotice, "Log time is .* ahead", "is wrong"},
 		{"reads fail without a cause", "a-1", func(f *facts) { f.readErr = errors.New(timedOut) }, wire.SeverityFault, "only stale reads.*on each voter", "is ready"},
 		{"growth and pruning", "a-1", func(f *facts) {
-			f.status.Disk = &wire.DiskStatus{FreeBytes: 1 << 40, GrowthBytes: new(int64(1 << 20))}
+			f.status.Disk = &wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, GrowthBytes: new(int64(1 << 20))}
 			f.status.Retention.KeepDays = 30
 		}, wire.SeverityOK, "ok growth.*\nok pruning keeps", ""},
 		{"unknown version", "a-1", func(f *facts) {

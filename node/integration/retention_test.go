@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
@@ -134,19 +132,6 @@ func (v voter) submitCallWithAttachment(text string) {
 	}
 }
 
-func (v voter) lateDaysMetric(waitsFor string) float64 {
-	families, err := v.Running().Metrics().(prometheus.Gatherer).Gather()
-	v.must(err)
-	for _, family := range families {
-		for _, metric := range family.GetMetric() {
-			if family.GetName() == "bizra_retention_late_days" && metric.GetLabel()[0].GetValue() == waitsFor {
-				return metric.GetGauge().GetValue()
-			}
-		}
-	}
-	return -1
-}
-
 func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
 	v := startVoter(t, withRetention(2, archive))
@@ -158,9 +143,6 @@ func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 
 	v.pruneAndExpect("the backup has stopped", tileWidth, wire.WaitsForArchive)
 	v.expectProblem("Pruning is 3 days overdue")
-	if got := v.lateDaysMetric(wire.WaitsForArchive); got != 3 {
-		t.Errorf("the metric says %v days late, want 3", got)
-	}
 
 	// The node must not see the backup before it is damaged.
 	away := archive + ".away"
@@ -182,9 +164,6 @@ func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 
 	v.must(os.Rename(archive+".attachments", filepath.Join(archive, "attachments")))
 	v.pruneAndExpect("the archive is repaired", 4*tileWidth, "")
-	if got := v.lateDaysMetric(wire.WaitsForArchive); got != 0 {
-		t.Errorf("after the repair, the metric says %v days late, want 0", got)
-	}
 }
 
 func TestRetention_ReportsMissingArchiveEarly(t *testing.T) {

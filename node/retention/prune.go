@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -323,19 +322,4 @@ func (p *Pruner) Progress() Progress {
 		progress.wait(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)
 	}
 	return progress
-}
-
-// RegisterMetrics exports how late pruning is.
-func (p *Pruner) RegisterMetrics(set *instrument.Set) {
-	causes := []string{
-		wire.WaitsForHorizon, wire.WaitsForSnapshot, wire.WaitsForArchive, wire.WaitsForExport, wire.WaitsForParent,
-		wire.WaitsForStore,
-	}
-	set.GaugeFuncs("retention_late_days", "Number of days with proofs that are overdue for pruning, by blocking cause.",
-		"waits_for", causes, func(i int) float64 {
-			if progress := p.Progress(); progress.WaitsFor == causes[i] {
-				return float64(progress.LateDays)
-			}
-			return 0
-		})
 }

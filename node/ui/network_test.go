@@ -30,7 +30,7 @@ func newUnhealthySite(t *testing.T, regions, readReplicas int) *site {
 		Role:       wire.RoleVoter,
 		Ready:      true,
 		Addresses:  []string{"/ip4/192.0.2.1/tcp/4420/p2p/12D3"},
-		Disk:       &wire.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28},
+		Disk:       &wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 1 << 28},
 		Raft:       wire.RaftStatus{Leader: "k1", Term: 14},
 		Ledger:     wire.LedgerStatus{Size: 100},
 		Voters: []wire.VoterStatus{

@@ -337,7 +337,7 @@ type RegionStatus struct {
 	Size       int64       `json:"size"`        // number of entries replayed
 	LagEntries int64       `json:"lag_entries"` // lag in entries as of the region's last message
 	LagMillis  int64       `json:"lag_ms"`      // lag in milliseconds of log time
-	AgeMillis  int64       `json:"age_ms"`      // upper bound on the time since the mirror was up to date
+	AgeMillis  int64       `json:"age_ms"`      // upper bound on the time since it was up to date or started
 	Seal       *SealStatus `json:"seal,omitempty"`
 	// EarlyUntil is the time (RFC 3339) until which the next entry's timestamp is too far ahead of this node's clock.
 	EarlyUntil string `json:"early_until,omitempty"`

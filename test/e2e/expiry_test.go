@@ -1,13 +1,10 @@
 package e2e
 
 import (
-	"crypto/tls"
 	"errors"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -54,23 +51,10 @@ func TestExpiry_WarnsOfGrantAndCert(t *testing.T) {
 		return out + errOut
 	}
 	status := secure("status", "--node", n.Ready.HTTP)
-	trusting := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the test reads only metrics
-	defer trusting.CloseIdleConnections()
-
-	res, err := (&http.Client{Transport: trusting}).Get(n.Ready.HTTP + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
-
-	metrics, _ := io.ReadAll(res.Body)
 	for _, what := range []string{"certificate", "invitation"} {
 		n.AwaitLog(0, "this node's "+what+" has expired or will expire soon")
 		if !strings.Contains(status, "The "+what+" of a-reader expires on") {
 			t.Errorf("the status does not warn of the %s:\n%s", what, status)
-		}
-		if !regexp.MustCompile(`bizra_node_expiry_timestamp_seconds\{what="` + what + `"\} [1-9]`).Match(metrics) {
-			t.Errorf("no metric has the date of the %s", what)
 		}
 	}
 

@@ -63,11 +63,11 @@ func TestNode_ReloadsConfigOnSIGHUP(t *testing.T) {
 	n := r.Voters[0]
 	for _, change := range []struct {
 		file, log string
-		failed    int
+		failed    bool
 	}{
-		{"min-free: 101\n", "restart the node to change min-free", 0},
-		{"min-fre: 1\n", "failed to reload the configuration: " + settings + ":1:", 1},
-		{"min-free: 100\n", "reloaded the configuration", 0},
+		{"min-free: 101\n", "restart the node to change min-free", false},
+		{"min-fre: 1\n", "failed to reload the configuration: " + settings + ":1:", true},
+		{"min-free: 100\n", "reloaded the configuration", false},
 	} {
 		write(change.file)
 		from := len(n.Log())
@@ -77,12 +77,12 @@ func TestNode_ReloadsConfigOnSIGHUP(t *testing.T) {
 		n.AwaitLog(from, change.log)
 
 		metrics, _ := io.ReadAll(getWithToken(t, n.Ready.HTTP+"/metrics", "").Body)
-		if want := fmt.Sprint("\nbizra_node_reload_failed ", change.failed); !strings.Contains(string(metrics), want) {
-			t.Errorf("after the file became %q, the metrics lack %q", change.file, want)
+		if strings.Contains(string(metrics), `bizra_finding{code="reload-failed"`) != change.failed {
+			t.Errorf("after the file became %q, the metrics are:\n%s", change.file, metrics)
 		}
 		for _, command := range []string{"status", "doctor"} {
 			out, _, _ := r.Bizra(command, "--node", n.Ready.HTTP)
-			if strings.Contains(out, "could not reload its configuration") != (change.failed == 1) {
+			if strings.Contains(out, "could not reload its configuration") != change.failed {
 				t.Errorf("after the file became %q, %s says:\n%s", change.file, command, out)
 			}
 		}

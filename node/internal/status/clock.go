@@ -68,11 +68,6 @@ func (rp *Reporter) watchClocks(ctx context.Context, said *clockWatch, ledger *w
 	}
 	said.compared = time.Now()
 	said.wrong = wrong
-
-	if !wrong {
-		ahead = 0
-	}
-	rp.ClockOff.Set(ahead.Seconds())
 }
 
 // addLogTimeAhead says how far log time is ahead, and until when. It starts from the leader's clock in the last entry,

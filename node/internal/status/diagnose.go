@@ -156,6 +156,10 @@ func (d *diagnosis) checkDuties() {
 			"Other nodes support a newer state version. This node will stop when that version becomes active.",
 			"Upgrade it to the version that the other nodes are running.")
 	}
+	if waitsFor := d.StateVersion.WaitsFor; len(waitsFor) > 0 {
+		d.add("upgrade-unfinished", wire.SeverityNotice, "Region "+d.Region+" cannot activate the next state version",
+			"It is waiting for "+some(waitsFor)+" to be upgraded.", "Upgrade them, or ask their operators to.")
+	}
 }
 
 // checkUpkeep finds problems of the node's configuration, and what expires soon.

@@ -10,8 +10,10 @@ import (
 )
 
 const (
-	fullSoon        = 14 * 24 * time.Hour
-	pruningLateDays = 2 // as in the alert BizraPruningLate
+	fullSoon                = 14 * 24 * time.Hour
+	pruningLateDays         = 2
+	freeFilesLow            = 10_000
+	readReplicaFreeBytesLow = 2 << 30 // as for a voter with the default limit
 
 	// A mirror pauses when it takes more than the free space, together with what is set aside of its region. The
 	// warning comes when the latter alone takes this share.
@@ -43,6 +45,11 @@ func (d *diagnosis) checkDisk() {
 	case disk.MinBytes > 0 && disk.FreeBytes < disk.WarnBytes():
 		limit := ". Below " + format.Bytes(disk.MinBytes) + ", the node rejects proofs while it is the leader."
 		d.add("disk-low", wire.SeverityNotice, text+" is filling up", left+limit, makeRoom)
+	case d.Role == wire.RoleReadReplica && disk.FreeBytes < readReplicaFreeBytesLow:
+		d.add("disk-low", wire.SeverityNotice, text+" is filling up", left+".", makeRoom)
+	case disk.FreeFiles < freeFilesLow:
+		detail := fmt.Sprintf("It has only %d free inodes.", disk.FreeFiles)
+		d.add("disk-low", wire.SeverityNotice, text+" is filling up", detail, makeRoom)
 	}
 }
 

@@ -196,7 +196,7 @@ func (d *diagnosis) checkConflict(other *wire.RegionStatus) (found bool) {
 
 // checkContact finds the gravest reason why another region's new entries are not attested here.
 func (d *diagnosis) checkContact(other *wire.RegionStatus) {
-	isOld := max(other.AgeMillis, other.LagMillis) > wire.MirrorLagMax.Milliseconds()
+	isOld := other.AgeMillis > wire.MirrorLagMax.Milliseconds()
 	switch {
 	case other.Silent:
 		d.add("region-silent", wire.SeverityWarning,

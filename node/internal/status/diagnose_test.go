@@ -182,6 +182,16 @@ func TestDiagnose_GivesCodeAndAdviceForEachProblem(t *testing.T) {
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FreeBytes = s.Disk.MinBytes + 1 },
 			"The disk of a-1 is filling up",
 		},
+		{func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FreeFiles = 9999 }, "The disk of a-1 is filling up"},
+		{func(s *wire.Status, _ *wire.RegionStatus) {
+			s.Role = wire.RoleReadReplica
+			s.Disk.MinBytes = -1
+			s.Disk.FreeBytes = 2<<30 - 1
+		}, "The disk of a-1 is filling up"},
+		{
+			func(s *wire.Status, _ *wire.RegionStatus) { s.StateVersion.WaitsFor = []string{"region b"} },
+			"Region a cannot activate the next state version",
+		},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Attestation.Unsigned = "the token is locked" },
 			"a-1 cannot sign for region a",
@@ -234,7 +244,7 @@ func TestDiagnose_GivesCodeAndAdviceForEachProblem(t *testing.T) {
 			"Most nodes in region b are sending an entry that cannot be replayed",
 		},
 		{func(_ *wire.Status, o *wire.RegionStatus) {
-			o.LagMillis = 3_600_000
+			o.AgeMillis = 3_600_000
 			o.LagEntries = 9
 		}, "The mirror of region b is 9 entries behind"},
 	} {
@@ -243,7 +253,7 @@ func TestDiagnose_GivesCodeAndAdviceForEachProblem(t *testing.T) {
 			Node:   "a-1",
 			Role:   wire.RoleVoter,
 			Ready:  true,
-			Disk:   &wire.DiskStatus{FreeBytes: 1 << 40, MinBytes: 1 << 28},
+			Disk:   &wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 1 << 28},
 			Voters: []wire.VoterStatus{
 				{Name: "a-1", Suffrage: "voter"},
 				{Name: "a-2", Suffrage: "voter"},

@@ -15,7 +15,7 @@ const (
 	expiryLogInterval   = 24 * time.Hour
 )
 
-// expiring lists what a node needs and what has a date of expiry. The status, a metric and the log show each.
+// expiring lists what a node needs and what has a date of expiry. The status and the log show each.
 func expiring() []string { return []string{wire.ExpiresCertificate, wire.ExpiresInvitation} }
 
 // expiry returns when one of [expiring] ends. ok is false if the node has none.

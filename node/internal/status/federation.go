@@ -539,7 +539,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			Size:       st.Size,
 			LagEntries: st.LagEntries,
 			LagMillis:  st.LagMillis,
-			AgeMillis:  st.Age.Milliseconds(),
+			AgeMillis:  st.Staleness().Milliseconds(),
 			Refused:    st.Refused,
 			Rebuilt:    st.Rebuilt,
 			Unverified: st.Unverified.String(),

@@ -24,7 +24,7 @@ type Metrics struct {
 	batch      prometheus.Histogram
 	RefusedRPC prometheus.Counter
 	overloaded prometheus.Counter
-	ClockOff   prometheus.Gauge
+	diskSync   prometheus.Histogram
 	Leading    prometheus.Gauge
 	snapshots  *prometheus.CounterVec
 	persist    prometheus.Histogram
@@ -56,8 +56,9 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		RefusedRPC: set.Counter("raft_rpcs_refused_total",
 			"Total Raft RPCs rejected because the sender was not authorized."),
 		overloaded: set.Counter("raft_proofs_overloaded_total", "Total proofs rejected because the queue was full."),
-		ClockOff: set.Gauge("raft_clock_offset_seconds",
-			"Offset of this node's clock from the median voter clock. Positive if ahead, 0 if within 2s."),
+		diskSync: set.Histogram("disk_sync_seconds",
+			"Time to append entries to the Raft log and sync it to disk, measured on every voter.",
+			buckets(0.00025, 2, 16)),
 		Leading:   set.Gauge("raft_leading", "Whether this node is the leader of its region (1) or not (0)."),
 		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist: set.Histogram("raft_snapshot_seconds",
@@ -85,7 +86,6 @@ func (rp *Reporter) RegisterGauges(
 ) {
 	set := instrument.New(registry, "bizra", nil)
 	instrument.Register(set, prometheus.Collector(newMarketMetrics(rp.State)))
-	instrument.Register(set, prometheus.Collector(newTwinMetrics(rp)))
 	gauge := func(name, help string, f func(region.ReplicaStatus) float64) {
 		set.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
@@ -106,9 +106,6 @@ func (rp *Reporter) RegisterGauges(
 			return time.Since(st.LastContact).Seconds()
 		})
 
-	set.Flag("disk_low", "1 if disk space is so low that this node rejects proofs when it is the leader.", func() bool {
-		return raftStatus().DiskLow
-	})
 	set.GaugeFunc("ledger_entries", "Number of entries in this node's ledger.",
 		func() float64 { return float64(entries()) })
 	set.GaugeFunc("ledger_time_ahead_seconds", "How far log time is ahead of the region's clock, or 0 if less "+
@@ -119,16 +116,10 @@ func (rp *Reporter) RegisterGauges(
 		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
 	set.GaugeFunc("fsm_breakers_open", "Number of open circuit breakers. All instances of an agent share one breaker.",
 		measure(rp.openBreakers, func(names []string) int64 { return int64(len(names)) }))
-	set.GaugeFunc("fsm_record_gaps",
-		"Number of agents whose record sequence has had a gap for between ten minutes and a day, capped at 100.",
-		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
 	set.GaugeFunc("federation_document_version", "Version of the federation document active on this node.",
 		func() float64 {
 			return float64(rp.activeDocument().Version)
 		})
-	set.GaugeFunc("federation_regions_pending",
-		"Number of regions that receive no votes until their locks are handed over, reported by the leader.",
-		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
 	set.GaugeFunc("fsm_state_version", "State version active on this node.",
 		version(func(v outcome.StateVersionStatus) int64 {
@@ -138,24 +129,10 @@ func (rp *Reporter) RegisterGauges(
 		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Known
 		}))
-	set.GaugeFunc("fsm_state_version_waits", "Number of nodes and regions blocking the next state version, "+
-		"reported by the leader.",
-		version(func(v outcome.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
 	set.Flag("node_ready", "1 if the node is ready to serve requests.", func() bool {
 		code, _ := rp.NotReady()
 		return code == ""
 	})
-	set.Flag("node_reload_failed", "1 if the last configuration reload (SIGHUP) failed.",
-		rp.ReloadFailed.Load)
-	set.GaugeFuncs("node_expiry_timestamp_seconds",
-		"Unix time at which the node's TLS certificate or invitation expires, or 0 if it has neither.",
-		"what",
-		expiring(), func(i int) float64 {
-			if at, ok := rp.expiry(expiring()[i]); ok {
-				return float64(at.Unix())
-			}
-			return 0
-		})
 
 	set.GaugeFunc("node_peers_connected", "Number of connected peers.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
@@ -163,13 +140,10 @@ func (rp *Reporter) RegisterGauges(
 	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.DataDir.Dir) }
 	set.GaugeFunc("disk_free_bytes", "Free bytes on the data directory's file system, or -1 if unknown.",
 		measure(free, func(space region.DiskSpace) int64 { return space.Bytes }))
-	set.GaugeFunc("disk_free_files",
-		"Free inodes on the data directory's file system, or -1 if unknown.",
-		measure(free, func(space region.DiskSpace) uint64 { return space.Files }))
 }
 
 // measure returns the function of a gauge that shows a number from the result of read, or -1 if read fails.
-func measure[T any, N int64 | uint64](read func() (T, error), number func(T) N) func() float64 {
+func measure[T any](read func() (T, error), number func(T) int64) func() float64 {
 	return func() float64 {
 		value, err := read()
 		if err != nil {
@@ -212,6 +186,9 @@ func (m *Metrics) Committed(proofs int, took time.Duration) {
 	m.batch.Observe(float64(proofs))
 	m.commit.Observe(took.Seconds())
 }
+
+// LogSynced records an append to the Raft log.
+func (m *Metrics) LogSynced(took time.Duration) { m.diskSync.Observe(took.Seconds()) }
 
 // Overloaded counts proofs that found the queue full.
 func (m *Metrics) Overloaded(proofs int) { m.overloaded.Add(float64(proofs)) }

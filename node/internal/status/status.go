@@ -19,7 +19,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/consensus/attest"
@@ -67,7 +66,6 @@ type Reporter struct {
 	WordsOnly    func() bool
 	DirMissing   func() bool // the data directory is gone
 	Logger       *slog.Logger
-	ClockOff     prometheus.Gauge // of [Metrics]
 
 	History       *History
 	Certificates  *attester.CertificateCache
