@@ -21,6 +21,12 @@ func (s *Server) checkOperatorsOnly(r *http.Request, rt *route) error {
 		return nil
 	}
 
+	// Monitoring must report that the region is closed. A credential whose revocation was lost can then read the
+	// metrics too, which is acceptable because they show no entries and name no agents.
+	if rt.path == metricsPath {
+		return nil
+	}
+
 	// A node without a state must still be able to report why, so allow the agent routes. Only the routes for readers
 	// return data that does not come from the state.
 	restricted, err := s.cfg.OperatorsOnly()

@@ -51,13 +51,30 @@ func TestRecoveredRegion_ServesOnlyOperators(t *testing.T) {
 
 			// Its parameters and its usual role are checked first.
 			refusedAnyway := w.Code == http.StatusBadRequest || w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
-			if isOpen := c.serves || needs == auth.Anonymous; isOpen == mustWait && (isOpen || !refusedAnyway) {
+			if isOpen := c.serves || needs == auth.Anonymous || pattern == "/metrics"; isOpen == mustWait && (isOpen || !refusedAnyway) {
 				t.Errorf("%s asks for %s, which needs %v: %d %.200s", who, pattern, needs, w.Code, w.Body)
 			}
 		}
 
 		if !c.serves && waits < 20 {
 			t.Errorf("%s was told to wait by only %d routes", who, waits)
+		}
+	}
+}
+
+func TestRecoveredRegion_ServesMetricsToUsualRoles(t *testing.T) {
+	cfg := configWithOrigin()
+	cfg.OperatorsOnly = func() (bool, error) { return true, nil }
+	s, _ := newServer(t, &fakeBackend{closedRegistration: true}, cfg)
+
+	for token, want := range map[string]int{
+		"bizra_agent":   http.StatusOK,
+		readerToken:     http.StatusOK,
+		"bizra_unknown": http.StatusUnauthorized,
+		"":              http.StatusUnauthorized,
+	} {
+		if w := (visitor{token: token}).send(s, http.MethodGet, "/metrics", ""); w.Code != want {
+			t.Errorf("the token %q got %d, want %d: %.200s", token, w.Code, want, w.Body)
 		}
 	}
 }
