@@ -116,6 +116,10 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 		}
 
 		plain := parser.VectorSelector{Name: s.Name, LabelMatchers: s.LabelMatchers}
+		if s.Name == "bizra_finding" { // a healthy region has none of the codes that a query selects
+			plain.LabelMatchers = nil
+		}
+
 		series, _, err := c.api.Series(ctx, []string{plain.String()}, c.now.Add(-time.Hour), c.now)
 		switch {
 		case err != nil:

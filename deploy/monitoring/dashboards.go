@@ -17,8 +17,9 @@ type panel struct {
 	title    string
 	question string // and what to do about the answer
 	unit     string
-	now      bool // shows the current values as numbers instead of a graph
-	score    bool // the values lie between 0 and 1, and the axis shows only the part that they use
+	columns  []string // labels to show as a table instead of a graph
+	now      bool     // shows the current values as numbers instead of a graph
+	score    bool     // the values lie between 0 and 1, and the axis shows only the part that they use
 	queries  []query
 	limits   []limit
 }
@@ -49,6 +50,28 @@ func gossipLatency(quantile, from string) string {
 		`(rate(bizra_gossip_latency_seconds_bucket{region=~"$region", from="` + from + `"}[5m])))`
 }
 
+// named adds the label node, with the node's name, to a query that has a series for each node.
+func named(expr string) string {
+	return "(" + expr + `)
+  * on (region, instance) group_left (node) group by (region, instance, node) (bizra_node_info)`
+}
+
+// findings returns the first panel of every dashboard. A region without findings has a row too, which says whether it
+// is healthy or down.
+func findings() panel {
+	return panel{
+		title: "Findings",
+		question: "What `bizra status` reports on each node. Run it there for details and advice, or look the code " +
+			"up in the runbooks.",
+		unit:    units.Short,
+		columns: []string{"region", "node", "severity", "code"},
+		queries: []query{{expr: named(`bizra_finding{region=~"$region", severity!="ok"}`) + `
+  or on (region) group by (region, severity, code) (bizra_finding{region=~"$region", severity="ok"})
+  or on (region) label_replace(group by (region) (up{job="bizra", region=~"$region"}),
+    "code", "region-down", "", "")`}},
+	}
+}
+
 func boards() []board { return []board{systemHealth(), governance(), economics(), performance()} }
 
 func systemHealth() board {
@@ -57,6 +80,7 @@ func systemHealth() board {
 		title: "bizra: System health",
 		about: "Health of each region, and the nodes that need attention.",
 		panels: []panel{
+			findings(),
 			{
 				title:    "Leaders",
 				question: "Whether each region has a leader. A region without a leader cannot accept proofs.",
@@ -153,8 +177,10 @@ func systemHealth() board {
 				unit:     units.Short,
 				queries: []query{
 					{
-						`max by (region) (bizra_ledger_entries{region=~"$region"}) - on (region) group_right () bizra_ledger_entries{region=~"$region"}`,
-						"{{instance}}",
+						named(
+							`max by (region) (bizra_ledger_entries{region=~"$region"}) - on (region) group_right () bizra_ledger_entries{region=~"$region"}`,
+						),
+						"{{node}}",
 					},
 				},
 			},
@@ -164,20 +190,37 @@ func systemHealth() board {
 					"voters elect a new leader.",
 				unit:    units.Seconds,
 				limits:  above(2),
-				queries: []query{{`bizra_raft_last_contact_seconds{region=~"$region"}`, "{{instance}}"}},
+				queries: []query{{named(`bizra_raft_last_contact_seconds{region=~"$region"}`), "{{node}}"}},
 			},
 			{
 				title:    "Free disk space",
 				question: "Free disk space on each node. A node with less than 512 MiB free does not act as leader.",
 				unit:     units.BytesIEC,
 				limits:   below(2 << 30),
-				queries:  []query{{`bizra_disk_free_bytes{region=~"$region"}`, "{{instance}}"}},
+				queries:  []query{{named(`bizra_disk_free_bytes{region=~"$region"}`), "{{node}}"}},
+			},
+			{
+				title: "Disk sync latency",
+				question: "Time to sync the Raft log on each voter (99th percentile). Every commit waits for the " +
+					"disks of a majority, including the leader's.",
+				unit:   units.Seconds,
+				limits: above(0.25),
+				queries: []query{
+					{
+						named(
+							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_disk_sync_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						),
+						"{{node}}",
+					},
+				},
 			},
 			{
 				title:    "Memory",
 				question: "Resident memory of each node. Compare it with the memory available on the machine.",
 				unit:     units.BytesIEC,
-				queries:  []query{{`process_resident_memory_bytes{job="bizra", region=~"$region"}`, "{{instance}}"}},
+				queries: []query{
+					{named(`process_resident_memory_bytes{job="bizra", region=~"$region"}`), "{{node}}"},
+				},
 			},
 			{
 				title: "Unattested entries",
@@ -203,6 +246,13 @@ func systemHealth() board {
 					},
 				},
 			},
+			{
+				title:    "Versions",
+				question: "The version of bizra on each node. After an upgrade, all should be the same.",
+				unit:     units.Short,
+				columns:  []string{"region", "node", "version"},
+				queries:  []query{{expr: `bizra_node_info{region=~"$region"}`}},
+			},
 		},
 	}
 }
@@ -213,6 +263,7 @@ func governance() board {
 		title: "bizra: Governance",
 		about: "What the rules deny, and whether all nodes enforce the same rules.",
 		panels: []panel{
+			findings(),
 			{
 				title: "FATE pass rate",
 				question: "Percentage of tool calls that pass the FATE gate. An alert fires below 99%. Run `bizra " +
@@ -281,11 +332,12 @@ func governance() board {
 				},
 			},
 			{
-				title:    "Measured SNR",
-				question: "The measured SNR drops when untrusted input influences tool calls.",
-				unit:     units.Short,
-				score:    true,
-				limits:   below(0.85),
+				title: "Measured SNR",
+				question: "The measured SNR drops when untrusted input influences tool calls. It covers only " +
+					"calls whose guard has reported their targets.",
+				unit:   units.Short,
+				score:  true,
+				limits: below(0.85),
 				queries: []query{
 					{average("bizra_snr_measured", "region"), "{{region}}"},
 				},
@@ -318,7 +370,7 @@ func governance() board {
 				question: "Whether all nodes have the same constitution and operators. After a new version is " +
 					"adopted, the lines should converge within a minute.",
 				unit:    units.Short,
-				queries: []query{{`bizra_federation_document_version{region=~"$region"}`, "{{instance}}"}},
+				queries: []query{{named(`bizra_federation_document_version{region=~"$region"}`), "{{node}}"}},
 			},
 			{
 				title: "Refusals between regions",
@@ -340,6 +392,7 @@ func economics() board {
 		title: "bizra: Economics",
 		about: "Fairness and remaining capacity of the compute market. Regions without a market show no data.",
 		panels: []panel{
+			findings(),
 			{
 				title: "Gini coefficient",
 				question: "How concentrated resource ownership is. Each hourly settlement lowers the coefficient " +
@@ -423,6 +476,7 @@ func performance() board {
 		title: "bizra: Performance",
 		about: "Throughput and latency of each region, and where the bottlenecks are.",
 		panels: []panel{
+			findings(),
 			{
 				title:    "Proof throughput",
 				question: "Rate of proofs accepted or denied by each region.",
@@ -480,8 +534,10 @@ func performance() board {
 				unit: units.Seconds,
 				queries: []query{
 					{
-						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
-						"{{instance}}",
+						named(
+							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						),
+						"{{node}}",
 					},
 				},
 			},
@@ -499,8 +555,10 @@ func performance() board {
 				limits: above(51.2e-6),
 				queries: []query{
 					{
-						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_layer_seconds_bucket{region=~"$region", layer="ntu"}[$__rate_interval])))`,
-						"{{instance}}",
+						named(
+							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_fsm_layer_seconds_bucket{region=~"$region", layer="ntu"}[$__rate_interval])))`,
+						),
+						"{{node}}",
 					},
 				},
 			},
@@ -521,8 +579,8 @@ func performance() board {
 				unit:     units.Short,
 				queries: []query{
 					{
-						`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`,
-						"{{instance}}",
+						named(`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`),
+						"{{node}}",
 					},
 				},
 			},

@@ -9,6 +9,7 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
 	"github.com/grafana/grafana-foundation-sdk/go/prometheus"
 	"github.com/grafana/grafana-foundation-sdk/go/stat"
+	"github.com/grafana/grafana-foundation-sdk/go/table"
 	"github.com/grafana/grafana-foundation-sdk/go/timeseries"
 )
 
@@ -42,9 +43,14 @@ func (b board) render() ([]byte, error) {
 
 	for i, p := range b.panels {
 		id := uint32(i + 1)
-		if p.now {
+		switch {
+		case p.now:
 			d.WithPanel(p.number(columns / numbers).Id(id))
-		} else {
+		case p.columns != nil && i == 0:
+			d.WithPanel(p.table(columns).Id(id))
+		case p.columns != nil:
+			d.WithPanel(p.table(columns / 2).Id(id))
+		default:
 			d.WithPanel(p.graph().Id(id))
 		}
 	}
@@ -87,6 +93,19 @@ func (p panel) number(width uint32) *stat.PanelBuilder {
 			Expr(q.expr).LegendFormat(q.legend).Instant())
 	}
 	return b
+}
+
+// table shows a row for each series of the panel's only query.
+func (p panel) table(width uint32) *table.PanelBuilder {
+	onlyColumns := dashboard.DataTransformerConfig{
+		Id:      "filterFieldsByName",
+		Options: map[string]any{"include": map[string]any{"names": p.columns}},
+	}
+	return table.NewPanelBuilder().Title(p.title).Description(p.question).Datasource(source()).
+		Height(graphHeight).Span(width).WithTransformation(onlyColumns).
+		Footer(common.NewTableFooterOptionsBuilder().Show(false).Reducer([]string{})).
+		WithTarget(prometheus.NewDataqueryBuilder().RefId("A").
+			Expr(p.queries[0].expr).Format(prometheus.PromQueryFormatTable).Instant())
 }
 
 func (p panel) graph() *timeseries.PanelBuilder {

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -15,7 +16,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestMonitoring runs the queries in deploy/monitoring on a real Prometheus that scrapes two regions. Then it kills
-// voters until a region has no leader. `make check-monitoring` runs it.
+// TestMonitoring runs the queries in deploy/monitoring on a real Prometheus that scrapes four regions. Then it stops
+// regions and voters, and recovers a region, each of which must alert. `make check-monitoring` runs it.
 func TestMonitoring(t *testing.T) {
 	// On a fresh machine, compiling takes longer than the test waits for data.
 	checker := filepath.Join(t.TempDir(), "check")
@@ -34,56 +34,74 @@ func TestMonitoring(t *testing.T) {
 	regions := BootstrapFederation(t, Options{
 		Name:       "watched",
 		Federation: []string{"--market-supply", "1000000", "--market-resource", "gpu=64@2.5"},
-	}, "a", "b")
+	}, "a", "b", "c", "d")
 	server := startPrometheus(t, regions)
-	await := func(what string, within time.Duration, done func() bool) {
-		t.Helper()
-		if !check.Within(within, done) {
-			t.Fatalf("Prometheus did not see within %v that %s", within, what)
-		}
-	}
-	await("all voters are up", Patience, func() bool {
-		return server.hasResults(t, `count(up{job="bizra"} == 1) == 6 and count(bizra_node_ready == 1) == 6`)
-	})
+	server.await(t, "all voters are healthy", `count(bizra_finding{severity="ok"}) == 12`)
+
 	// This takes up to 30 s, and the panels show work for only a minute.
-	await("gossip arrives in each region from both", Patience, func() bool {
-		return server.hasResults(t, `count(sum by (region, from) (rate(bizra_gossip_latency_seconds_count[5m])) > 0) == 4`)
-	})
+	server.await(t, "gossip arrives in each region, from itself and from others",
+		`count(sum by (region, from) (rate(bizra_gossip_latency_seconds_count[5m])) > 0) == 8`)
 	for _, r := range regions {
 		generateMonitoredLoad(t, r)
 	}
-	var report []byte
-	await("every panel has data", Patience, func() bool {
-		var err error
-		report, err = exec.CommandContext(t.Context(), checker, "--check", string(server)).CombinedOutput()
-		t.Logf("%s", report)
-		return err == nil
+
+	Await(t, "wait until every panel has data", func(ctx context.Context) error {
+		if report, err := exec.CommandContext(ctx, checker, "--check", string(server)).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, report)
+		}
+		return nil
 	})
 	for _, query := range []string{ // a rate of 0 would also fill a panel
 		`sum by (region) (bizra_raft_commit_seconds_count)`,
+		`min by (region) (bizra_disk_sync_seconds_count)`,
 		`max by (region) (bizra_attest_certificate_seconds_count)`,
 		`sum by (region) (bizra_fate_composite_bucket{le="0.9499"})`, // the denied call
 	} {
-		await("both regions have "+query, Patience, func() bool { return server.hasResults(t, `count(`+query+` > 0) == 2`) })
+		server.await(t, "all regions have "+query, `count(`+query+` > 0) == 4`)
+	}
+	server.await(t, "nodes have names", `bizra_node_info{region="a", node="a-1"}`)
+
+	checkOutagesAlert(t, server, regions)
+}
+
+// checkOutagesAlert causes one outage after another in a healthy federation of four regions, and awaits their alerts.
+func checkOutagesAlert(t *testing.T, server prometheus, regions []*Region) {
+	awaitAlert := func(situation, labels string) {
+		t.Helper()
+		server.await(t, situation, `count(ALERTS{alertstate="firing", `+labels+`}) == 1`)
+	}
+	stopRegion := func(r *Region) {
+		for _, voter := range r.Voters {
+			voter.Kill()
+		}
 	}
 
-	const down, leaderless = `ALERTS{alertname="BizraNodeDown", alertstate="firing", region=%q}`, `ALERTS{alertname="BizraNoLeader", alertstate="firing", region=%q}`
-	fires := func(alert, region string) bool { return server.hasResults(t, fmt.Sprintf(alert, region)) }
-	if fires(down, "a") || fires(leaderless, "a") {
-		t.Fatal("an alert fires although all voters are up")
-	}
-	a := regions[0]
+	server.await(t, "no finding or outage alerts",
+		`absent(ALERTS{alertname=~"Bizra(Fault|Warning|Notice|RegionDown|NodeDown)"})`)
+
+	a, b, c, d := regions[0], regions[1], regions[2], regions[3]
+	stopRegion(d)
+	awaitAlert("region d is down", `alertname="BizraRegionDown", severity="critical", region="d"`)
+	awaitAlert("one of four regions is down", `severity="warning", region="b", code="region-silent"`)
+
+	stopRegion(c)
+	b.Agent("unattested", &workload.Record{}, b.Voters...)
+	awaitAlert("two of four regions are down", `severity="critical", region="b", code="not-attested"`)
+
 	a.Leader().Kill()
-	await("a node is down", Patience, func() bool { return fires(down, "a") })
-	next := a.Leader()
-	await("there is a new leader", Patience, func() bool {
-		return server.hasResults(t, `sum(bizra_raft_leading{region="a"}) == 1`) && !fires(leaderless, "a")
-	})
-	next.Kill()
-	await("region a has no leader", Patience, func() bool { return fires(leaderless, "a") })
-	if fires(down, "b") || fires(leaderless, "b") {
-		t.Error("an alert fires for region b, which is healthy")
-	}
+	awaitAlert("one of three voters is down", `severity="critical", region="a", code="voter-silent"`)
+	awaitAlert("a target is down", `alertname="BizraNodeDown", region="a"`)
+
+	leader := a.Leader()
+	survivor := a.Others(leader)[0]
+	leader.Kill()
+	awaitAlert("region a has no quorum", `severity="critical", region="a", code="no-leader"`)
+
+	// Without open HTTP, Prometheus has only the role of its token.
+	survivor.Stop()
+	recoveryDrill{t, a, survivor, []string{"--yes", "--timeout", "1s"}}.mustSucceed()
+	survivor.Start("--open-http=false")
+	awaitAlert("region a is not reopened yet", `severity="critical", region="a", code="operators-only"`)
 }
 
 // generateMonitoredLoad submits accepted proofs, and one that FATE refuses.
@@ -126,8 +144,8 @@ func generateMonitoredLoad(t *testing.T, r *Region) {
 // prometheus is the URL of a running Prometheus.
 type prometheus string
 
-// startPrometheus starts a Prometheus that scrapes regions every second. It has the alert rules, but waits only ten
-// seconds before an alert fires.
+// startPrometheus starts a Prometheus that scrapes regions every 2 s. It has the alert rules, but waits only five
+// seconds before an alert fires; alerts_test.yaml covers the real delays. Its token is valid in the first region.
 func startPrometheus(t *testing.T, regions []*Region) prometheus {
 	t.Helper()
 	rules, err := os.ReadFile("../../deploy/monitoring/alerts.yaml")
@@ -144,8 +162,19 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 		return path
 	}
 
-	config := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%s]\nscrape_configs:\n  - job_name: bizra\n    static_configs:\n",
-		write("alerts.yaml", regexp.MustCompile(`(?m)^( +for:) .*`).ReplaceAll(rules, []byte("$1 10s"))))
+	var created struct{ Token string }
+	out := regions[0].MustBizra("access", "token", "--name", "prometheus", "--role", "agent", "--json",
+		"--operator-key", regions[0].Operator, "--node", regions[0].Voters[0].Ready.HTTP)
+	check.NoError(t, json.Unmarshal([]byte(out), &created))
+
+	rules = regexp.MustCompile(`(?m)^( +for:) .*`).ReplaceAll(rules, []byte("$1 5s"))
+	config := fmt.Sprintf(`global: {scrape_interval: 2s, evaluation_interval: 1s}
+rule_files: [%s]
+scrape_configs:
+  - job_name: bizra
+    authorization: {credentials: %s}
+    static_configs:
+`, write("alerts.yaml", rules), created.Token)
 	for _, r := range regions {
 		var targets []string
 		for _, v := range r.Voters {
@@ -191,12 +220,18 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 	return server
 }
 
-// hasResults reports whether a query returns anything.
-func (p prometheus) hasResults(t *testing.T, query string) bool {
+// await waits until a query returns anything.
+func (p prometheus) await(t *testing.T, what, query string) {
 	t.Helper()
-	text, err := fetch(t.Context(), string(p)+"/api/v1/query?query="+url.QueryEscape(query))
-	if err != nil {
-		t.Fatal(err)
+	ask := func(ctx context.Context, query string) ([]byte, error) {
+		return fetch(ctx, string(p)+"/api/v1/query?query="+url.QueryEscape(query))
 	}
-	return strings.Contains(string(text), `"value":`)
+
+	Await(t, "wait until Prometheus sees that "+what, func(ctx context.Context) error {
+		if text, err := ask(ctx, query); err != nil || strings.Contains(string(text), `"value":`) {
+			return err
+		}
+		alerts, err := ask(ctx, "ALERTS")
+		return errors.Join(fmt.Errorf("%s has no result; the alerts are %s", query, alerts), err)
+	})
 }

@@ -3,6 +3,7 @@ package repo
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -94,4 +95,37 @@ func TestAlerts_LakeAlertNamesExistingMetrics(t *testing.T) {
 			t.Errorf("an alert names %s, which bizra-lake does not export", name)
 		}
 	}
+}
+
+// TestAlerts_EveryFindingHasRunbook: the alerts for findings all link to one table, which lists the codes.
+func TestAlerts_EveryFindingHasRunbook(t *testing.T) {
+	literalOrConstant := regexp.MustCompile(`(?:\.add\(|\.guess\(|\bcode[A-Z]\w* += )"([a-z-]+)"`)
+	var codes []string
+	for _, name := range files(t, repository, `^node/internal/status/.*\.go$`) {
+		for _, match := range literalOrConstant.FindAllStringSubmatch(read(t, repository, name), -1) {
+			codes = append(codes, match[1])
+		}
+	}
+
+	listed := []string{"none"} // a healthy node
+	for _, row := range regexp.MustCompile("(?m)^\\| (`.*`) \\|").FindAllStringSubmatch(findingsTable(t), -1) {
+		listed = append(listed, strings.Split(strings.ReplaceAll(row[1], "`", ""), ", ")...)
+	}
+
+	for _, code := range codes {
+		if !slices.Contains(listed, code) {
+			t.Errorf("the finding %s is not in the table of docs/guides/runbooks.md", code)
+		}
+	}
+	for _, code := range listed {
+		if !slices.Contains(codes, code) {
+			t.Errorf("docs/guides/runbooks.md lists the finding %s, which no node reports", code)
+		}
+	}
+}
+
+func findingsTable(t *testing.T) string {
+	_, rest, _ := strings.Cut(read(t, repository, "docs/guides/runbooks.md"), "## Find the runbook for a finding")
+	section, _, _ := strings.Cut(rest, "\n## ")
+	return section
 }

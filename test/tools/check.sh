@@ -202,7 +202,7 @@ screenshots) ## Regenerate the web UI screenshots in docs/images (requires chrom
 	test/tools/browser.sh
 	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPages_Dev|TestPages_Approver)$' ./node/ui ./test/e2e
 	;;
-monitoring) ## Test the alerts and dashboards against a real Prometheus while killing leaders (requires prometheus)
+monitoring) ## Test the alerts and dashboards against a real Prometheus while stopping voters and regions (requires prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml
 	"$GO" test -count=1 -tags monitoring -run '^TestMonitoring$' ./test/e2e
 	;;

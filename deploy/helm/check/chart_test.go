@@ -232,8 +232,11 @@ func TestChart_ContainsAlertRules(t *testing.T) {
 	if !ok || len(rule.Spec.Groups) != 1 || len(rule.Spec.Groups[0].Rules) < 10 {
 		t.Fatalf("the rules are %+v", rule)
 	}
-	if first := rule.Spec.Groups[0].Rules[0]; first.Alert != "BizraNoLeader" || !strings.Contains(first.Annotations["summary"], "{{ $labels.region }}") {
+	if first := rule.Spec.Groups[0].Rules[0]; first.Alert != "BizraFault" || !strings.Contains(first.Annotations["summary"], "{{ $labels.region }}") {
 		t.Errorf("the first rule is %+v", first)
+	}
+	if second := rule.Spec.Groups[0].Rules[1]; second.Annotations["runbook"] == "" {
+		t.Errorf("the second rule has lost the annotations that it shares with the first: %+v", second)
 	}
 }
 
