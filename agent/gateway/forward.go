@@ -227,7 +227,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *modelc
 func (g *gateway) send(
 	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *modelcall.Response,
 ) *failure {
-	response, err := roundTrip(t, out, ex.operation)
+	response, err := t.Transport.RoundTrip(out)
 	if err != nil {
 		return &failure{status: http.StatusBadGateway, reason: "failed to connect: " + secret.Mask(err.Error())}
 	}
@@ -245,8 +245,7 @@ func (g *gateway) send(
 
 	switch status := response.StatusCode; {
 	case status >= http.StatusBadRequest:
-		body, _ := io.ReadAll(io.LimitReader(plain, errorBytesMax)) // the status says enough
-		return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
+		return readFailure(response, t, ex.api)
 	case ex.noCalls && status >= http.StatusOK && status < http.StatusMultipleChoices:
 		return ex.passUnread(response, recorded)
 	case status != http.StatusOK:
@@ -284,6 +283,20 @@ func (g *gateway) send(
 	return f
 }
 
+// readFailure returns the failure for a backend's response with an error status.
+func readFailure(response *http.Response, t *models.Target, api dialect.API) *failure {
+	status := response.StatusCode
+	body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytesMax)) // the status says enough
+
+	// The request is not tried without /v1, because a 404 does not prove that it has had no effect.
+	lacksPath := status == http.StatusNotFound && !bytes.Contains(body, []byte(`"error"`))
+	if lacksPath && t.Backend.AssumesVersion(string(api)) {
+		const advice = "check the url in models.yaml, or add `api_at_root: true` if the API is not under /v1"
+		return &failure{status: status, reason: "status 404: " + advice, body: body}
+	}
+	return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
+}
+
 // passUnread passes on a reply that is not a model's answer.
 func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Response) *failure {
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
@@ -295,39 +308,6 @@ func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Respo
 	recorded.Body = body
 	x.reply(response.StatusCode, response.Header, body)
 	return nil
-}
-
-// roundTrip sends a request, and follows no redirect.
-//
-// A URL without a path is ambiguous: most servers have OpenAI's APIs under /v1, but some providers have them at the
-// root. So after a 404, it tries there too. It does so only for a model, because /files may belong to another
-// application, which a client could then read and change with the backend's key.
-func roundTrip(t *models.Target, out *http.Request, asked operation) (*http.Response, error) {
-	response, err := t.Transport.RoundTrip(out)
-	ambiguous := t.Backend.Peer == "" && !t.Backend.HasPath() && asked.api != dialect.Messages && !asked.noModel
-	if err != nil || response.StatusCode != http.StatusNotFound || !ambiguous {
-		return response, err
-	}
-
-	again := out.Clone(out.Context())
-	again.URL.Path = strings.TrimPrefix(out.URL.Path, "/v1")
-	again.Body, _ = out.GetBody() // the body is in memory
-	atRoot, err := t.Transport.RoundTrip(again)
-	if err == nil && lacksAPI(atRoot) {
-		_ = atRoot.Body.Close()
-		return response, nil // it may say that the model is unknown
-	}
-
-	_ = response.Body.Close()
-	return atRoot, err
-}
-
-// lacksAPI reports whether a response shows that its path has nothing, or a website.
-func lacksAPI(response *http.Response) bool {
-	status := response.StatusCode
-	isWebsite := status/100 == 3 || strings.HasPrefix(response.Header.Get("Content-Type"), "text/html")
-	mayRecover := status >= http.StatusInternalServerError || status == http.StatusTooManyRequests
-	return status == http.StatusNotFound || status == http.StatusMethodNotAllowed || (isWebsite && !mayRecover)
 }
 
 // outgoing returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because

@@ -300,36 +300,28 @@ backends:
 	h.expectNotStored(backendKey)
 }
 
-func TestForward_RetriesAtRootPath(t *testing.T) {
+func TestForward_SendsRequestOnce(t *testing.T) {
 	routes := http.NewServeMux()
 	routes.Handle("/chat/completions", respondWith(200, chatResponse))
-	routes.Handle("/v1/responses", respondWith(404, "no such model"))
-	b := newFakeBackend(t, routes.ServeHTTP)
-	h := newHarness(t, providerConfig, b.url)
+	routes.Handle("/v1/responses", respondWith(404, `{"error":"no such model"}`))
 
-	h.expectStatus(200, pathChat, requestBody("m", ""))
-	if _, bodies := b.received(); bodies[1] != requestBody("m", "") {
-		t.Errorf("the backend got %q, want the request twice", bodies)
-	}
-	if text, _ := h.expectStatus(404, "/v1/responses", requestBody("m", "")); text != "no such model" {
-		t.Errorf("the client got %q, want the backend's first error", text)
-	}
-}
+	for _, c := range []struct {
+		name, setting, path string
+		status              int
+		want                string
+	}{
+		{"an API at the root", "api_at_root: true, ", pathChat, 200, chatResponse},
+		{"the same without its setting", "", pathChat, 404, "add `api_at_root: true`"},
+		{"an error of the API", "", "/v1/responses", 404, `{"error":"no such model"}`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			b := newFakeBackend(t, routes.ServeHTTP)
+			h := newHarness(t, "backends: {b: {tier: pool, url: %q, %smodels: {m: {}}}}", b.url, c.setting)
 
-func TestForward_IgnoresWebsiteAtRootPath(t *testing.T) {
-	routes := http.NewServeMux()
-	routes.Handle("/v1/", respondWith(404, "unknown"))
-	routes.Handle("/files/", respondWith(200, "of another application"))
-	routes.Handle("/embeddings", respondWith(405, ""))
-	routes.Handle("/responses", http.RedirectHandler("/login", http.StatusFound))
-	routes.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/html") })
-	b := httptest.NewServer(routes)
-	defer b.Close()
-	h := newHarness(t, providerConfig, b.URL)
-	h.allowStorage()
-
-	h.expectStatus(404, "/v1/files/payroll", "")
-	for _, path := range []string{pathChat, "/v1/responses", "/v1/embeddings"} {
-		h.expectStatus(404, path, requestBody("m", ""))
+			text, _ := h.expectStatus(c.status, c.path, requestBody("m", ""))
+			if !strings.Contains(text, c.want) || b.requestCount() != 1 {
+				t.Errorf("the client got %s after %d requests, want %s after one", text, b.requestCount(), c.want)
+			}
+		})
 	}
 }

@@ -68,6 +68,8 @@ type Backend struct {
 	Name string `json:"-" yaml:"-"`
 	Tier string `json:"tier" yaml:"tier"`
 	URL  string `json:"url,omitempty" yaml:"url"`
+	// APIAtRoot says that a URL without a path has OpenAI's APIs at its root. Most servers have them under /v1.
+	APIAtRoot bool `json:"api_at_root,omitempty" yaml:"api_at_root"`
 	// Peer is the multiaddr of a node that shares a model.
 	Peer string   `json:"peer,omitempty" yaml:"peer"`
 	APIs []string `json:"apis,omitempty" yaml:"apis"` // none means all

@@ -27,19 +27,24 @@ func (b *Backend) base() string {
 
 // Root returns the backend's URL without its query, and without /v1 at its end.
 func (b *Backend) Root() string {
-	if !b.HasPath() {
+	if !b.hasPath() {
 		return b.base()
 	}
 	return strings.TrimSuffix(b.base(), "/v1")
 }
 
-// HasPath reports whether the backend's URL names more than a server.
-func (b *Backend) HasPath() bool { return strings.Count(b.base(), "/") > len("//") }
+// hasPath reports whether the backend's URL names more than a server.
+func (b *Backend) hasPath() bool { return strings.Count(b.base(), "/") > len("//") }
+
+// AssumesVersion reports whether [Backend.Endpoint] adds /v1 for an API only because the URL has no path.
+func (b *Backend) AssumesVersion(api string) bool {
+	return api != apiMessages && b.Peer == "" && !b.hasPath() && !b.APIAtRoot
+}
 
 // Endpoint returns the URL for a path of one of the [APIs], such as /v1/messages. It follows the official SDKs: a base
-// URL of OpenAI includes the version, and one of Anthropic does not. A URL without a path always gets the version.
+// URL of OpenAI includes the version, and one of Anthropic does not. But see [Backend.AssumesVersion].
 func (b *Backend) Endpoint(api, path string) string {
-	if api == apiMessages || !b.HasPath() {
+	if api == apiMessages || b.Peer != "" || b.AssumesVersion(api) {
 		return b.Root() + path
 	}
 	return b.base() + strings.TrimPrefix(path, "/v1")

@@ -22,3 +22,12 @@ func TestEndpoint(t *testing.T) {
 		}
 	}
 }
+
+func TestEndpoint_OmitsVersionAtRoot(t *testing.T) {
+	backend := &Backend{URL: "https://host", APIAtRoot: true}
+	for api, want := range map[string]string{"embeddings": "/embeddings", "messages": "/v1/messages"} {
+		if got := backend.Endpoint(api, "/v1/"+api); got != backend.URL+want {
+			t.Errorf("the %s API is at %s, want the path %s", api, got, want)
+		}
+	}
+}

@@ -101,7 +101,7 @@ func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
 // asksAlike reports whether the survey of one backend holds for the other.
 func (b *Backend) asksAlike(other *Backend) bool {
 	sameAdditions := maps.Equal(b.Headers, other.Headers) && maps.Equal(b.Query, other.Query)
-	sameServer := b.URL == other.URL && b.Tier == other.Tier
+	sameServer := b.URL == other.URL && b.APIAtRoot == other.APIAtRoot && b.Tier == other.Tier
 	return sameServer && b.Key == other.Key && sameAdditions
 }
 

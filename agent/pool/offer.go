@@ -58,8 +58,6 @@ func (o *Offer) Auditable() bool { return o.llama != nil && o.Weights != "" }
 func (o *Offer) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header = http.Header{"Content-Type": {"application/json"}, "Anthropic-Version": {"2023-06-01"}}
-	// llama.cpp closes a connection after a stream without notice. This lets net/http try another.
-	r.Header["Idempotency-Key"] = nil
 	if _, err := o.Backend.Prepare(r, string(dialect.Chat)); err != nil {
 		return nil, err
 	}
@@ -72,6 +70,8 @@ func (o *Offer) send(ctx context.Context, api dialect.API, body []byte) (*http.R
 	if err != nil {
 		return nil, err
 	}
+
+	r.Close = o.Closes
 	return o.RoundTrip(r)
 }
 

@@ -7,11 +7,13 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func prepareRequest(api dialect.API, body string) ([]byte, *reply) {
@@ -188,4 +190,43 @@ func FuzzRequest(f *testing.F) {
 			t.Errorf("%s reaches the backend as %s", body, sent)
 		}
 	})
+}
+
+// net/http can resend a request whose reused connection breaks, although the model may have run.
+func TestOffer_SendsRequestOnce(t *testing.T) {
+	var received atomic.Int32
+	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		if received.Add(1) == 2 {
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer backend.Close()
+
+	o := &Offer{Target: models.Target{Backend: models.Backend{URL: backend.URL}, Transport: backend.Client().Transport}}
+	send := func() error {
+		response, err := o.send(t.Context(), dialect.Chat, []byte("{}"))
+		if err != nil {
+			return err
+		}
+		return response.Body.Close()
+	}
+
+	check.NoError(t, send())
+	if err := send(); err == nil || received.Load() != 2 {
+		t.Errorf("two requests arrived %d times, and the second returned %v; want 2 and an error", received.Load(), err)
+	}
+}
+
+func TestOffer_DoesNotReuseConnectionThatBackendCloses(t *testing.T) {
+	backend := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if !r.Close {
+			t.Error("the provider keeps the connection")
+		}
+	}))
+	defer backend.Close()
+
+	target := models.Target{Backend: models.Backend{URL: backend.URL}, Transport: backend.Client().Transport, Closes: true}
+	response, err := (&Offer{Target: target}).send(t.Context(), dialect.Chat, []byte("{}"))
+	check.NoError(t, err)
+	check.NoError(t, response.Body.Close())
 }
