@@ -53,8 +53,10 @@ const (
 	pageBytes       = "1024"
 	checkpointPages = "4000" // of the write-ahead log; as many bytes as with SQLite's defaults
 
-	busyMillis = "5000" // how long a statement waits for the locks of SQLite
-	options    = "mode=rw&_pragma=busy_timeout(" + busyMillis + ")&_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)"
+	busyMillis      = "5000" // how long a statement waits for the locks of SQLite
+	busyAgainMillis = "100"  // the same after such a wait has failed, until the next commit
+
+	options = "mode=rw&_pragma=busy_timeout(" + busyMillis + ")&_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)"
 )
 
 // conn is a connection to SQLite. A store needs exactly one, so it does without the pool and the goroutine of
@@ -192,6 +194,11 @@ func (s *Store) connect() error {
 	if err != nil {
 		return err
 	}
+
+	// A program that has kept its lock through one whole wait will probably keep it through the next.
+	if s.isLockedOut.Load() {
+		_ = opened.exec("PRAGMA busy_timeout = " + busyAgainMillis) // after an error, the wait is only longer
+	}
 	if err := opened.configure(isShared(s.dir)); err != nil {
 		opened.close()
 		return err
@@ -328,13 +335,16 @@ func codeOf(err error) int {
 	return 0
 }
 
-// explain turns an error of SQLite into one that callers can test for.
+// explain turns an error of SQLite into one that callers can test for. It notes if another program has locked the file.
 func (s *Store) explain(err error) error {
 	switch code := codeOf(err); {
 	case code == sqlite3.SQLITE_CORRUPT || code == sqlite3.SQLITE_NOTADB:
 		err = fmt.Errorf("%w (%w)", ErrDamaged, err)
 	case code == sqlite3.SQLITE_FULL, code == sqlite3.SQLITE_IOERR && hasNoRoom(s.dir):
 		err = syscall.ENOSPC
+	case code == sqlite3.SQLITE_BUSY:
+		s.isLockedOut.Store(true)
+		err = errors.New("another program has locked the file: close that program")
 	}
 	return fmt.Errorf("%s: %w", s.path(), err)
 }

@@ -1,7 +1,9 @@
 package store
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -45,4 +47,30 @@ func TestStore_IsNotCreatedBesideOldWAL(t *testing.T) {
 
 	check.NoError(t, os.RemoveAll(s.path()+suffixWAL), s.Update(t.Context(), addItem))
 	wantItems(t, s, 1)
+}
+
+func TestStore_WaitsOnlyOnceForForeignLock(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	check.NoError(t, s.Update(t.Context(), addItem))
+	wantWait := func(when, want string) {
+		t.Helper()
+		var got int64
+		check.NoError(t, s.View(func(tx *Tx) { got = tx.first("PRAGMA busy_timeout").number(0) }))
+		if fmt.Sprint(got) != want {
+			t.Errorf("%s, a statement waits for %d ms, want %s", when, got, want)
+		}
+	}
+
+	foreign := check.Must(open(s.path(), ""))
+	check.NoError(t, foreign.exec("BEGIN IMMEDIATE"))
+	check.NoError(t, s.conn.exec("PRAGMA busy_timeout = 0")) // this skips the first wait
+	if err := s.Update(t.Context(), addItem); err == nil || !strings.Contains(err.Error(), "another program") {
+		t.Errorf("a write to a locked file returned %v, want an error about another program", err)
+	}
+	wantWait("while the file is locked", busyAgainMillis)
+
+	foreign.close()
+	check.NoError(t, s.Update(t.Context(), addItem))
+	wantWait("after a successful write", busyMillis)
+	wantItems(t, s, 2)
 }

@@ -50,7 +50,8 @@ type Store struct {
 	mu   sync.Mutex // held during each transaction
 	conn *conn      // nil before the first transaction, and after a failure
 
-	commits atomic.Uint64 // number of transactions that were committed to the write-ahead log
+	isLockedOut atomic.Bool   // a wait for the locks of SQLite has failed since the last commit
+	commits     atomic.Uint64 // number of transactions that were committed to the write-ahead log
 
 	syncMu  sync.Mutex
 	synced  uint64 // commits up to this one are on disk, unless they failed
@@ -127,6 +128,10 @@ func (s *Store) commit(ctx context.Context, change func(*Tx) error) (*Tx, error)
 	})
 	if err != nil {
 		return nil, err
+	}
+
+	if s.isLockedOut.Swap(false) {
+		_ = s.conn.exec("PRAGMA busy_timeout = " + busyMillis) // the transaction is committed in any case
 	}
 
 	// With a rollback journal, SQLite has synced already.
