@@ -270,3 +270,9 @@ func TestDisclosure_SendsInputOfUnattendedAgent(t *testing.T) {
 		t.Errorf("the ledger has %q, want an allowed call with its arguments", summarize(calls))
 	}
 }
+
+func TestDisclose_DenialNamesSizeLimit(t *testing.T) {
+	home := startRegionWithRules(t, asksLarge).newContainer()
+	input := `{"amount":20,"note":"` + strings.Repeat("x ", attachment.TextBytesMax/2) + `"}`
+	wantFinalDenial(t, home, governtest.NewCall(t, "refund", input), "exceeds the limit of 64 KiB")
+}

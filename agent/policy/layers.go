@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // A call is first evaluated by the rules that the region applies too, and only that goes into its proof. Then each
@@ -316,11 +317,16 @@ func (e *Evaluator) regionCounts(rule *effect.Rule) bool {
 func (ev *evaluation) applyFate() {
 	ruled := &ev.ruled
 	if ruled.Sent.demanded && ruled.Sent.Input == "" {
+		obstacle := ruled.Sent.Obstacle
+		if obstacle == ObstacleSize {
+			obstacle = fmt.Sprintf("exceeds the limit of %d KiB", attachment.TextBytesMax>>10)
+		}
+
 		ev.impose(effect.Rule{
 			Name:     ruleDisclose,
 			Decision: effect.Deny,
 			Message: "The constitution requires this call's input, which can't be sent because it " +
-				ruled.Sent.Obstacle + ". Change the input or split the call. " +
+				obstacle + ". Change the input or split the call. " +
 				"An operator can exempt the tool with `unless_tool` under `disclose`.",
 		})
 	}
