@@ -19,7 +19,9 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -66,6 +68,27 @@ func TestKeyedCall_EarlierApprovalCoversNoRepeat(t *testing.T) {
 	repeat := keyedRefund(t, "1", 900)
 	repeat.CheckOnly = true
 	wantHeld(t, home, repeat, earlierMayRun)
+}
+
+func TestKeyedCall_RepeatIsListedBesideRuleOfRegion(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
+	region.approve(home, wantHeld(t, home, keyedRefund(t, "1", 900), ""))
+	governtest.RunCall(t, home, keyedRefund(t, "1", 900))
+	wantHeld(t, home, keyedRefund(t, "1", 900), earlierMayRun)
+	governtest.Flush(t, home)
+
+	ctx := client.AwaitIndex(t.Context(), func(wire.IndexLag) {})
+	list, err := region.client.Calls("").List(ctx, wire.CallQuery{Verdict: string(outcome.Held)})
+	check.NoError(t, err)
+
+	var got []string
+	for i := range list.Calls {
+		got = append(got, describe.RulesOf(&list.Calls[i]))
+	}
+	if want := []string{"large, repeat (claimed)", "large"}; !slices.Equal(got, want) {
+		t.Errorf("the held calls have the rules %q, want %q", got, want)
+	}
 }
 
 func TestKeyedCall_RepeatIsHeldOnWorkstation(t *testing.T) {

@@ -110,7 +110,8 @@ type Call struct {
 	Verdict outcome.Verdict `json:"verdict,omitempty"`
 
 	Rule string `json:"rule,omitempty"` // rule or check that decided the call
-	// ClaimedRule is the rule that the agent reports from its own machine, if no rule of the region decided the call.
+	// ClaimedRule is the rule that the agent reports from its own machine, if no rule of the region decided the call,
+	// or if another one holds it.
 	ClaimedRule string `json:"claimed_rule,omitempty"`
 
 	Gate    Gate   `json:"gate,omitempty"` // gate that denied the call, unless a rule did

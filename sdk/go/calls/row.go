@@ -226,8 +226,10 @@ func (r *Row) addReport(recorded *entry.Entry) {
 		r.Claimed = outcome.Time(claimed.UnixMilli()).String()
 	}
 
-	// Without a rule of the region, a rule on the agent's machine may have stopped the call.
-	if r.Verdict != outcome.Allowed && r.Rule == "" {
+	// Without a rule of the region, a rule on the agent's machine may have stopped the call. One may also hold the call
+	// together with the region's rule, as for a repeat.
+	isAlsoHeld := r.Verdict == outcome.Held && meta.Rule != r.Rule
+	if isAlsoHeld || (r.Verdict != outcome.Allowed && r.Rule == "") {
 		r.ClaimedRule = format.Truncate(meta.Rule, nameBytesMax)
 	}
 	if r.Verdict == outcome.Recorded {
