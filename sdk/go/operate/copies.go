@@ -321,6 +321,11 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 		s.requests[call.RequestEntry] = true
 	}
 
+	// Voters drop the reason of a later decision only if an erasure has named the request by its SHA-256.
+	if call.RequestState == outcome.RequestPending && call.Request != "" {
+		s.found[call.Request] = true
+	}
+
 	inSession := call.Session != "" && call.Session == s.erasure.Session
 	if inSession || call.AgentID == s.erasure.AgentID || call.Entry == nil {
 		return nil

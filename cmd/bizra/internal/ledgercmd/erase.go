@@ -29,6 +29,7 @@ type eraseOptions struct {
 	target.Options
 	signing.OperatorOptions
 
+	digests []string
 	call    string
 	session string
 	agent   string
@@ -81,7 +82,9 @@ what may be a person's name.`,
 }
 
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
-	erasure := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
+	opts.digests = args
+	erasure := opts.selection()
+
 	// The action has a field for each way of naming attachments that the user has used.
 	ways := len(operate.Erase(erasure).Data)
 	if opts.call != "" {
@@ -160,6 +163,28 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		orders = append(orders, erasure)
 	}
 	return opts.submit(cmd, region, orders, errors.Join(opts.missed(count), unsearched))
+}
+
+// selection returns the erasure of what the user has named, except for --call.
+func (opts *eraseOptions) selection() operate.Erasure {
+	return operate.Erasure{Attachments: opts.digests, Session: opts.session, AgentID: opts.agent}
+}
+
+// findNewCopies searches again, and returns the SHA-256 of the attachments that no order names.
+func (opts *eraseOptions) findNewCopies(
+	cmd *cobra.Command, region *client.Client, orders []operate.Erasure,
+) ([]string, error) {
+	isOrdered := map[string]bool{}
+	for _, order := range orders {
+		for _, digest := range order.Attachments {
+			isOrdered[digest] = true
+		}
+	}
+
+	erasure := opts.selection()
+	copies, err := opts.findCopies(cmd, region, &erasure)
+	found := slices.Concat(copies, erasure.Attachments)
+	return slices.DeleteFunc(found, func(digest string) bool { return isOrdered[digest] }), err
 }
 
 // findCopies returns the SHA-256 of the attachments that the erasure would leave of its calls. With --call, it adds
@@ -269,6 +294,11 @@ func (opts *eraseOptions) submit(
 		return err
 	}
 
+	// While the user was at a prompt, an approver may have given a reason, or an approved call may have run.
+	added, err := opts.findNewCopies(cmd, region, orders)
+	orders = slices.Concat(opts.ordersFor(added), orders)
+	incomplete = cmp.Or(incomplete, err)
+
 	var receipt *outcome.Receipt
 	for _, order := range orders {
 		receipt, err = operator.Do(cmd.Context(), operate.Erase(order))
@@ -375,7 +405,7 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 	switch {
 	case count == nil:
 		return nil
-	case len(count.Unknown) > 0:
+	case len(count.Unknown) > 0 && opts.call == "": // a call may have a request whose text was never sent
 		return fmt.Errorf("no attachment with SHA-256 %s found on the voter: check the digest with `bizra log show "+
 			"--with-attachments`",
 			terminal.Escape(format.List(count.Unknown)))
