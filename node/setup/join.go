@@ -19,7 +19,10 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-const resumePause = 5 * time.Second
+const (
+	resumePause = 5 * time.Second
+	stallMax    = 15 * time.Second // how long a first attempt is repeated after timeouts
+)
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
@@ -182,8 +185,8 @@ func (a *applicant) useLine(ctx context.Context) error {
 	return a.dataDir.SaveReadReplica(who, cmp.Or(a.dataDir.Document, admission.Finder.SignedDocument()))
 }
 
-// redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node
-// that was restarted while it waited goes on waiting.
+// redeem uses the line. A first attempt soon ends if nobody answers, because a person may have pasted a wrong line. A
+// node that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	who := grant.Invitee{Key: a.dataDir.NodeKey}
 	if a.Invitation.Role == grant.Voter {
@@ -191,6 +194,7 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 
 	resumes := a.keepKey && !a.hasDataDir()
+	began := time.Now()
 	for {
 		admission, err := connect.Redeem(ctx, a.host, a.Invitation, who)
 		undecided := errors.Is(err, connect.ErrUndecided)
@@ -200,7 +204,10 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 		}
 
 		mayPass := undecided || errors.Is(err, connect.ErrUnreachable)
-		if !resumes || !mayPass {
+
+		// A busy machine can miss the few seconds that one dial has.
+		mayBeStalled := errors.Is(err, context.DeadlineExceeded) && time.Since(began) < stallMax
+		if !mayPass || (!resumes && !mayBeStalled) {
 			return admission, err
 		}
 

@@ -1,16 +1,20 @@
 package setup
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/grant"
@@ -63,4 +67,38 @@ func TestJoin_KeepsIdentityDespiteNewInvitation(t *testing.T) {
 			t.Errorf("the log is %q, want a warning and an unchanged voter", &log)
 		}
 	})
+}
+
+// stalledHost gets no response to its dials before a time, as if the other process were paused.
+type stalledHost struct {
+	host.Host
+	until time.Time
+}
+
+func (h stalledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
+	if err := periodic.Sleep(ctx, time.Until(h.until)); err != nil {
+		return err
+	}
+	return h.Host.Connect(ctx, to)
+}
+
+func TestJoin_OutlastsShortStallOfVoter(t *testing.T) {
+	for stall, want := range map[time.Duration]error{stallMax / 2: nil, 2 * stallMax: connect.ErrUnreachable} {
+		inWorld(t, func(t *testing.T, w *world) {
+			operator, invitation := w.bootstrapFederation(1)
+			invitation.Role = grant.ReadReplica
+			invitation.Secret = newSeed()
+			invite := grant.Invite{Role: grant.ReadReplica, Key: invitation.Key().Public(), Max: 1, ValidMillis: 600_000}
+			check.Must(operator.Invite(t.Context(), invite))
+
+			cfg := JoinConfig{Invitation: invitation, Addresses: invitation.Addresses, Log: slog.New(slog.DiscardHandler)}
+			cfg.NewHost = func(hostCfg p2p.Config) (host.Host, error) {
+				h, err := w.NewHost(hostCfg)
+				return stalledHost{h, time.Now().Add(stall)}, err
+			}
+			if err := Join(t.Context(), t.TempDir(), cfg); !errors.Is(err, want) {
+				t.Errorf("after a stall of %v, Join returns %v, want %v", stall, err, want)
+			}
+		})
+	}
 }
