@@ -332,7 +332,7 @@ func (s *payingShop) fulfill(order *refundOrder, pods []*pod) {
 
 	faultless := &refundOrder{Order: order.Order, Amount: order.Amount, dies: order.dies}
 	asked := pods[0].refund(faultless)
-	if asked.Decision != "wait" || !s.decide(order, asked.Approval, operate.ApproveOnce) {
+	if asked.Decision != "wait" || !s.decide(order, pods[0], asked.Approval, operate.ApproveOnce) {
 		return
 	}
 
@@ -352,11 +352,12 @@ func (s *payingShop) fulfill(order *refundOrder, pods []*pod) {
 	if slices.ContainsFunc(responses, func(r podResponse) bool { return r.Decision == "allow" }) {
 		s.count(eventRaceWon)
 	}
-	s.decide(order, responses[lost].Approval, operate.DenyCall)
+	s.decide(order, pods[lost], responses[lost].Approval, operate.DenyCall)
 }
 
-// decide lets the approver sign a decision. That can fail, because the agent may have been revoked.
-func (s *payingShop) decide(order *refundOrder, id string, choice operate.Choice) bool {
+// decide lets the approver sign a decision about the request of a container. That can fail, because revoking an agent
+// deletes its requests.
+func (s *payingShop) decide(order *refundOrder, asker *pod, id string, choice operate.Choice) bool {
 	call, err := s.approver.Find(s.t.Context(), id)
 	if err == nil && choice == operate.ApproveOnce {
 		s.mu.Lock()
@@ -367,8 +368,15 @@ func (s *payingShop) decide(order *refundOrder, id string, choice operate.Choice
 		err = s.approver.Decide(s.t.Context(), call, operate.Decision{Choice: choice}, nil)
 	}
 
-	if err != nil {
-		s.t.Logf("the approver cannot decide %q about order %s: %v", choice, order.Order, err)
+	// An ID has the request's entry only if the region has confirmed the request.
+	isConfirmed := strings.Contains(id, "-")
+	isGone := errors.Is(err, operate.ErrNotPending) || errors.Is(err, operate.ErrDenied)
+	isDoomed := asker.line.doomed.Load()
+	switch {
+	case isConfirmed && isGone && !isDoomed:
+		s.t.Errorf("the request of order %s is gone, although its agent is not revoked: %v", order.Order, err)
+	case err != nil:
+		s.t.Logf("the approver cannot decide %q about order %s (revoked: %t): %v", choice, order.Order, isDoomed, err)
 	}
 	return err == nil
 }
