@@ -4,10 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/sdk/wire"
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
@@ -63,6 +67,35 @@ func TestMemoryTools_ReportUnusableStore(t *testing.T) {
 	for tool, err := range map[string]error{"remember": rememberErr, "recall": recallErr, "forget": forgetErr} {
 		if err == nil || !strings.Contains(err.Error(), "reserved for the user") {
 			t.Errorf("%s: %v, want the error of the store", tool, err)
+		}
+	}
+}
+
+func TestRecall_WarnsIfIndexIsBehind(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	for list, want := range map[string]string{
+		`{"memories":[]}`:               "try again later",
+		`{"memories":[{"text":"old"}]}`: "The latest memories may be missing",
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", wire.MediaJSON)
+			if r.URL.Path != "/v1/memories/search" {
+				fmt.Fprint(w, `{"federation":"f","region":"r"}`)
+				return
+			}
+			w.Header().Set(wire.HeaderIndexBehind, "7")
+			fmt.Fprint(w, list)
+		}))
+		t.Cleanup(node.Close)
+
+		home, err := homedir.Open(t.TempDir())
+		noError(t, err)
+		t.Cleanup(home.Close)
+		noError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
+
+		text, err := recall(t.Context(), memory.New(home, "bot", t.TempDir()), recallArgs{})
+		if got := fmt.Sprint(text, err); !strings.Contains(got, want) {
+			t.Errorf("with %s from an index that is behind, recall returns %q, want %q in it", list, got, want)
 		}
 	}
 }
