@@ -42,7 +42,10 @@ func AttachmentsForBundle(ctx context.Context, region *client.Client) certificat
 		}
 
 		switch problem.Status {
-		case http.StatusUnauthorized, http.StatusForbidden, http.StatusGone, http.StatusServiceUnavailable:
+		case http.StatusUnauthorized, http.StatusForbidden:
+			return nil, fmt.Errorf("%w, because only readers may read attachments: "+
+				"export from a voter, with a reader's login or token", certificate.ErrLeftOut)
+		case http.StatusGone, http.StatusServiceUnavailable:
 			return nil, fmt.Errorf("%w: the node responded: %s", certificate.ErrLeftOut, problem.Detail)
 		default:
 			return nil, err

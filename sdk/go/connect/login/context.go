@@ -134,7 +134,7 @@ func (c *Context) Profile() (_ *connect.Profile, err error) {
 	}
 	if profile.Leased {
 		if profile.Invitation, err = connect.ReadInvitation(c.Path(fileInvitation)); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("read %s, which renews the login to %s: %w", c.Path(fileInvitation), c.Name, err)
 		}
 	}
 	return &profile, nil

@@ -78,7 +78,7 @@ func TestContext_ReportsMissingFiles(t *testing.T) {
 	c := newLoggedInContext(t, fsmtest.New(1, 1).Document)
 	c.profile.Leased = true
 	_, err := c.Profile()
-	wantError(t, err, "an invitation must be")
+	wantError(t, err, c.Path(fileInvitation))
 
 	check.NoError(t, os.Remove(c.Path(fileLoginKey)))
 	_, _, err = c.Agent()
