@@ -41,6 +41,7 @@ type approvalsPage struct {
 	Approved     []ask
 	Decides      bool // the page has buttons
 	NoPassphrase bool
+	Flags        string // options with which a command reaches this node
 }
 
 // begunDecision is a decision that a person has begun: on which call, and what went wrong with it.
@@ -152,6 +153,7 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 	}
 
 	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
+	page.Flags = q.logFlags
 	shown := &content{page: "approvals", title: "Approvals", data: page}
 	page.introduce(q.waitingCount())
 	if err != nil && page.Fault == "" {

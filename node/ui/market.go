@@ -29,6 +29,7 @@ type marketPage struct {
 	Paged        bool          // a table does not show its first page
 	Charts       []giniChart
 	Zone         *time.Location
+	Flags        string // options with which a command reaches this node
 }
 
 type giniChart struct {
@@ -46,6 +47,7 @@ func (h *Handler) market(req *request) (*content, error) {
 	from, _ := strconv.ParseInt(values.Get("from"), 10, 64)
 	before, _ := strconv.ParseInt(values.Get("before"), 10, 64)
 	page := &marketPage{Zone: req.now.Location(), Paged: from > 0 || before > 0 || values.Get("after") != ""}
+	page.Flags = req.logFlags
 	shown := &content{page: "market", title: "Market", data: page}
 
 	var err error
