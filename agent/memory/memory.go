@@ -172,7 +172,7 @@ func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID,
 		return err
 	}
 
-	command := "bizra agent teams " + agentID + " " + strings.Join(append(agent.Teams, team), " ")
+	command := "bizra agent teams " + format.Shell(agentID) + " " + strings.Join(append(agent.Teams, team), " ")
 
 	// The operator of a machine's own region is its user.
 	if s.home.TeamInvitation() == "" && s.home.Protected() {

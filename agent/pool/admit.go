@@ -123,11 +123,12 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		if m.Holders > 0 {
 			price = max(m.Declared/m.Holders, price)
 		}
-		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
+		trade := fmt.Sprintf("%s --key %s --agent-id %s",
+			market.FormatCredits(price), keyFileMark, format.Shell(agentID))
 		return nil, refuse(http.StatusPaymentRequired, "owner %s has no inference license. "+
-			"Buy one with `bizra market buy inference 1 %s`. If no units are available, "+
+			"Buy one with `bizra market buy inference 1 --price %s`. If no units are available, "+
 			"choose a license from `bizra market licenses --resource inference` and run "+
-			"`bizra market buy LICENSE --units 1 %[2]s`. "+
+			"`bizra market buy LICENSE --units 1 --price %[2]s`. "+
 			"An operator can grant credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
 	}
@@ -183,7 +184,7 @@ func (p *Provider) takeUnit(licenses []*wire.License) (taken *wire.License, refu
 		case <-limit:
 			return nil, refuse(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
 				"allows one concurrent request): wait for a request to finish, "+
-				"or buy more units with `bizra market buy inference`", licenses[0].Owner)
+				"or buy more units with `bizra market buy inference 1 --price CREDITS`", licenses[0].Owner)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries
 		if entry.Index <= applied.Index && entry.Term > applied.Term {
 			reason := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
 				"from older copies of their disks, so some acknowledged proofs may exist only on this disk. Stop "+
-				"the other voters and run `bizra region recover` on this data directory",
+				"the other voters and run `bizra region recover --data-dir DIR` on this data directory",
 				ErrLeaderLacksEntries, r.cfg.DescribePeer(leader), applied.Index)
 			err := &ClaimError{By: leader, Err: reason}
 			r.fail(err)

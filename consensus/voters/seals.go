@@ -46,8 +46,8 @@ func (d *Divergence) Error() string {
 	return fmt.Sprintf("this replica has diverged from its region: checkpoint %d covers %d ledger entries locally "+
 		"and its body has SHA-256 %x; %d of %d voters (%s) have %d entries and %x. Keep the data directory. If "+
 		"any of those voters is running from an older copy of its disk, some acknowledged proofs may exist only "+
-		"here: stop those voters and run `bizra region recover` on this directory. Otherwise, run `bizra ledger "+
-		"audit --data-dir` on it and replace the voter with `bizra invite voter --replace NAME`",
+		"here: stop those voters and run `bizra region recover --data-dir DIR` on this directory. Otherwise, run "+
+		"`bizra ledger audit --data-dir DIR` on it and replace the voter with `bizra invite voter --replace NAME`",
 		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "),
 		d.Majority.Size, d.Majority.Body)
 }

@@ -166,6 +166,6 @@ func ExplainQuota(s *outcome.AgentStatus, agent, reason string) string {
 			"exhausted. Try again at %s, or ask an operator to raise the quotas under limits in the constitution.",
 			agent, s.Until)
 	}
-	return fmt.Sprintf("Agent %.80q has exhausted its ledger quota. Try again at %s. Run `bizra agent show` to see "+
-		"its usage. An operator can raise the quotas under limits in the constitution.", agent, s.Until)
+	return fmt.Sprintf("Agent %.80q has exhausted its ledger quota. Try again at %s. Run `bizra agent show AGENT` to "+
+		"see its usage. An operator can raise the quotas under limits in the constitution.", agent, s.Until)
 }

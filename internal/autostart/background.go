@@ -97,5 +97,5 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 
 	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
 	return when, "no service manager is running for this login session, so run `crontab -e` and add this line to " +
-		"start it at boot:\n\n@reboot " + line
+		"start it at boot: `@reboot " + line + "`"
 }

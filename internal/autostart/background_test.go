@@ -36,7 +36,7 @@ func TestBackground_SuggestedCommandsWork(t *testing.T) {
 
 	_, advice := m.Restarts(t.Context())
 	t.Setenv("PATH", path)
-	_, line, _ := strings.Cut(advice, "@reboot ")
+	_, line, _ := strings.Cut(strings.TrimSuffix(advice, "`"), "@reboot ")
 	if strings.Contains(strings.ReplaceAll(line, `\%`, ""), "%") {
 		t.Errorf("cron ends the command at a %% in %s", line)
 	}

@@ -168,7 +168,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 // otherwise.
 func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 	const anew = "an operator of the parent must register this federation under a new name " +
-		"with `bizra federation child add`; then set --parent-name"
+		"with `bizra federation child add` on a node of the parent; then set --parent-name"
 	switch {
 	case last.Origin != origin:
 		return fmt.Errorf("%w: the parent anchors %.140q, but this region has started a new generation, %s: %s",

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -50,7 +51,7 @@ func (v view) explainNotFound(err error) error {
 	f := failf(http.StatusNotFound,
 		"Not found in entry %d or later, and this node has pruned the earlier entries. If it is older, use "+
 			"`bizra bundle INDEX` with the index in its receipt, or search the region's archive with "+
-			"`bizra bundle --backup DIR`.", v.first)
+			"`bizra bundle DIGEST --backup DIR`.", v.first)
 	f.FirstEntry = v.first
 	return errors.Join(f, err) // a long poll must still match fsm.ErrNotFound
 }
@@ -71,5 +72,5 @@ func (v view) explainMissingSession(id string, err error) error {
 	return failf(http.StatusNotFound,
 		"This session expired after being inactive for limits.history_days. Its last step is entry %d. "+
 			"List its entries with /v1/entries?session=ID, or prove the last one with `bizra bundle "+
-			"--session ID`.", last)
+			"--session %s`.", last, format.Shell(id))
 }

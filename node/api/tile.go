@@ -208,7 +208,8 @@ func (s *Server) withBulkReadSlot(r *http.Request, c Consistency, read func(v vi
 func (s *Server) reportBackup(r *http.Request, _ args) (*reply, error) {
 	// The request has no signature and may need no token, so a form on another website could send it.
 	if http.NewCrossOriginProtection().Check(r) != nil {
-		return nil, failf(http.StatusForbidden, "Backups cannot be reported from a website. Run `bizra ledger backup`.")
+		return nil, failf(http.StatusForbidden,
+			"Backups cannot be reported from a website. Run `bizra ledger backup --out DIR`.")
 	}
 
 	// A report silences the alert for missing backups, so not every reader may send one.

@@ -160,7 +160,7 @@ func (v view) authorizeChildRegion(name, region string, key [32]byte) (*children
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, nil, failf(http.StatusForbidden,
 			"Child %q is not registered in region %s. Ask an operator of that region to run `bizra "+
-				"federation child add`.",
+				"federation child add DOCUMENT` on one of its nodes.",
 			format.Truncate(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err

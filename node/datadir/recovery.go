@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -95,7 +96,8 @@ func (d *DataDir) Readmission() (*federation.Readmission, error) {
 
 	request, err := federation.ParseReadmission(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: run `bizra region recover` again: %w", d.Path(FileReadmission), err)
+		return nil, fmt.Errorf("%s is damaged: run `bizra region recover --data-dir %s` again: %w",
+			d.Path(FileReadmission), format.Shell(d.Dir), err)
 	}
 	return request, nil
 }

@@ -35,7 +35,7 @@ func TestSaveDocument_RequiresKeysOfRecovery(t *testing.T) {
 func TestReadmission_AdvisesRecoveryIfDamaged(t *testing.T) {
 	d := &DataDir{Dir: t.TempDir()}
 	check.NoError(t, writeFile(d.Dir, FileReadmission, "{"))
-	if _, err := d.Readmission(); err == nil || !strings.Contains(err.Error(), "run `bizra region recover` again") {
+	if _, err := d.Readmission(); err == nil || !strings.Contains(err.Error(), "run `bizra region recover --data-dir ") {
 		t.Errorf("got %v, want advice", err)
 	}
 }

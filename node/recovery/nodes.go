@@ -119,15 +119,15 @@ func (r *Recovery) checkMajority(standing standing) error {
 			ErrMajorityAlive, running)
 	case othersSuffice && r.stale:
 		return fmt.Errorf("%w: %v are running. If the region has lost entries, stop them first. "+
-			"If only this voter's disk is old or damaged, replace it with `bizra invite voter --replace`",
+			"If only this voter's disk is old or damaged, replace it with `bizra invite voter --replace NAME`",
 			ErrMajorityAlive, running)
 	case othersSuffice:
 		return fmt.Errorf("%w: %v are running, so nothing is lost. If a voter is broken, replace it with "+
-			"`bizra invite voter --replace`. If they were removed after this ledger's last entry, stop them",
+			"`bizra invite voter --replace NAME`. If they were removed after this ledger's last entry, stop them",
 			ErrMajorityAlive, running)
 	case suffice && r.canStart(standing):
 		return fmt.Errorf("%w: %v are running, which makes %d of %d including this node. Restart this node: "+
-			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace`",
+			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace NAME`",
 			ErrMajorityAlive, running, len(running)+1, voters)
 	}
 	return nil

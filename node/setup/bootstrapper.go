@@ -145,9 +145,9 @@ func (f *Bootstrapper) begun() (own *login.Context, err error) {
 				"login --remove %s`", ErrKnown, c.Name))
 		default:
 			err = fmt.Errorf("%w, so this login code would start a second history of %s/%s. No changes were made.\n"+
-				"If the server has lost its data, stop it and replace it:  bizra invite voter --replace %[3]s-1\n"+
+				"If the server has lost its data, stop it, and run `bizra invite voter --replace %[3]s-1`.\n"+
 				"If a majority of voters are lost, see `bizra region recover --help`.\n"+
-				"To abandon the old region and delete your keys for it:  bizra login --remove %[4]s",
+				"To abandon the old region and delete your keys for it, run `bizra login --remove %[4]s`",
 				ErrKnown, c.Federation, c.Region, c.Name)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -66,7 +67,7 @@ func (d Dir) Covers(
 	}
 	if from < start.First {
 		return from, fmt.Errorf("the archive is missing entries %d to %d, which this node has: run `bizra ledger "+
-			"backup --out %s` with --node set to this node", from, start.First-1, d)
+			"backup --out %s` with --node set to this node", from, start.First-1, format.Shell(string(d)))
 	}
 
 	reached, err = d.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
@@ -85,10 +86,10 @@ func (d Dir) Covers(
 			err = invalid.Cause
 		}
 		return reached, fmt.Errorf("the archive needs repair (%s): "+
-			"run `bizra ledger backup --all --out %s` against this node", err.Error(), d)
+			"run `bizra ledger backup --all --out %s` against this node", err.Error(), format.Shell(string(d)))
 	case reached < to:
 		return reached, fmt.Errorf("the archive has only %d entries: run `bizra ledger backup --out %s`",
-			certified.Size, d)
+			certified.Size, format.Shell(string(d)))
 	}
 	return reached, nil
 }
@@ -100,7 +101,8 @@ func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
 		err = errors.New("the archive has no completed backup")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
+		return nil, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`",
+			err, format.Shell(string(d)))
 	}
 	return certified, nil
 }
@@ -128,7 +130,7 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 	}
 	if err != nil {
 		return fmt.Errorf("the archive's certificate cannot be verified (%w): run `bizra ledger backup --all --out %s`",
-			err, d)
+			err, format.Shell(string(d)))
 	}
 	return nil
 }

@@ -47,8 +47,8 @@ func (c *Contents) Err() error {
 	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra ledger backup --all` while the region is running",
-		audit.ErrInvalid, c)
+	return fmt.Errorf("%w: the backup is damaged (%v): "+
+		"run the backup again with --all while the region is running", audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents

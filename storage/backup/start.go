@@ -18,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
@@ -53,8 +54,8 @@ func (d Dir) Start() (start Start, err error) {
 	isOrdered := 0 <= start.FirstHash && start.FirstHash <= start.First && start.First <= merkle.SizeMax
 	isAligned := start.First%torchwood.TileWidth == 0 && start.FirstHash%torchwood.TileWidth == 0
 	if err != nil || !isOrdered || !isAligned {
-		return Start{}, fmt.Errorf("%s %w: run `bizra ledger backup --all` while the region is running",
-			d.path(startName), ErrDamaged)
+		return Start{}, fmt.Errorf("%s %w: run `bizra ledger backup --all --out %s` while the region is running",
+			d.path(startName), ErrDamaged, format.Shell(string(d)))
 	}
 	return start, nil
 }

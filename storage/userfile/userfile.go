@@ -48,8 +48,7 @@ func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, er
 // ReadDocument reads and checks a federation document.
 func ReadDocument(path string) (*federation.Document, error) {
 	text, err := Read(path, federation.DocumentBytesMax, Document,
-		"run `bizra federation new` to create federation.json, "+
-			"or `bizra federation show --json` to print a node's federation document")
+		"run `bizra federation show --json` to print a node's federation document")
 	if err != nil {
 		return nil, err
 	}

@@ -132,8 +132,8 @@ func (p *Principal) Check(role Role) error {
 	}
 
 	return unauthenticated("This request requires the %v role, but no login or token was provided. "+
-		"Use `bizra login` with an invitation, or ask an operator of the region to run `bizra access token`. "+
-		"Send a token as Authorization: Bearer TOKEN, or set BIZRA_TOKEN.",
+		"Use `bizra login` with an invitation, or ask an operator of the region to run "+
+		"`bizra access token --name NAME --role %[1]v`. Send a token as Authorization: Bearer TOKEN, or set BIZRA_TOKEN.",
 		role)
 }
 

@@ -143,7 +143,7 @@ func (d *diagnosis) checkDuties() {
 	if why := d.Attestation.Unsigned; why != "" && !noKeyHelps {
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
 			"Proofs are still committed, but attestation is delayed while this node is the leader: "+why+".",
-			"Make the key available, or run `bizra region transfer-leader` to make another voter the leader.")
+			"Make the key available, or run `bizra region transfer-leader VOTER` to make another voter the leader.")
 	}
 	if p := d.Parent; p != nil && p.Error != "" {
 		d.add("cannot-anchor", wire.SeverityWarning, "Region "+d.Region+" cannot anchor in its parent",

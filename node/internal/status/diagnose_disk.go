@@ -82,10 +82,11 @@ func (d *diagnosis) checkRetention() {
 	detail := format.Capitalize(kept.Reason) + ". In the meantime, the node retains its entries and disk usage grows."
 	advice := map[string]string{
 		wire.WaitsForSnapshot: "Check that the region is receiving certificates, and check the node’s log.",
-		wire.WaitsForArchive:  "Check that the archive is mounted, and run `bizra ledger backup`.",
-		wire.WaitsForExport:   "Fix the OTLP log receiver, or remove it from the configuration.",
-		wire.WaitsForParent:   "Check that the region is anchoring in its parent.",
-		wire.WaitsForStore:    "Check the node’s log, disk and archive.",
+		wire.WaitsForArchive: "Check that the archive is mounted, and run `bizra ledger backup --out " +
+			format.Shell(kept.Archive) + "`.",
+		wire.WaitsForExport: "Fix the OTLP log receiver, or remove it from the configuration.",
+		wire.WaitsForParent: "Check that the region is anchoring in its parent.",
+		wire.WaitsForStore:  "Check the node’s log, disk and archive.",
 	}[kept.WaitsFor]
 
 	if kept.LateDays < pruningLateDays {

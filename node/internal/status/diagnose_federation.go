@@ -47,8 +47,8 @@ func (d *diagnosis) checkFederation() {
 			"All other regions are rejecting "+d.Node,
 			"Region "+d.Region+" was probably recovered elsewhere and readmitted. It may also have been removed, "+
 				"or the other regions may not recognize this node yet. Its calls are recorded but not attested.",
-			"Ask their operators whether `bizra federation show` lists region "+d.Region+". If it was recovered "+
-				"elsewhere, stop this node and keep its disk: its new proofs will never be attested.")
+			"Ask their operators whether `bizra federation show` on their nodes lists region "+d.Region+". If it was "+
+				"recovered elsewhere, stop this node and keep its disk: its new proofs will never be attested.")
 		return
 	}
 

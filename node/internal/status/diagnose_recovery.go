@@ -72,7 +72,7 @@ func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Rec
 
 // describeRequest says how far the region's readmission request has come, and who must act.
 func (d *diagnosis) describeRequest() (detail, advice string) {
-	const signAgain = "Stop the recovered voter, run `bizra region recover` on it again, and restart it."
+	const signAgain = "Stop the recovered voter, run `bizra region recover --data-dir DIR` on it again, and restart it."
 
 	if len(d.Regions) == 0 {
 		return "The federation was restarted without the other regions, so none can give it new keys.", signAgain
@@ -104,5 +104,5 @@ func (d *diagnosis) describeRequest() (detail, advice string) {
 
 	delivered := "Its request has reached " + strings.Join(reached, ", ") + "."
 	return strings.Join(append([]string{delivered}, failures...), " "),
-		"Ask the operators of the other regions to run `bizra federation show` and approve it."
+		"Ask the operators of the other regions to run `bizra federation show` on their nodes and approve it."
 }

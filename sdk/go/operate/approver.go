@@ -305,7 +305,7 @@ func (d *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 	}
 	if call.Entry == 0 {
 		return errors.New("the region is not responding or has not received this call yet: " +
-			"run `bizra up`, or `bizra status` for details")
+			"run `bizra status` for details")
 	}
 
 	signer, err := d.Unlock(ctx, ask)

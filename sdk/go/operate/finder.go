@@ -26,7 +26,8 @@ const (
 )
 
 // ErrNoReader is returned if the client is not authorized to read the region's reports.
-var ErrNoReader = errors.New("viewing reports requires the reader role: run `bizra access token --role reader`")
+var ErrNoReader = errors.New(
+	"viewing reports requires the reader role: run `bizra access token --name NAME --role reader`")
 
 // PassageFinder finds passages shared by a region's prompt injection reports. It is not safe for concurrent use.
 type PassageFinder struct {

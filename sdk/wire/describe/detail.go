@@ -61,7 +61,7 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 
 	if equal.Unknown {
 		return "an identical call may have run: the region's keys changed, so this call cannot be compared with " +
-			"earlier calls to this tool, most recently " + when + "; check `bizra log`"
+			"earlier calls to this tool, most recently " + when + "; have it checked in the audit log"
 	}
 
 	text := fmt.Sprintf("%d identical calls ran, most recently %s", equal.Count, when)

@@ -60,7 +60,7 @@ func TestEqualCalls(t *testing.T) {
 		{
 			&wire.EqualCalls{Unknown: true, At: today, Entry: 15},
 			"an identical call may have run: the region's keys changed, so this call cannot be compared with earlier calls " +
-				"to this tool, most recently at 15:36 (entry 15); check `bizra log`",
+				"to this tool, most recently at 15:36 (entry 15); have it checked in the audit log",
 		},
 	} {
 		if got := describe.EqualCalls(test.equal, now); got != test.want {
