@@ -51,7 +51,7 @@ func Find() (Dir, error) {
 }
 
 // ErrNotSetUp indicates that the user has never run `bizra up`.
-var ErrNotSetUp = errors.New("not set up: run `bizra up`")
+var ErrNotSetUp = errors.New("the guard on this machine is not set up: run `bizra up`")
 
 // Path returns the path of a file in the folder.
 func (d Dir) Path(names ...string) string {

@@ -65,6 +65,9 @@ func TestFlags_UseConsistentNamesAndTypes(t *testing.T) {
 					t.Errorf("`%s` has --%s: other commands call that --%s", c.CommandPath(), f.Name, name)
 				}
 			}
+			if f.Name == "key" && !strings.Contains(f.Usage, "agent") {
+				t.Errorf("--key of `%s` is not an agent's key: call it --operator-key or --approver-key", c.CommandPath())
+			}
 			switch other := first[f.Name]; {
 			case other == nil:
 				first[f.Name] = c

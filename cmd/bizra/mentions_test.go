@@ -1,16 +1,24 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"io/fs"
 	"os"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var (
@@ -48,14 +56,114 @@ func mentionsIn(name, text string) (lines []string) {
 		}
 	}
 
-	// Sentences about the program look like commands.
-	prose := strings.Fields("is has was does did cannot could will needs")
 	for _, m := range found {
-		if !slices.Contains(prose, strings.Fields(m[1])[0]) {
+		if !isProse(strings.Fields(m[1])[0]) {
 			lines = append(lines, m[1])
 		}
 	}
 	return lines
+}
+
+// isProse reports whether a text ends with a word that follows "bizra" in a sentence about the program.
+func isProse(text string) bool {
+	word := text[strings.LastIndex(text, " ")+1:]
+	return slices.Contains(strings.Fields("is has was does did cannot could will needs"), word)
+}
+
+var (
+	// suggestedCommand matches a command that a message or a help text quotes, and the word that tells the user to run it.
+	suggestedCommand = regexp.MustCompile("(?i)(run )?(?:`bizra ([a-z][^`]*)`|\"bizra ([a-z][^\"]*)\")")
+	// bareCommand matches a command that a message has after a label or on a line of its own, without quotes.
+	bareCommand = regexp.MustCompile(`(?:  |\w: |\t)bizra [a-z]+`)
+	shellQuoted = regexp.MustCompile(`'[^']*'`)
+	printVerb   = regexp.MustCompile(`%[-.*\d\[\]]*[a-z]`)
+)
+
+// checkMessages checks the commands in the string literals of a Go file.
+func checkMessages(t *testing.T, tree *cobra.Command, name string, source []byte) {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
+	check.NoError(t, err)
+
+	// These files print their blocks of commands directly, so nothing wraps them.
+	printsDirectly := slices.Contains([]string{"nodecmd/dev.go", "guardcmd/up.go"},
+		strings.TrimPrefix(name, "cmd/bizra/internal/"))
+	ast.Inspect(file, func(node ast.Node) bool {
+		text, isText := joinLiterals(node)
+		if !isText {
+			return true
+		}
+
+		isExample := strings.HasPrefix(text, "  ") && strings.Contains(name, "cmd/")
+		if bare := bareCommand.FindString(text); bare != "" && !isExample && !printsDirectly && !isProse(bare) {
+			t.Errorf("%s: %q could be wrapped: put it in backquotes, or use format.Command", name, bare)
+		}
+		for _, m := range suggestedCommand.FindAllStringSubmatch(printVerb.ReplaceAllString(text, "1"), -1) {
+			if err := checkSuggestion(tree, m[2]+m[3], m[1] != "" && m[2] != ""); err != nil {
+				t.Errorf("%s suggests %s, but %v", name, m[0], err)
+			}
+		}
+		return false
+	})
+}
+
+// joinLiterals returns the text of a string literal, or of a concatenation with one. Other operands become "1".
+func joinLiterals(node ast.Node) (text string, isText bool) {
+	switch node := node.(type) {
+	case *ast.BasicLit:
+		if node.Kind == token.STRING {
+			return must(strconv.Unquote(node.Value)), true
+		}
+	case *ast.BinaryExpr:
+		if node.Op == token.ADD {
+			left, isLeftText := joinLiterals(node.X)
+			right, isRightText := joinLiterals(node.Y)
+			return left + right, isLeftText || isRightText
+		}
+	}
+	return "1", false
+}
+
+// checkSuggestion is [checkMention] for what a program prints, which must not name anything hidden. If the user is told
+// to run the command, it must also have all its arguments.
+func checkSuggestion(tree *cobra.Command, line string, mustRun bool) error {
+	line = shellQuoted.ReplaceAllString(line, "1")
+	if err := checkMention(tree, line); err != nil {
+		return err
+	}
+	if strings.Contains(line, "\n") {
+		return errors.New("it has a line break")
+	}
+
+	command, rest, _ := tree.Find(strings.Fields(line))
+	isHiddenFlag := func(word string) bool {
+		flag := command.Flag(strings.TrimPrefix(word, "--"))
+		return strings.HasPrefix(word, "--") && flag != nil && flag.Hidden
+	}
+	if command.Hidden || command.HasParent() && command.Parent().Hidden || slices.ContainsFunc(rest, isHiddenFlag) {
+		return errors.New("the help hides it")
+	}
+	if !mustRun || slices.Contains(rest, "--help") {
+		return nil
+	}
+
+	// A command keeps the flags that it has parsed.
+	if strings.Contains(line, " --") {
+		command, _, _ = newRootCommand().Find(strings.Fields(line))
+	}
+	err := command.ParseFlags(rest)
+	if _, isPlaceholder := errors.AsType[*pflag.InvalidValueError](err); isPlaceholder {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if command.PreRunE != nil {
+		if err := command.PreRunE(command, nil); err != nil && strings.Contains(err.Error(), "is required") {
+			return err
+		}
+	}
+	return command.ValidateArgs(command.Flags().Args())
 }
 
 // TestMentions_NameExistingCommandsAndFlags checks each command and flag that the docs, messages, pages and scripts
@@ -88,6 +196,9 @@ func TestMentions_NameExistingCommandsAndFlags(t *testing.T) {
 		text, err := fs.ReadFile(project, name)
 		if !strings.Contains(string(text), "bizra ") {
 			return err
+		}
+		if path.Ext(name) == ".go" && !strings.HasPrefix(name, "test/") {
+			checkMessages(t, tree, name, text)
 		}
 
 		for _, line := range mentionsIn(name, string(text)) {

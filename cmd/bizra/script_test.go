@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -26,6 +27,8 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
@@ -45,12 +48,14 @@ import (
 //
 //	exits CODE bizra …   the command ends with this code
 //	eventually COMMAND …  the command succeeds before long
+//	suggested 'COMMAND' [PLACEHOLDER=VALUE …] [FLAG …]  runs what the last output suggests; see [runSuggested]
 //	initregion FEDERATION/REGION  creates a region with `bizra node --init`; see [initRegion]
 //	startnode DIR NAME [JOIN]  starts the node of a data directory in the test's process, with --open-http unless
 //	                     $CLOSED is true; its URL is in $NAME, its multiaddr in $NAME_ADDR
 //	stopnode NAME        stops it
 //	hooknode HOME URL    makes the hooks of a home send their proofs to this node
 //	sshagent [FILE.key …] moves keys into an SSH agent, and leaves FILE.pub in their place; without a key, it stops the agent
+//	protectkey FILE      encrypts a key file with $BIZRA_PASSPHRASE
 //	failnode [-partial] bizra …  the command reports a failure of each of its requests; see [failNode]
 //	fakenode DIR         puts a node with prepared responses in front of $BIZRA_NODE; see [fakeNode]
 //	keepexcerpt HOME ID FILE  stores the untrusted input behind a held call, as a hook does
@@ -70,12 +75,14 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits":       expectExitCode,
 			"eventually":  eventually,
+			"suggested":   runSuggested,
 			"initregion":  initRegion,
 			"startnode":   startNode,
 			"joindatadir": joinDataDir,
 			"stopnode":    stopNode,
 			"field":       setFromJSONField,
 			"sshagent":    sshAgent,
+			"protectkey":  protectKey,
 			"hooknode":    hookNode,
 			"graft":       graftRegion,
 			"getlog":      getLog,
@@ -239,6 +246,40 @@ func expectExitCode(ts *testscript.TestScript, neg bool, args []string) {
 
 	if fmt.Sprint(code) != args[0] {
 		ts.Fatalf("%v ended with %d, want %s", args[1:], code, args[0])
+	}
+}
+
+// runSuggested gives a shell the last command in the last output that begins with "bizra" and the first argument, as
+// if the user had pasted it. Arguments such as FILE=a.key fill in placeholders, and the others are appended.
+func runSuggested(ts *testscript.TestScript, neg bool, args []string) {
+	if len(args) < 1 {
+		ts.Fatalf("usage: suggested 'COMMAND' [PLACEHOLDER=VALUE …] [FLAG …]")
+	}
+
+	start := regexp.QuoteMeta("bizra " + args[0])
+	quotedOrBare := regexp.MustCompile("(?m)`(" + start + "[^`]*)`|(?:^|  )(" + start + ".*)$")
+	found := quotedOrBare.FindAllStringSubmatch(ts.ReadFile("stdout")+ts.ReadFile("stderr"), -1)
+	if len(found) == 0 {
+		ts.Fatalf("the last output does not suggest `bizra %s`", args[0])
+	}
+
+	last := found[len(found)-1]
+	command := last[1] + last[2]
+	for _, arg := range args[1:] {
+		placeholder, value, _ := strings.Cut(arg, "=")
+		switch {
+		case strings.HasPrefix(arg, "-") || value == "":
+			command += " " + format.Shell(arg)
+		case strings.Contains(command, " "+placeholder):
+			command = strings.Replace(command, " "+placeholder, " "+format.Shell(value), 1)
+		default:
+			ts.Fatalf("`%s` has no placeholder %s", command, placeholder)
+		}
+	}
+
+	ts.Logf("%s", command)
+	if err := ts.Exec("sh", "-c", command); (err != nil) != neg {
+		ts.Fatalf("`%s` ended with error %v, want one: %v", command, err, neg)
 	}
 }
 
@@ -431,6 +472,18 @@ func closeNode(ts *testscript.TestScript, name string) {
 		delete(nodes, name)
 		ts.Check(n.Close())
 	}
+}
+
+func protectKey(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: protectkey FILE")
+	}
+
+	path := ts.MkAbs(args[0])
+	key, err := pci.LoadKey(path)
+	ts.Check(err)
+	ts.Check(os.Remove(path))
+	ts.Check(keyfile.SaveProtected(key, path, []byte(ts.Getenv("BIZRA_PASSPHRASE"))))
 }
 
 type sshAgentKey struct{}

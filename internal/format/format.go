@@ -69,6 +69,11 @@ func Shell(text string) string {
 	return Quoted(text)
 }
 
+// Command returns a command that is to be printed without backquotes, usually on a line of its own. The CLI never wraps
+// it, because its spaces are no-break spaces until the text has been fitted to the terminal. So use it only in a text
+// that the CLI fits. Within a sentence, put a command in backquotes instead.
+func Command(line string) string { return strings.ReplaceAll(line, " ", "\u00a0") }
+
 // Tilde replaces the user's home in a path by ~.
 func Tilde(path string) string {
 	home, err := os.UserHomeDir()

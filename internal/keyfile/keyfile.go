@@ -148,6 +148,13 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 	return pci.NewKeyFromSeed([32]byte(private.Seed())), nil
 }
 
+// NeedsPassphrase reports whether [Open] would ask for the passphrase of a key file.
+func NeedsPassphrase(path string) bool {
+	text, _ := read(path) // Open reports the error without asking
+	_, err := ssh.ParseRawPrivateKey(text)
+	return isEncrypted(err)
+}
+
 func isEncrypted(err error) bool {
 	_, missing := errors.AsType[*ssh.PassphraseMissingError](err)
 	return missing

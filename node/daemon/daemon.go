@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
@@ -200,8 +201,8 @@ func (o *Options) noteWaiting(fingerprint string, invited bool) {
 		o.Note("Waiting to be accepted as %s.", fingerprint)
 		return
 	}
-	o.Note("Waiting to be accepted as %s. An operator of the region must run:\n\n  bizra access accept %[1]s\n",
-		fingerprint)
+	o.Note("Waiting to be accepted as %s. An operator of the region must run:\n\n  %s\n",
+		fingerprint, format.Command("bizra access accept "+fingerprint))
 }
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no data directory, the node

@@ -147,10 +147,10 @@ func (n *fetchNotes) update(result mirrorfetch.Result) {
 	if slices.ContainsFunc(pending, isNew) {
 		n.pending = pending
 		n.notef("Other regions have %s missing from this ledger. Ask an operator of one of those regions "+
-			"(%s) to run:\n\n"+
-			"  bizra access accept %s\n\n"+
+			"(%s) to run:\n\n  %s\n\n"+
 			"To continue without these entries, interrupt this command and rerun it with --timeout 1s.",
-			attestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "), connect.Fingerprint(n.key))
+			attestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "),
+			format.Command("bizra access accept "+connect.Fingerprint(n.key)))
 	}
 }
 

@@ -115,7 +115,7 @@ func TestUp(t *testing.T) {
 		t.Error("after --purge there is still ~/.bizra")
 	}
 	// The command now uses the default address. Another node of this machine may listen there.
-	if _, stderr, code := u.run("status"); code != 0 && !strings.Contains(stderr, "not set up: run `bizra up`") {
+	if _, stderr, code := u.run("status"); code != 0 && !strings.Contains(stderr, "nothing is set up on this machine") {
 		t.Errorf("after --purge, bizra status ends with %d and prints %s", code, stderr)
 	}
 }

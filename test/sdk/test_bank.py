@@ -76,7 +76,7 @@ class Shop:
             time.sleep(0.2)
 
     def approve(self, approval: str) -> str:
-        options = ["--key", "approver.key", "--reason", "for jane.doe"]
+        options = ["--approver-key", "approver.key", "--reason", "for jane.doe"]
         return self.run("sign-approval", "--run", "bizra", "approve", approval, *options)
 
     def audit(self, *filters: str) -> list[dict[str, str]]:

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
@@ -159,8 +160,8 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 				name)
 		case len(opts.teams) > 0 && !canBeAcceptedInto(found, opts.teams):
 			return nil, usage.Errorf("--teams only applies to pending approvers: "+
-				"use `bizra agent teams %s` to change teams",
-				name)
+				"use `bizra agent teams %s %s` to change teams",
+				format.Shell(name), strings.Join(opts.teams, " "))
 		case opts.replace != "" && found.Role != string(grant.Voter) && found.Role != string(grant.Region):
 			return nil, usage.Errorf("--replace only applies to voters and regions, but %s has the %s role",
 				name, found.Role)
@@ -179,7 +180,7 @@ func canBeAcceptedInto(g *wire.Grant, teams []string) bool {
 
 // follow accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
 func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
-	resume := acceptCommand(invited.Name, opts.replace)
+	resume := suggest.WithFlags(cmd, acceptCommand(invited.Name, opts.replace))
 	cli.Remark(cmd, "Waiting for invitees to join. You can press Ctrl-C and resume with `%s`.", resume)
 
 	var voters []wire.Grant
@@ -195,9 +196,8 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 	case cmd.Context().Err() != nil:
 		return fmt.Errorf("interrupted: the invitation is still valid; run `%s` to resume", resume)
 	case err != nil && len(voters) > 0:
-		return fmt.Errorf("%w\nNo voter was added. Run `bizra access accept NAME…` to accept pending "+
-			"voters, such as %s",
-			err, voters[0].Name)
+		return fmt.Errorf("%w\nNo voter was added. Run `%s` to accept a pending voter",
+			err, acceptCommand(voters[0].Name, opts.replace))
 	case err != nil:
 		return err
 	default:

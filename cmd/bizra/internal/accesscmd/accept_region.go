@@ -103,6 +103,6 @@ func showProposed(cmd *cobra.Command, p setup.Proposal) {
 
 	// If this cannot be printed, neither can the result, which reports the error.
 	_ = cli.Showf(cmd, p,
-		"Version %d adds %s. Waiting for an operator of %s to run:\n\n  bizra federation approve %s\n\n",
-		p.Version, p.Region, who, p.Digest)
+		"Version %d adds %s. Waiting for an operator of %s to run:\n\n  %s\n\n",
+		p.Version, p.Region, who, format.Command("bizra federation approve "+p.Digest))
 }

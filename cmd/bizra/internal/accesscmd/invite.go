@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
@@ -199,7 +200,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	if rotates {
-		cli.Remark(cmd, "Rotating %s. The old invitation code remains valid until you run: bizra access revoke %s",
+		cli.Remark(cmd, "Rotating %s. The old invitation code remains valid until you run `bizra access revoke %s`.",
 			invite.Name, grant.PreviousName(invite.Name))
 	}
 	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
@@ -210,7 +211,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	out, isFile := terminal.File(cmd.OutOrStdout())
 	isAttended := terminal.IsTerminal(cmd.InOrStdin()) && isFile && terminal.IsTerminal(out) && !cli.WantsJSON(cmd)
 	if !isAttended && !opts.yes {
-		cli.Remark(cmd, "Then run: %s", acceptCommand(invite.Name, opts.replace))
+		cli.Remark(cmd, "Then run `%s`.", suggest.WithFlags(cmd, acceptCommand(invite.Name, opts.replace)))
 		return nil
 	}
 	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -175,7 +176,7 @@ func (opts *agentResetOptions) run(cmd *cobra.Command, region *client.Client, ar
 	}
 
 	// The argument may be the name that instances share.
-	agent, err := readAgent(cmd, region, args)
+	agent, err := readAgent(cmd, region, args[0])
 	if err != nil {
 		return err
 	}
@@ -256,12 +257,19 @@ func newCmdShow() *cobra.Command {
 is reported as of the latest ledger entry.
 
 If several instances share the name, one of them is shown, preferably one that still has access.`,
-		RunE: target.ReadAndShow(opts, readAgent, printAgent),
+		RunE: opts.OnNode(showAgent),
 	})
 }
 
-func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*wire.AgentRecord, error) {
-	name := args[0]
+func showAgent(cmd *cobra.Command, region *client.Client, args []string) error {
+	agent, err := readAgent(cmd, region, args[0])
+	if err != nil {
+		return err
+	}
+	return cli.ShowAdvice(cmd, agent, func(w io.Writer) { printAgent(w, agent) })
+}
+
+func readAgent(cmd *cobra.Command, region *client.Client, name string) (*wire.AgentRecord, error) {
 	record, err := region.Agent(cmd.Context(), name)
 	if !errors.Is(err, wire.ErrNotFound) {
 		return record, err
@@ -304,7 +312,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	breaker := agent.Breaker.String()
 	if agent.Closes != 0 {
 		breaker += fmt.Sprintf(" until %s or `bizra agent reset %s`: every call except reads requires approval",
-			describe.LogTime(agent.Closes.String()), agent.AgentID)
+			describe.LogTime(agent.Closes.String()), format.Shell(agent.AgentID))
 	}
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 

@@ -42,8 +42,9 @@ func Present(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice,
 }
 
 const (
-	labelWidth = 9
-	screenful  = 20 // lines of input; the beginning of a longer one may have scrolled away
+	labelReport = "text" // of the only row that suggests a command
+	labelWidth  = 9
+	screenful   = 20 // lines of input; the beginning of a longer one may have scrolled away
 )
 
 var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
@@ -56,7 +57,11 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 	var page strings.Builder
 	lines := 0
 	row := func(label, text string) {
-		for _, line := range terminal.Wrap(terminal.Escape(text), width) {
+		wrap := terminal.Wrap
+		if label == labelReport {
+			wrap = terminal.WrapProse
+		}
+		for _, line := range wrap(terminal.Escape(text), width) {
 			fmt.Fprintf(&page, "%-*s%s\n", labelWidth, label, line)
 			label = ""
 			lines++
@@ -123,7 +128,8 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 		row("origin", call.Origins)
 	}
 	if call.Excerpt != "" {
-		row("text", "`bizra pattern report "+call.ID+"` shows the untrusted input that mentions the call's target.")
+		row(labelReport, "`bizra pattern report "+call.ID+"` shows the untrusted input that mentions the call's "+
+			"target.")
 	}
 	if earlier := describe.EqualCalls(call.Equal, time.Now()); earlier != "" {
 		row("EARLIER", earlier)

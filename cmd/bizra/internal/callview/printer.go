@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -146,14 +147,14 @@ func (p *Printer) addHeader(calls []wire.Call) {
 	p.Table.Add(names...)
 }
 
-// NoteMissing says what the table does not show. node is the option --node for suggested commands, or "".
-func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call, node string) {
+// NoteMissing says what the table does not show.
+func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call) {
 	if p.json != nil {
 		return
 	}
 
 	details := func(c *wire.Call) string {
-		return "`bizra log show " + format.Shell(terminal.Escape(c.ID)) + node + "`"
+		return "`" + suggest.WithFlags(cmd, "bizra log show "+format.Shell(terminal.Escape(c.ID))) + "`"
 	}
 	if len(p.Table.Same) > 0 {
 		cli.Note(cmd, "In all rows: %s.", strings.Join(p.Table.Same, ", "))

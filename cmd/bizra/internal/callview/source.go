@@ -42,7 +42,7 @@ type SourceOptions struct {
 func (opts *SourceOptions) openCalls(cmd *cobra.Command) (Source, error) {
 	if !opts.WantsRegion() {
 		local, err := OpenLocal(cmd)
-		if !errors.Is(err, homedir.ErrNotSetUp) || !opts.Responds(cmd) {
+		if !errors.Is(err, homedir.ErrNotSetUp) {
 			return local, err
 		}
 	}

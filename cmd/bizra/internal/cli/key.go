@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -23,9 +24,11 @@ func OpenKey(flag, path, what string) (pci.Signer, error) {
 
 	key, err := OpenKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("--%s: file %s not found: create an agent key with `bizra keygen --out %s`, or "+
-			"operator keys with `bizra federation new`",
-			flag, path, format.Shell(path))
+		advice := "check the path"
+		if flag == "key" {
+			advice = "create an agent key with `bizra keygen --out " + format.Shell(path) + "`"
+		}
+		return nil, fmt.Errorf("--%s: file %s not found: %s", flag, path, advice)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
@@ -33,7 +36,23 @@ func OpenKey(flag, path, what string) (pci.Signer, error) {
 	return key, nil
 }
 
-// PassphraseOf returns a function that prompts for the passphrase of a key file.
+// PassphraseOf returns a function that gets the passphrase of a key file. See [ReadPassphrase].
 func PassphraseOf(path string) func() ([]byte, error) {
-	return func() ([]byte, error) { return terminal.ReadPassphrase("Passphrase for " + format.Tilde(path) + ": ") }
+	return func() ([]byte, error) { return ReadPassphrase(format.Tilde(path)) }
+}
+
+// PassphraseEnv gives scripts a way to unlock a key.
+const PassphraseEnv = "BIZRA_PASSPHRASE"
+
+// ReadPassphrase returns the passphrase in $BIZRA_PASSPHRASE, or else prompts for it. key names the key in the prompt.
+func ReadPassphrase(key string) ([]byte, error) {
+	if passphrase := os.Getenv(PassphraseEnv); passphrase != "" {
+		return []byte(passphrase), nil
+	}
+
+	passphrase, err := terminal.ReadPassphrase("Passphrase for " + key + ": ")
+	if err != nil && !errors.Is(err, terminal.ErrInterrupted) {
+		return nil, fmt.Errorf("%w; in a script, set $%s or use an SSH agent", err, PassphraseEnv)
+	}
+	return passphrase, err
 }

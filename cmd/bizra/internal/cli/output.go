@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 )
 
@@ -30,14 +31,33 @@ func Show(cmd *cobra.Command, v any, text func(w io.Writer)) error {
 	return err
 }
 
-// Showf is [Show] with a format instead of a function.
-func Showf(cmd *cobra.Command, v any, format string, args ...any) error {
-	return Show(cmd, v, func(w io.Writer) { fmt.Fprintf(w, format, args...) })
+// ShowAdvice is [Show] for a text whose commands need the user's flags. See [suggest.Complete].
+func ShowAdvice(cmd *cobra.Command, v any, text func(w io.Writer)) error {
+	return Show(cmd, v, func(w io.Writer) {
+		var b strings.Builder
+		text(&b)
+		fmt.Fprint(w, suggest.Complete(cmd, b.String()))
+	})
 }
 
-// Note prints a remark to standard error.
+// Showf is [Show] with a format instead of a function. The commands in the format get the user's flags.
+func Showf(cmd *cobra.Command, v any, format string, args ...any) error {
+	return Show(cmd, v, func(w io.Writer) { fmt.Fprint(w, formatMessage(cmd, format, args...)) })
+}
+
+// Note prints a remark to standard error. The commands in the format get the user's flags.
 func Note(cmd *cobra.Command, format string, args ...any) {
-	fmt.Fprintln(cmd.ErrOrStderr(), terminal.Fold(fmt.Sprintf(format, args...), terminal.Width(cmd.ErrOrStderr())))
+	out := cmd.ErrOrStderr()
+	fmt.Fprintln(out, terminal.Fold(formatMessage(cmd, format, args...), terminal.Width(out)))
+}
+
+// formatMessage completes the commands in a message, if its format has any. Other messages may quote an agent.
+func formatMessage(cmd *cobra.Command, format string, args ...any) string {
+	message := fmt.Sprintf(format, args...)
+	if !strings.Contains(format, "`bizra ") {
+		return message
+	}
+	return suggest.Complete(cmd, message)
 }
 
 // Remark is [Note], except with --json.

@@ -138,7 +138,7 @@ func (opts *doctorOptions) report(cmd *cobra.Command, findings []finding) error 
 		count[f.Severity]++
 	}
 
-	err := cli.Show(cmd, findings, func(w io.Writer) {
+	err := cli.ShowAdvice(cmd, findings, func(w io.Writer) {
 		if opts.checksNode {
 			fmt.Fprintf(w, "%s\n\n", describe.Headline(plain))
 		}

@@ -32,8 +32,13 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 		return opts.checkNode(cmd, nil)
 	}
 
-	if _, err := homedir.OpenDefault(); errors.Is(err, homedir.ErrNotSetUp) && opts.Responds(cmd) {
-		return opts.checkNode(cmd, nil)
+	if _, err := homedir.OpenDefault(); errors.Is(err, homedir.ErrNotSetUp) {
+		if opts.Responds(cmd) {
+			return opts.checkNode(cmd, nil)
+		}
+		if target.HasRunDev() {
+			return nil, target.ErrDevStopped
+		}
 	}
 
 	findings, noAgents := opts.checkFolders(cmd, nil)

@@ -81,7 +81,7 @@ func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args
 	if !cli.WantsJSON(cmd) {
 		cli.Note(cmd,
 			"Version %d of federation %s has the following digest. "+
-				"Confirm that its operators see the same digest in `bizra federation show`:\n  %x",
+				"Confirm that its operators see the same digest in `bizra federation show` on their side:\n  %x",
 			doc.Version, doc.Name, doc.Digest())
 	}
 	if err := opts.AsOperator(cmd, region, register, "registered child %s", name); err != nil || cli.WantsJSON(cmd) {

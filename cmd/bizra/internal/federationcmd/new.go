@@ -184,7 +184,7 @@ func writeStart(w io.Writer, fed *setup.Federation, dataDirs []string) {
 			p2p.PeerID(fed.Document.Regions[0].Voters[0].NodeKey))
 	}
 
-	fmt.Fprintf(w, "Start a node:  bizra node --data-dir %s%s\n", format.Shell(dataDirs[0]), join)
+	fmt.Fprintf(w, "Start a node:  %s\n", format.Command("bizra node --data-dir "+format.Shell(dataDirs[0])+join))
 	if join != "" {
 		fmt.Fprintf(w,
 			"Start the others with their own data directories and the same --join. "+

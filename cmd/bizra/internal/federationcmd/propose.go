@@ -327,7 +327,7 @@ func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Do
 				"it was removed or replaced in version %d of the federation document.\n",
 			own.Region, ended)
 	}
-	return cli.Show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st, own) })
+	return cli.ShowAdvice(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st, own) })
 }
 
 func writeFederationStatus(
@@ -361,7 +361,7 @@ func writeProposal(
 			fmt.Fprintf(w, "  %s\n", line)
 		}
 		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
-			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the details before prompting")
+			fmt.Fprintln(w, "  the constitution changes: the details are shown before an operator approves it")
 		}
 		if warning := operate.ReadmissionWarning(next, own); warning != "" {
 			fmt.Fprintln(w, warning)
@@ -378,8 +378,8 @@ func writeProposal(
 		return
 	}
 	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
-		fmt.Fprintf(w, "%s To approve, an operator there must run:  bizra federation approve %s --operator-key FILE\n",
-			missing, proposal.Digest[:8])
+		fmt.Fprintf(w, "%s To approve, an operator there must run:  %s\n",
+			missing, format.Command("bizra federation approve "+proposal.Digest[:8]))
 	} else {
 		fmt.Fprintln(w, "Enough regions have approved it, and they will adopt it within seconds.")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
@@ -82,7 +83,7 @@ func (opts *removalOptions) chooseRemovals(
 		// A thief must not prevent the removal by issuing more grants than a client can list.
 		cli.Note(cmd, "warning: all grants issued by %s will be revoked, but they could not be listed: %v",
 			idsOf(removals), err)
-		remains = whoStays(status.Voters, after.Operators) + adviceForStrangers(status.Region)
+		remains = whoStays(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
 		fmt.Fprint(cmd.ErrOrStderr(), remains)
 		return removals, remains, nil
 	}
@@ -104,7 +105,7 @@ func (opts *removalOptions) chooseRemovals(
 	noteFates(cmd, list.Grants, removals)
 	remains = whomItLetIn(list.Grants, removals, after)
 	if opts.revokeGrants || remains != "" {
-		remains += whoStays(status.Voters, after.Operators) + adviceForStrangers(status.Region)
+		remains += whoStays(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
 	}
 
 	fmt.Fprint(cmd.ErrOrStderr(), remains)
@@ -295,14 +296,18 @@ func whoStays(voters []wire.VoterStatus, operators []federation.Key) string {
 		strings.Join(names, ", "), strings.Join(ids, ", "))
 }
 
-func adviceForStrangers(region string) string {
+func adviceForStrangers(cmd *cobra.Command, region string) string {
 	return fmt.Sprintf(`Remove any that you do not trust:
-  an operator  bizra federation propose --remove-operator ID --revoke-grants
-  a region     bizra federation propose --remove-region NAME
-  a voter      bizra access revoke NAME
+  an operator  %s
+  a region     %s
+  a voter      %s
 Voters receive the region's keys as soon as they start. After removing a voter, rotate the keys:
-  bizra federation propose --region %s --new-keys DIR
-`, terminal.Escape(region))
+  %s
+`,
+		suggest.WithFlags(cmd, "bizra federation propose --remove-operator ID --revoke-grants"),
+		suggest.WithFlags(cmd, "bizra federation propose --remove-region NAME"),
+		suggest.WithFlags(cmd, "bizra access revoke NAME"),
+		suggest.WithFlags(cmd, "bizra federation propose --region "+terminal.Escape(region)+" --new-keys DIR"))
 }
 
 // repeatRemains prints what a removal has not undone, because the preview may have scrolled away or been skipped.

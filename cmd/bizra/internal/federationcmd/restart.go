@@ -1,6 +1,7 @@
 package federationcmd
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -53,8 +55,9 @@ func (opts *federationProposeOptions) restart(
 		cli.Note(cmd, "Attestation resumes when all of these regions have run this command: %s.",
 			strings.Join(next.RegionNames(), ", "))
 	}
-	cli.Note(cmd, "Every login must now run:  bizra login --pin %x\n"+
-		"For workstations, containers and backups, see docs/guides/federation.md#accept-a-restart.", next.Digest())
+	cli.Note(cmd, "Every login must now run:  %s\n"+
+		"For workstations, containers and backups, see docs/guides/federation.md#accept-a-restart.",
+		format.Command(fmt.Sprintf("bizra login --pin %x", next.Digest())))
 	return signing.ShowReceipt(cmd, receipt, "version %d of the federation document is active", next.Version)
 }
 

@@ -53,16 +53,14 @@ func AddTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
 type Waiter struct {
 	Finality string
 	Timeout  time.Duration
-	node     string // see [target.Options.FlagText]
-	Err      error  // why the finality was not reached; there is no waiting after that
+	Err      error // why the finality was not reached; there is no waiting after that
 }
 
-// Waiter returns what the command waits for. node is the option --node for suggested commands, or "".
-func (opts *WaitOptions) Waiter(cmd *cobra.Command, node string) *Waiter {
+// Waiter returns what the command waits for.
+func (opts *WaitOptions) Waiter(cmd *cobra.Command) *Waiter {
 	return &Waiter{
 		Finality: opts.wait,
 		Timeout:  Timeout(cmd, opts.timeout, opts.wait == wire.FinalityRoot),
-		node:     node,
 	}
 }
 
@@ -93,12 +91,11 @@ func (w *Waiter) Await(ctx context.Context, region *client.Client, r *outcome.Re
 	timedOut := errors.Is(err, client.ErrFinalityNotReached) && ctx.Err() == nil
 	switch {
 	case timedOut && w.Finality == wire.FinalityRoot:
-		w.Err = fmt.Errorf("not anchored at the root within %v: %s; to keep waiting, run `bizra bundle %s%s --wait "+
-			"root`",
-			w.Timeout, WhyNotAtRoot(ctx, region), r.Digest, w.node)
+		w.Err = fmt.Errorf("not anchored at the root within %v: %s; to keep waiting, run `bizra bundle %s --wait root`",
+			w.Timeout, WhyNotAtRoot(ctx, region), r.Digest)
 	case timedOut:
-		w.Err = fmt.Errorf("not attested within %v: %s; to keep waiting, run `bizra bundle %s%s --wait attested`",
-			w.Timeout, WhyNotAttested(ctx, region), r.Digest, w.node)
+		w.Err = fmt.Errorf("not attested within %v: %s; to keep waiting, run `bizra bundle %s --wait attested`",
+			w.Timeout, WhyNotAttested(ctx, region), r.Digest)
 	case err != nil:
 		w.Err = err
 	}

@@ -42,9 +42,9 @@ data is verified against the latest certificate before it is written. Backups ar
 to interrupt: each run copies new entries and removes attachments that were erased in the region.
 Reading entries requires a login or a token with the reader role.
 
-You can copy the directory to other storage with any tool. Verify it with "bizra ledger audit --backup
-DIR", and use "bizra region recover" for disaster recovery. A node started with --archive DIR prunes
-only entries that are already in that directory.
+You can copy the directory to other storage with any tool. To verify it, run
+"bizra ledger audit --backup DIR". Use "bizra region recover" for disaster recovery. A node started with
+--archive DIR prunes only entries that are already in that directory.
 
 If the node has pruned entries and has no archive, a new backup starts from a snapshot and reports which
 entries are missing. To add them, run the backup again against a node that still stores them.

@@ -101,8 +101,8 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	for _, digest := range args {
 		var sum [32]byte
 		if !pci.DecodeHex(sum[:], digest) {
-			return usage.Errorf("%q is not a SHA-256 digest: run `bizra log show --with-attachments` to see all 64 "+
-				"hex digits", digest)
+			return usage.Errorf("%q is not a SHA-256 digest: run `bizra log show ID --with-attachments` to see all "+
+				"64 hex digits", digest)
 		}
 	}
 
@@ -259,11 +259,11 @@ func (opts *eraseOptions) eraseConversation(
 ) error {
 	if len(digests) == 0 && opts.narrowsSession() {
 		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of agent %q were "+
-			"found in %q: check both names with `bizra log show`", opts.agent, opts.session))
+			"found in %q: check both names with `bizra log show ID`", opts.agent, opts.session))
 	}
 	if len(digests) == 0 {
 		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of a session or "+
-			"conversation %q were found: check the name with `bizra log show`. To erase a ledger session from "+
+			"conversation %q were found: check the name with `bizra log show ID`. To erase a ledger session from "+
 			"backups and archives anyway, add --record-unknown", opts.session))
 	}
 
@@ -410,7 +410,7 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 			"--with-attachments`",
 			terminal.Escape(format.List(count.Unknown)))
 	case opts.session != "" && count.Attachments+count.Erased == 0:
-		return fmt.Errorf("no attachments found on the voter for session %q: run `bizra log show` to see a call's "+
+		return fmt.Errorf("no attachments found on the voter for session %q: run `bizra log show ID` to see a call's "+
 			"exact session ID and conversation", opts.session)
 	default:
 		return nil

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -120,14 +121,14 @@ rejection instead: for one day, the agent receives your --reason whenever it ret
 reason of an approval or a rejection is stored as an erasable attachment, and shown by "bizra log show".
 
 --always creates a standing approval, so that the rule no longer requires approval in the call's
-project. From the project directory, you can pass a rule name instead of an ID. Run "bizra approve
---always" to list standing approvals, and use --end to revoke one. For a call on this machine, --end
+project. From the project directory, you can pass a rule name instead of an ID. To list standing
+approvals, run "bizra approve --always". Use --end to revoke one. For a call on this machine, --end
 withdraws the call or its approval, and does not require a passphrase.
 
 The default key is ~/.bizra/approver.key, or your login's key from "bizra invite approver". It is
-encrypted because agents run as the same user and could otherwise use it. --key accepts another
-passphrase-protected Ed25519 key, or a public key (*.pub) whose private key is in an SSH agent. Add that
-key with "ssh-add -c" so that the SSH agent prompts you on each use.`,
+encrypted because agents run as the same user and could otherwise use it. --approver-key accepts
+another Ed25519 key, or a public key (*.pub) whose private key is in an SSH agent. Add that key
+with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 		Example: `  bizra approve
   bizra approve 5c1e90ab77d4-36 --show
   bizra approve 5c1e90ab77d4-36
@@ -180,7 +181,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 
 	desks, err := opts.desks(cmd)
 	if err != nil {
-		return withAdviceOnID(err, args)
+		return err
 	}
 	if len(args) == 0 {
 		return listWaiting(cmd, desks)
@@ -201,30 +202,28 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	case opts.always && errors.Is(err, operate.ErrNotPending):
 		return target.WithHome(opts.approveRule)(cmd, args)
 	default:
-		return withAdviceOnID(err, args)
+		return opts.withAdviceOnID(err, args[0])
 	}
 }
 
 // withAdviceOnID says where else to look for an id under which no call waits.
-func withAdviceOnID(err error, args []string) error {
-	notWaiting := errors.Is(err, operate.ErrNotPending)
-	if len(args) == 0 || (!notWaiting && !errors.Is(err, homedir.ErrNotSetUp)) {
+func (opts *approveOptions) withAdviceOnID(err error, id string) error {
+	if !errors.Is(err, operate.ErrNotPending) {
 		return err
 	}
 
-	id := args[0]
 	isHex := strings.Trim(id, "0123456789abcdef") == ""
 	isEntry := strings.Trim(id, "0123456789") == ""
 	switch {
+	case opts.loginRole == grant.Approver: // this role can neither read the log nor approve a document
+		return fmt.Errorf("%w\nRun `bizra approve` to list pending approvals", err)
 	case isHex && !isEntry && len(id) != wire.ShortIDDigits:
 		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
 			err, id)
-	case notWaiting:
+	default:
 		return fmt.Errorf("%w\nRun `bizra approve` to list pending approvals, or `bizra log show %s` to see what "+
 			"happened to the call",
 			err, format.Shell(id))
-	default:
-		return fmt.Errorf("%w\nTo approve calls for a team, log in with a code from `bizra invite approver`", err)
 	}
 }
 

@@ -28,7 +28,7 @@ type deskOptions struct {
 
 func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.keyFile, "key", "",
+	cmd.Flags().StringVar(&opts.keyFile, "approver-key", "",
 		"approver key `file` (default: this machine's key, or your login's key)")
 }
 
@@ -42,10 +42,8 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 			desks = append(desks, opts.homeDesk(cmd, home))
 		case !errors.Is(err, homedir.ErrNotSetUp):
 			return nil, err
-		case !wantsRegion && !opts.Responds(cmd):
-			return nil, err
 		default:
-			wantsRegion = true // without `bizra up`, use any node that responds, such as one of `bizra dev`
+			wantsRegion = true // without `bizra up`, use the default node, such as one of `bizra dev`
 		}
 	}
 	if !wantsRegion {

@@ -136,7 +136,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 		return err
 	}
 
-	printer.NoteMissing(cmd, chosen, opts.FlagText())
+	printer.NoteMissing(cmd, chosen)
 	opts.noteWasted(cmd, from, query.Session)
 	if more && !cli.WantsJSON(cmd) {
 		cli.Note(cmd, "Showing the latest %d; use `-n 0` to show all.", opts.limit)

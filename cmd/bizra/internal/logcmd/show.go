@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
@@ -136,6 +137,7 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wire.Call) error {
 	s := &shownCall{
 		Details: calllog.Details{Call: c, AttestedBy: []string{}},
+		cmd:     cmd,
 		node:    opts.FlagText(),
 		pinned:  opts.UsesLogin(),
 		width:   terminal.Width(cmd.OutOrStdout()),
@@ -162,6 +164,7 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 // shownCall is the output of `bizra log show`.
 type shownCall struct {
 	calllog.Details
+	cmd    *cobra.Command
 	width  int    // of the terminal; 0 if there is none
 	node   string // the option --node for the suggested commands, or ""
 	pinned bool   // a login has the document for `bizra verify`
@@ -175,8 +178,8 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line := func(name, format string, args ...any) {
 		text := terminal.Escape(fmt.Sprintf(format, args...))
 		lines := []string{text}
-		// A command must stay whole.
-		if s.width > 0 && !strings.HasPrefix(text, "bizra ") {
+		// The layout folds the facts that suggest a command, and keeps it whole.
+		if s.width > 0 && !slices.Contains([]string{describe.FactApproval, "ledger", "rules"}, name) {
 			lines = terminal.Wrap(text, max(s.width-shownLabels, terminal.TextWidthMin))
 		}
 
@@ -194,6 +197,9 @@ func (s *shownCall) writeTo(w io.Writer) {
 		if fact.Label == describe.FactFolder {
 			fact.Text = format.Tilde(fact.Text)
 		}
+		if fact.Label == describe.FactApproval {
+			fact.Text = suggest.Complete(s.cmd, fact.Text)
+		}
 		line(cmp.Or(fact.Label, " "), "%s", fact.Text)
 
 		// The log of this machine knows more about the tool than the index.
@@ -201,13 +207,18 @@ func (s *shownCall) writeTo(w io.Writer) {
 			line("input", "%s", s.Input)
 			line("declared", "%s", s.Declared)
 			line("version", "%s", s.Definition)
-			s.writeModel(line)
+			s.writeModel(w, line)
 		}
 	}
-	s.writeProof(line)
+	s.writeProof(w, line)
 }
 
-func (s *shownCall) writeModel(line terminal.LineFunc) {
+// writeCommand prints a command beside its label.
+func writeCommand(w io.Writer, label, command string) {
+	fmt.Fprintf(w, "%s\t%s\n", label, format.Command(terminal.Escape(command)))
+}
+
+func (s *shownCall) writeModel(w io.Writer, line terminal.LineFunc) {
 	if a := s.Audit; a != nil {
 		line("audit", "%s: difference %.3f, threshold %.3f", a.Verdict, a.Difference, a.Threshold)
 		line("model", "%s from %s", a.Model, a.Provider)
@@ -248,12 +259,12 @@ func (s *shownCall) writeModel(line terminal.LineFunc) {
 
 	// Only this machine has the salts.
 	if answer.Request.Ref != "" && s.Record != nil {
-		line("request", "bizra log show %s --match request.json", s.ID)
-		line("response", "bizra log show %s --match response.txt", s.ID)
+		writeCommand(w, "request", "bizra log show "+s.ID+" --match request.json")
+		writeCommand(w, "response", "bizra log show "+s.ID+" --match response.txt")
 	}
 }
 
-func (s *shownCall) writeProof(line terminal.LineFunc) {
+func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 	if s.Entry == nil && s.Lost {
 		line("ledger",
 			"MISSING from the ledger and not pending: the call was forged or modified in the log, or its proof was "+
@@ -273,7 +284,7 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 
 	line("ledger", "entry %d", *s.Entry)
 	line("log", "%s", s.Log)
-	line("rules", "%s", s.Rules)
+	line("rules", "%s", suggest.Complete(s.cmd, s.Rules))
 	switch {
 	case s.Attested && s.Regions > 1:
 		line("attested", "by %d of %d regions: %s", len(s.AttestedBy), s.Regions, strings.Join(s.AttestedBy, ", "))
@@ -288,23 +299,23 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
 	}
 
-	line("verify", "bizra bundle %s%s --wait attested --out call.json", proof, s.node)
+	writeCommand(w, "verify", "bizra bundle "+proof+s.node+" --wait attested --out call.json")
 	commands, warning := trust.VerifyCommands("call.json", s.Document, s.node)
 	if s.pinned {
 		commands = []string{"bizra verify call.json" + s.node}
 		warning = ""
 	}
 	for _, command := range commands {
-		line(" ", "%s", command)
+		writeCommand(w, " ", command)
 	}
 
 	if warning != "" {
-		line(" ", "# %s", warning)
+		writeCommand(w, " ", "# "+warning)
 	}
 
 	// Only the agent's machine has the command; the region may have attachments.
 	if s.Command == "" {
-		line("attached", "bizra log show --with-attachments %s%s", s.ID, s.node)
+		writeCommand(w, "attached", "bizra log show --with-attachments "+s.ID+s.node)
 	}
 }
 

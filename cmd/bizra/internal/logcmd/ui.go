@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +16,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -66,7 +67,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		if err == nil {
 			cfg := localapi.LocalUIConfig(calls, pageClient(cmd, calls.Home.Nodes()))
 			cfg.Approvals = opts.homeDesk(cmd, calls.Home)
-			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
+			cfg.NoPassphrase = opts.keyFile != "" && !keyfile.NeedsPassphrase(opts.keyFile)
 			return opts.servePages(cmd, cfg)
 		}
 		if !errors.Is(err, homedir.ErrNotSetUp) {
@@ -80,21 +81,22 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	cfg := ui.Config{Unreachable: "Start the node, or specify another with --node.", LogFlags: "--node " + nodes[0]}
+	cfg := ui.Config{Unreachable: "Start the node, or specify another with --node."}
+	cfg.LogFlags = "--node " + format.Shell(nodes[0])
 	reach := pageClient(cmd, nodes)
 	if opts.UsesLogin() {
 		cfg.Unreachable = "Run `bizra status` for details."
-		cfg.LogFlags = "--context " + opts.ContextName()
+		cfg.LogFlags = "--context " + format.Shell(opts.ContextName())
 		reach.RetriesMax = target.ReadRetriesMax // each attempt goes to the next voter
 	}
 	if cfg.Region, err = opts.DialWith(cmd, reach); err != nil {
 		return err
 	}
 
-	// The user has named no node. If none runs at the default address either, the right advice is `bizra up`.
+	// The user has named no node. If none runs at the default address either, there is nothing to show.
 	if local {
 		if _, err := cfg.Region.Status(cmd.Context()); target.IsUnreachable(err) {
-			return homedir.ErrNotSetUp
+			return err
 		}
 	}
 
@@ -104,7 +106,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 	if desk.Open != nil {
 		cfg.Approvals = desk
-		cfg.NoPassphrase = strings.HasSuffix(opts.regionKey, ".pub")
+		cfg.NoPassphrase = !keyfile.NeedsPassphrase(opts.regionKey)
 	}
 	return opts.servePages(cmd, cfg)
 }

@@ -37,7 +37,7 @@ func (opts *loginOptions) bootstrap(cmd *cobra.Command, line *connect.Invitation
 		NewHost:    p2p.NewHost,
 		OnWait: func(fingerprint, resume string) {
 			cli.Note(cmd, "Waiting to be accepted by %s as %s. Send this fingerprint to the operator who invited "+
-				"you.\nIf you press Ctrl-C, resume with:  bizra login %s",
+				"you.\nIf you press Ctrl-C, resume with `bizra login %s`.",
 				line.Federation, fingerprint, format.Shell(resume))
 		},
 	}
@@ -73,7 +73,7 @@ func showBootstrapped(cmd *cobra.Command, own *login.Context, wasPrepared bool) 
 	}
 
 	done := "Created %s/%s with 1 voter. You are logged in as %s.\n"
-	next := "Add two more servers:  bizra invite voter --uses 2"
+	next := "Add two more servers:  " + format.Command("bizra invite voter --uses 2")
 	if wasPrepared {
 		done = "Logged in to %s/%s as %s.\n"
 		next = "The login code contains the operator key and never expires. Save the recovery key from its Secret, " +

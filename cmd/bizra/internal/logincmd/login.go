@@ -56,7 +56,7 @@ $BIZRA_PASSPHRASE. If the key is loaded in your SSH agent, you are not prompted.
 key for "bizra approve" and "bizra ui". For new operators and approvers, the command waits until the
 login is accepted. If it is interrupted, rerun it to resume.
 
-Use --federation to log in with the files from "bizra federation new". Use --node alone to update a
+Use --federation to log in with a login key that the document lists. Use --node alone to update a
 context's address when none of the voters saved in that context remain in the region.
 
 After a federation has been restarted without some of its regions, use --pin to trust its new
@@ -155,7 +155,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	}
 
 	waits := func(name, fingerprint string) {
-		cli.Note(cmd, "Waiting to be accepted as %s. Ask an operator to run: bizra access accept %s",
+		cli.Note(cmd, "Waiting to be accepted as %s. Ask an operator to run `bizra access accept %s`.",
 			fingerprint, terminal.Escape(name))
 	}
 	ask := func() ([]byte, error) { return target.LoginPassphrase(mine.Role) }
@@ -254,7 +254,7 @@ func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) erro
 		return err
 	}
 	return cli.Showf(cmd, map[string]string{"removed": opts.remove},
-		"Removed %s from this machine. The region still lists it until you run `bizra access revoke`.\n", opts.remove)
+		"Removed %s from this machine. The region still lists it until an operator revokes it.\n", opts.remove)
 }
 
 // shownLogin is a context in the output of `bizra login --json`.
@@ -345,7 +345,7 @@ func (opts *loginOptions) begin(cmd *cobra.Command, req login.Request) (*login.C
 // newLoginPassphrase asks twice, because a typing error would lock the person out.
 func newLoginPassphrase(role string) ([]byte, error) {
 	passphrase, err := target.LoginPassphrase(role)
-	if err != nil || os.Getenv(target.PassphraseEnv) != "" {
+	if err != nil || os.Getenv(cli.PassphraseEnv) != "" {
 		return passphrase, err
 	}
 

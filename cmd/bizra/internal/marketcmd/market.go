@@ -49,7 +49,7 @@ func newCmdShow() *cobra.Command {
 				m, err := region.Market(cmd.Context())
 				return m, target.IfNotFound(err,
 					"the region has no market: an operator can create one with `bizra federation propose "+
-						"--market-supply`")
+						"--market-supply 1000000 --market-resource gpu=64@2.5`")
 			}, printMarket),
 	})
 }

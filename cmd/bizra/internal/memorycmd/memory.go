@@ -105,7 +105,7 @@ func readMemory[T any](
 		if err == nil {
 			return here(personsMemory(home))
 		}
-		if !errors.Is(err, homedir.ErrNotSetUp) || !node.Responds(cmd) {
+		if !errors.Is(err, homedir.ErrNotSetUp) {
 			return none, err
 		}
 	}

@@ -92,9 +92,8 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 
 	result := map[string]any{"scope": scopes[0], "reads": scopes, "earlier": len(earlier), "moved": opts.move}
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "This project's memories are stored in %[1]s. In another clone, run:\n  bizra memory link "+
-			"%[1]s\n",
-			terminal.Escape(scopes[0]))
+		fmt.Fprintf(w, "This project's memories are stored in %s. In another clone, run:\n  %s\n",
+			terminal.Escape(scopes[0]), format.Command("bizra memory link "+format.Shell(terminal.Escape(scopes[0]))))
 		if opts.move {
 			fmt.Fprintf(w, "Moved %s there.\n", countMemories(len(earlier)))
 		} else if len(earlier) > 0 {

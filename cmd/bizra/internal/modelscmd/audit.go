@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 )
 
 type modelsAuditOptions struct {
@@ -144,7 +145,7 @@ func showModelAudit(cmd *cobra.Command, got receipt.Result, tokens int, id strin
 			fmt.Fprintf(w, "compared\t%d of %d tokens; difference %.3f, threshold %.3f\n",
 				len(got.Positions), tokens, got.Difference, got.Threshold)
 		}
-		fmt.Fprintf(w, "record\tbizra log show %s\n", id)
+		fmt.Fprintf(w, "record\t%s\n", format.Command("bizra log show "+id))
 	})
 }
 

@@ -93,7 +93,8 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return target.IfNotFound(err,
 			"your region has no market, so no one can buy a license: join a region that has one, or ask your "+
-				"operator to run `bizra federation propose --market-supply`")
+				"operator to run `bizra federation propose --market-supply 1000000 "+
+				"--market-resource inference=16@1`")
 	}
 
 	// The market pays any name, so a typing error would send all earnings to nobody.

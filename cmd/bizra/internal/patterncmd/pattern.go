@@ -260,7 +260,7 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	until := opts.Waiter(cmd, opts.FlagText())
+	until := opts.Waiter(cmd)
 	opts.RetryFor = until.Timeout
 	region, err := opts.Dial(cmd, target.SubmitRetriesMax)
 	if err != nil {

@@ -37,7 +37,7 @@ Reporting does not approve or deny the call.`,
 		RunE: target.WithHome(opts.run),
 	}
 
-	cmd.Flags().StringVar(&opts.keyFile, "key", "", "approver key `file` (default: this machine's key)")
+	cmd.Flags().StringVar(&opts.keyFile, "approver-key", "", "approver key `file` (default: this machine's key)")
 	return cmd
 }
 

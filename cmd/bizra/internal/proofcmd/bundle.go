@@ -297,8 +297,10 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 			return nil, err
 		}
 		args = []string{digest}
-		advice = "the call is in another ledger, such as the local ledger from before `bizra up --team`; run `bizra " +
-			"up --no-team` to reopen that ledger"
+		if !opts.WantsRegion() {
+			advice = "the call is in another ledger, such as this machine's from before it joined a team; " +
+				"run `bizra up --no-team` to reopen that ledger"
+		}
 	}
 
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)

@@ -8,7 +8,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/spf13/cobra"
+
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -21,6 +24,7 @@ import (
 
 // receiptPrinter prints receipts for a person.
 type receiptPrinter struct {
+	cmd   *cobra.Command // its flags complete the commands that a receipt suggests
 	out   io.Writer
 	width int
 	brief bool              // one line for each accepted proof
@@ -34,12 +38,14 @@ const (
 	subjectBytesMax = 60 // of each argument in a receipt's first line
 )
 
-// newReceiptPrinter returns a printer if out is a terminal, and otherwise nil.
-func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
+// newReceiptPrinter returns a printer if standard output is a terminal, and otherwise nil.
+func newReceiptPrinter(cmd *cobra.Command, options ...string) *receiptPrinter {
+	out := cmd.OutOrStdout()
 	if f, ok := terminal.File(out); !ok || !terminal.IsTerminal(f) {
 		return nil
 	}
 	return &receiptPrinter{
+		cmd:   cmd,
 		out:   out,
 		width: min(cmp.Or(terminal.Width(out), receiptWidthMax), receiptWidthMax),
 		names: strings.NewReplacer(options...),
@@ -51,8 +57,8 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	var b strings.Builder
 	line := func(head, text string) {
 		indent := utf8.RuneCountInString(head)
-		for _, part := range terminal.Wrap(terminal.Escape(text), max(p.width-indent, terminal.TextWidthMin)) {
-			fmt.Fprintf(&b, "%-*s%s\n", indent, head, strings.TrimRight(part, " "))
+		for _, part := range terminal.WrapProse(terminal.Escape(text), max(p.width-indent, terminal.TextWidthMin)) {
+			fmt.Fprintf(&b, "%-*s%s\n", indent, head, part)
 			head = ""
 		}
 	}
@@ -67,14 +73,16 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	case r == nil:
 		line("denied  ", o.Err().Error())
 	default:
-		p.writeReceipt(r, &client.Proof{Envelope: env, Attachments: attachments}, line)
+		p.writeReceipt(r, &client.Proof{Envelope: env, Attachments: attachments}, &b, line)
 	}
 
 	_, err = io.WriteString(p.out, b.String())
 	return err
 }
 
-func (p *receiptPrinter) writeReceipt(receipt *outcome.Receipt, proof *client.Proof, line func(head, text string)) {
+func (p *receiptPrinter) writeReceipt(
+	receipt *outcome.Receipt, proof *client.Proof, w io.Writer, line func(head, text string),
+) {
 	title := subject(proof)
 	if receipt.Index != nil {
 		title += fmt.Sprintf("    entry %d", *receipt.Index)
@@ -107,7 +115,7 @@ func (p *receiptPrinter) writeReceipt(receipt *outcome.Receipt, proof *client.Pr
 		line(callview.GateLabel(" ", "note"), receipt.Message)
 	}
 	if name := requestName(receipt, proof.Envelope); name != "" {
-		line(callview.GateLabel(" ", "approve"), "bizra approve "+name)
+		fmt.Fprintln(w, callview.GateLabel(" ", "approve")+suggest.WithFlags(p.cmd, "bizra approve "+name))
 	}
 	if !receipt.Accepted() && receipt.Index != nil {
 		line(callview.GateLabel(" ", "code"), receipt.Name+", "+receipt.Reason)
@@ -120,7 +128,7 @@ func (p *receiptPrinter) why(denial *outcome.Receipt) string {
 	if p.advise != nil {
 		text += " " + p.advise(denial)
 	}
-	return strings.TrimSpace(text)
+	return suggest.Complete(p.cmd, strings.TrimSpace(text))
 }
 
 // requestName returns the name of the request for which a call is held, or "".

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -52,7 +54,7 @@ func TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial(t *testing.T) {
 		c.receipt.Action = p.Action
 		var out strings.Builder
 		c.receipt.Message = "First sentence. Advice\x1b[2J."
-		printer := &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
+		printer := &receiptPrinter{cmd: &cobra.Command{}, out: &out, width: 80, names: strings.NewReplacer()}
 		if err := printer.write(wire.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
 			t.Fatal(err)
 		}

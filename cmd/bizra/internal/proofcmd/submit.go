@@ -143,7 +143,7 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 	}
 
 	// On a terminal, the receipts show the progress.
-	if sub.person == nil {
+	if out, isFile := terminal.File(sub.out); !isFile || !terminal.IsTerminal(out) {
 		sub.bar = terminal.NewProgress(cmd.ErrOrStderr(), "submitting", size, true)
 	}
 
@@ -300,13 +300,13 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		Batch: client.Batch{Sender: signer, SignOnly: opts.signOnly},
 		out:   cmd.OutOrStdout(),
 		bar:   &terminal.Progress{},
-		until: opts.Waiter(cmd, opts.FlagText()),
+		until: opts.Waiter(cmd),
 	}
 
 	opts.RetryFor = sub.until.Timeout
 	sub.Report = func(o client.BatchResult) error { return sub.take(cmd.Context(), o) }
 	if !cli.WantsJSON(cmd) {
-		sub.person = newReceiptPrinter(sub.out, options...)
+		sub.person = newReceiptPrinter(cmd, options...)
 	}
 
 	doc, err := trust.ReadDocument(opts.federation)

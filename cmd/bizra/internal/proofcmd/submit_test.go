@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/finality"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -171,7 +173,7 @@ func FuzzSubmitInput(f *testing.F) {
 		}
 
 		s = newTestSubmission(t, &fakeRegion{}, &out)
-		s.person = &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
+		s.person = &receiptPrinter{cmd: &cobra.Command{}, out: &out, width: 80, names: strings.NewReplacer()}
 		out.Reset()
 		_ = s.run(t.Context(), bytes.NewReader(input))
 		if strings.ContainsAny(out.String(), "\x1b\r") {

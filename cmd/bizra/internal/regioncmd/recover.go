@@ -332,16 +332,16 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
 		}
 
-		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", start)
+		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", format.Command(start))
 
 		var steps []string
 		if result.Fingerprint != "" {
 			steps = append(steps, "The node requests readmission as "+result.Fingerprint+". Send this fingerprint "+
-				"to the other regions' operators, and ask them to run:  bizra federation show")
+				"to the other regions' operators, and ask them to run:  "+format.Command("bizra federation show"))
 		}
 		steps = append(steps,
-			"Reapply any lost revocations and erasures, then run:  bizra region reopen",
-			"Add voters:  bizra invite voter --uses 2")
+			"Reapply any lost revocations and erasures, then run:  "+format.Command("bizra region reopen"),
+			"Add voters:  "+format.Command("bizra invite voter --uses 2"))
 		for i, step := range steps {
 			fmt.Fprintf(w, "%d. %s\n", i+2, step)
 		}

@@ -137,12 +137,12 @@ func Run(ctx context.Context, version string, args []string, in io.Reader, out, 
 	}
 
 	// A line in the wrong place must not reach the log of a service or a CI job.
-	err = errors.New(connect.MaskInvitations(err.Error()))
+	err = errors.New(connect.MaskInvitations(suggest.Complete(cmd, err.Error())))
 	if cli.WantsJSON(cmd) {
 		_ = terminal.NewJSONEncoder(errOut).Encode(struct {
 			Error string `json:"error"`
 			Exit  int    `json:"exit"`
-		}{err.Error(), code})
+		}{terminal.Fold(err.Error(), 0), code})
 		return code
 	}
 

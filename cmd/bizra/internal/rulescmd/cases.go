@@ -138,8 +138,8 @@ func writeCaseReport(w io.Writer, report *lint.CaseReport) {
 
 func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 	if opts.isLocal() {
-		return usage.Errorf("--since only applies to region-wide rules; to test this file on past sessions, run: "+
-			"bizra replay --layer %s --constitution %s", opts.layer(), format.Shell(path))
+		return usage.Errorf("--since only applies to region-wide rules; to test this file on past sessions, run "+
+			"`bizra replay --layer %s --constitution %s`", opts.layer(), format.Shell(path))
 	}
 
 	run := &lint.DryRun{Until: time.Now()}

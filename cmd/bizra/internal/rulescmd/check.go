@@ -96,7 +96,7 @@ and 3 if the call is denied or requires approval.`,
 			return usage.Errorf("%w", err)
 		}
 		return usage.Errorf(
-			"%w; quote the command you want to check, as in: bizra check 'git push --force'",
+			"%w; quote the command you want to check, as in `bizra check 'git push --force'`",
 			err)
 	})
 	return cmd

@@ -100,8 +100,8 @@ func (opts *replayOptions) replayTranscripts(cmd *cobra.Command, paths []string)
 	history.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := opts.folder; folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
-			return usage.Errorf("--dir requires an existing directory and its project's transcripts, as in: " +
-				"bizra replay --dir shop old/*.jsonl")
+			return usage.Errorf("--dir requires an existing directory and its project's transcripts, as in " +
+				"`bizra replay --dir shop old/*.jsonl`")
 		}
 		history.Checkout, _ = filepath.Abs(folder) // Stat has found it
 	}
@@ -160,7 +160,7 @@ func writeReplay(w io.Writer, report *hook.Report) {
 	if report.Calls == 0 {
 		fmt.Fprintln(w,
 			"\nNo tool calls found. By default, replay searches ~/.claude and ~/.codex. To specify transcripts, "+
-				"run: bizra replay FILE...")
+				"run `bizra replay FILE...`.")
 	}
 
 	verbs := map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}

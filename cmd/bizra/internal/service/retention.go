@@ -20,7 +20,7 @@ func (s *Service) keep() retention.Keep {
 		err = keep.CheckArchive(s.home.Config.Archive)
 	}
 	if err != nil {
-		s.cfg.Log.Warn("retaining all records: fix the retention setting with `bizra up --keep`", "error", err)
+		s.cfg.Log.Warn("retaining all records: fix the retention setting with `bizra up --keep DURATION`", "error", err)
 		return retention.All
 	}
 	return keep

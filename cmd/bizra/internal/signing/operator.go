@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -49,8 +50,8 @@ func (opts *OperatorOptions) AddChangeFlags(cmd *cobra.Command) {
 func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
 		if a.Revokes() && !cli.WantsJSON(cmd) {
-			cli.Note(cmd, "Run `bizra ledger backup` as soon as this change takes effect, because restoring an "+
-				"earlier backup would undo it.")
+			cli.Note(cmd, "Run `bizra ledger backup --out DIR` as soon as this change takes effect, because "+
+				"restoring an earlier backup would undo it.")
 		}
 	}
 	o = &operate.Operator{Client: region, Logf: cli.Noter(cmd), Accepted: adviseBackup}
@@ -106,11 +107,12 @@ func ExplainCosigning(cmd *cobra.Command, err error) error {
 			ownKey = " --operator-key FILE"
 		}
 
+		command := fmt.Sprintf("%s --cosigner %s%s", sameCommand(cmd, u.Leaves), u.Signed, ownKey)
 		return &CosignError{
 			fmt.Sprintf("Region %s of %s requires %d operator signatures for this change and has %d. Nothing has "+
-				"changed yet. Another operator must run this command by %s%s:\n\n  %s --cosigner %s%s",
+				"changed yet. Another operator must run this command by %s%s:\n\n  %s",
 				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
-				sameCommand(cmd, u.Leaves), u.Signed, ownKey),
+				format.Command(command)),
 		}
 	}
 
@@ -222,5 +224,6 @@ func HandOver(u *operate.MissingSignaturesError, how string, commands ...string)
 	return &CosignError{fmt.Sprintf(
 		"Region %s of %s requires %d operator signatures for this change and has %d. Another operator must run this "+
 			"command by %s%s:\n\n  %s",
-		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how, strings.Join(commands, "\n  "))}
+		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how,
+		format.Command(strings.Join(commands, "\n  ")))}
 }

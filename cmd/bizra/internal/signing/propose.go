@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -50,9 +51,8 @@ func Propose(
 
 	text := "Enough regions have approved it, and they will adopt it within seconds."
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
-		text = fmt.Sprintf("%s To approve it, an operator of another region runs:\n\n  bizra federation approve %.4x "+
-			"--operator-key FILE\n",
-			missing, next.Digest())
+		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
+		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
 	}
 
 	// The approval is recorded, so a missing status must not fail the command.

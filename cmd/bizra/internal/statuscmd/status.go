@@ -3,6 +3,7 @@ package statuscmd
 
 import (
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -21,7 +22,7 @@ import (
 // NewCmdStatus returns `bizra status`.
 func NewCmdStatus() *cobra.Command {
 	opts := &target.Options{}
-	ofNode := target.GetAndShow(opts, (*client.Client).Status, printStatus)
+	ofNode := opts.OnNode(showRegion)
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of this workstation or a region",
@@ -61,7 +62,7 @@ The exit code is 0 whenever a node responds, even if it reports problems. For he
 			opts.NoteSource(cmd)
 			err := ofNode(cmd, args)
 			if ok && target.IsUnreachable(err) {
-				return whyNothingRuns(home)
+				return showStopped(cmd, home, err)
 			}
 			return err
 		},
@@ -84,19 +85,33 @@ func checkNoNodeWaits(home homedir.Dir) error {
 	return nil
 }
 
-// whyNothingRuns says what to start on a machine where no node answers.
-func whyNothingRuns(home homedir.Dir) error {
-	if _, err := os.Stat(servicedir.DefaultDataDir(home)); err == nil {
-		return target.NotRunning(servicedir.DefaultDataDir(home))
+func showRegion(cmd *cobra.Command, region *client.Client, _ []string) error {
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return cli.ShowAdvice(cmd, status, func(w io.Writer) { printStatus(w, status) })
+}
+
+// showStopped reports on a machine where no node responds, and that has no region of its own.
+func showStopped(cmd *cobra.Command, dir homedir.Dir, unreachable error) error {
+	if _, err := os.Stat(servicedir.DefaultDataDir(dir)); err == nil {
+		return target.NotRunning(servicedir.DefaultDataDir(dir))
 	}
 
-	if home, _ := target.HomeIfSetUp(); home != nil && home.IsLocal() {
+	switch home, err := target.HomeIfSetUp(); {
+	case err != nil:
+		return err
+	case home == nil:
+		return unreachable
+	case home.IsLocal():
 		return fmt.Errorf("%w, which imports the local-mode audit log; run `bizra log` to view it", homedir.ErrNotSetUp)
+	default:
+		return runWorkstationStatus(cmd, dir)
 	}
-	return homedir.ErrNotSetUp
 }
 
 func breakerText(agent string) string {
-	return fmt.Sprintf("open for %s; to close it: bizra agent reset %s",
+	return fmt.Sprintf("open for %s; to close it, run `bizra agent reset %s`",
 		terminal.Escape(agent), format.Shell(terminal.Escape(agent)))
 }

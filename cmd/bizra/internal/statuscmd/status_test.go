@@ -21,7 +21,7 @@ func TestStatus_ExplainsHowToStartStoppedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := whyNothingRuns(home); !strings.Contains(err.Error(), "rerun the `bizra node` command") {
+	if err := showStopped(nil, home, nil); !strings.Contains(err.Error(), "rerun the `bizra node` command") {
 		t.Errorf("with a server's data and no node: %v, want how to start that server", err)
 	}
 }

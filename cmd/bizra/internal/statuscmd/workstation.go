@@ -41,6 +41,8 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	switch {
 	case status.Stopped:
 		line("service", "stopped by `bizra down`; run `bizra up` to restart it")
+	case status.HookOnly:
+		line("service", "not installed, only the hook is; run `bizra up` to add it")
 	case status.PID == 0:
 		line("service", "NOT running: run `bizra up`, or `%s` to see why it stopped", status.LogCommand)
 	default:

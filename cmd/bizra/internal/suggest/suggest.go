@@ -1,4 +1,5 @@
-// Package suggest suggests the intended command for a mistyped, guessed or renamed one. It never runs the suggestion.
+// Package suggest suggests the intended command for a mistyped, guessed or renamed one, and completes the commands in
+// messages with the user's flags. It never runs a suggestion.
 package suggest
 
 import (

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/grant"
@@ -55,7 +57,7 @@ func (opts *Options) localNode() (string, error) {
 func (opts *Options) checkLoginIsReadable() error {
 	wantsNone := opts.Context == login.None || os.Getenv(ContextEnv) == login.None
 	if store, err := login.DefaultStore(); err == nil && !wantsNone && store.HasCurrent() {
-		return fmt.Errorf("cannot determine the current login in %s: select one with `bizra login --use`", store)
+		return fmt.Errorf("cannot determine the current login in %s: select one with `bizra login --use NAME`", store)
 	}
 	return nil
 }
@@ -63,7 +65,7 @@ func (opts *Options) checkLoginIsReadable() error {
 // checkNoVariable returns an error if a variable was meant to name a region. A deployment whose setting is missing
 // often has the variable with an empty value.
 func checkNoVariable() error {
-	const advice = "specify a node with --node, run `bizra login`, or run `bizra up`"
+	const advice = "specify a node with --node, or log in with `bizra login CODE`"
 
 	if _, isSet := os.LookupEnv(connect.InvitationEnv); isSet {
 		return fmt.Errorf("%w: %s is set, but this command does not join a region: %s",
@@ -87,5 +89,32 @@ func (opts *Options) noteUnusedInvitation(cmd *cobra.Command, nodes []string) {
 	if inv, err := connect.ReadInvitation(""); err == nil && inv.Role == grant.Agent {
 		opts.notedInvitation = true
 		cli.Note(cmd, "Using the region at %s. Only the SDKs and the guard use $%s.", nodes[0], connect.InvitationEnv)
+	}
+}
+
+// ErrDevStopped tells a user of `bizra dev` that it is not running.
+var ErrDevStopped = errors.New("no node is responding at " + NodeDefault +
+	": run `bizra dev` to start your development cluster, or specify another node with --node")
+
+// HasRunDev reports whether the default data directory of `bizra dev` has a federation.
+func HasRunDev() bool {
+	user, err := os.UserHomeDir()
+	return err == nil && cli.FileExists(filepath.Join(user, homedir.DevDir, datadir.FileDocument))
+}
+
+// explainNoLocalNode says what to start if the user has named no node, and has neither a login nor a server.
+func explainNoLocalNode(nodes []string, cause error) error {
+	home, err := homedir.Find()
+	switch {
+	case err != nil:
+		return err
+	case nodes[0] == NodeDefault && HasRunDev():
+		return ErrDevStopped
+	case home.Has(settings.FileConfig) || home.Has(homedir.ServiceLock):
+		return fmt.Errorf("no node is responding at %s: run `bizra up` to start your user service, "+
+			"or specify another node with --node (%w)", strings.Join(nodes, ", "), cause)
+	default:
+		return errors.New("nothing is set up on this machine: run `bizra dev` to start a local cluster, " +
+			"`bizra login CODE` to use an existing one, or `bizra up` to guard your agents")
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
-	"errors"
-	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -15,7 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
-	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
@@ -65,11 +63,11 @@ func MarkUsesNode(cmd *cobra.Command) {
 	if cmd.Annotations == nil {
 		cmd.Annotations = map[string]string{}
 	}
-	cmd.Annotations[NodeFlag] = "yes"
+	cmd.Annotations[suggest.UsesNode] = "yes"
 }
 
 // UsesNode reports whether a command accepts --node and --token.
-func UsesNode(cmd *cobra.Command) bool { return cmd.Annotations[NodeFlag] != "" }
+func UsesNode(cmd *cobra.Command) bool { return cmd.Annotations[suggest.UsesNode] != "" }
 
 // Choice has the values of --node and --context.
 type Choice struct {
@@ -224,21 +222,8 @@ func readOperatorKey(cmd *cobra.Command) (pci.Signer, error) {
 const operatorKeyHelp = "specify the key file of one of the region's operators, such as operators/eu.key, or run " +
 	"`bizra login`"
 
-// PassphraseEnv gives scripts a way to unlock the operator key or the approver key of a context.
-const PassphraseEnv = "BIZRA_PASSPHRASE"
-
 // OperatorPassphrase returns the passphrase of a context's operator key.
 func OperatorPassphrase() ([]byte, error) { return LoginPassphrase(string(grant.Operator)) }
 
 // LoginPassphrase returns the passphrase of the key that a context has for its role.
-func LoginPassphrase(role string) ([]byte, error) {
-	if passphrase := os.Getenv(PassphraseEnv); passphrase != "" {
-		return []byte(passphrase), nil
-	}
-
-	passphrase, err := terminal.ReadPassphrase("Passphrase for your " + role + " key: ")
-	if err != nil && !errors.Is(err, terminal.ErrInterrupted) {
-		return nil, fmt.Errorf("%w; in a script, set $%s or use an SSH agent", err, PassphraseEnv)
-	}
-	return passphrase, err
-}
+func LoginPassphrase(role string) ([]byte, error) { return cli.ReadPassphrase("your " + role + " key") }

@@ -342,6 +342,9 @@ func (opts *Options) explained(err error) error {
 			return stopped
 		}
 	}
+	if errors.Is(err, homedir.ErrNotSetUp) && (opts.WantsRegion() || HasRunDev()) {
+		return errors.New("this works only for agents that bizra guards on this machine, and there are none")
+	}
 	if opts.UsesLogin() {
 		return explainedToLogin(opts.ContextName(), err)
 	}
@@ -366,19 +369,11 @@ func (opts *Options) explained(err error) error {
 		nodes = []string{"unix://" + socket.Name}
 	}
 
-	start := ": start one"
-	// If the user has named no node, it might be the user's service.
 	if len(opts.NamedNodes()) == 0 {
-		if _, herr := homedir.Find(); herr != nil {
-			return herr
-		}
-		start = ": run `bizra up` to start your user service, start a node"
+		return explainNoLocalNode(nodes, op)
 	}
-
-	return fmt.Errorf(
-		"no node is responding at %s%s with `bizra node` or `bizra dev`, or specify another with --node or "+
-			"BIZRA_NODE (%w)",
-		strings.Join(nodes, ", "), start, op)
+	return fmt.Errorf("no node is responding at %s: start one with `bizra node` or `bizra dev`, "+
+		"or specify another with --node or BIZRA_NODE (%w)", strings.Join(nodes, ", "), op)
 }
 
 // explainedToLogin says what to do if a login reaches no voter.

@@ -36,7 +36,7 @@ func WrapHelp(text string, width int) string {
 
 		// The first line begins with the flag or the dash, and the others with as many spaces.
 		prefix := line[:min(len(indent), len(line))]
-		for n, part := range Wrap(line[len(prefix):], max(width-len(indent), TextWidthMin)) {
+		for n, part := range WrapProse(line[len(prefix):], max(width-len(indent), TextWidthMin)) {
 			if n > 0 {
 				prefix = indent
 			}

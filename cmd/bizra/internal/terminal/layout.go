@@ -76,47 +76,45 @@ func stacked(text string, width int) string {
 }
 
 var (
-	lineLabel = regexp.MustCompile(`^(  ?\S.{0,18}?  +|\S.{0,18}?  +| *)`)
-	lineWord  = regexp.MustCompile("(`[^`]*`|\\S)+ *") // a command in backquotes is one word
-	// lineToCopy matches a command with options or arguments, a line for a crontab, and JSON.
-	lineToCopy = regexp.MustCompile(`(^|  |: )(\w+=\S* )*(bizra[a-z -]* [^\x60]*--|export |curl |echo )|^[@{]`)
+	lineLabel = regexp.MustCompile("^(  ?[^\\s`][^`]{0,18}?  +|[^\\s`][^`]{0,18}?  +| *)")
+	// proseWord matches a word. A quoted command is one word: messages use backquotes, and the help double quotes.
+	proseWord = regexp.MustCompile("(`[^`]*`|\"bizra [^\"]*\"|\\S)+ *")
 )
 
-// Fold breaks the lines that are wider than the terminal between words, and indents the rest beside the line's label.
-// It leaves the lines that people copy as they are.
-func Fold(text string, width int) string {
-	if width == 0 {
-		return text
-	}
+// noBreakSpace joins the words of a command without quotes. [Escape] keeps it out of an agent's text.
+const noBreakSpace = "\u00a0"
 
+// Fold breaks the lines that are wider than the terminal between words, and indents the rest beside the line's label.
+// It never breaks a quoted command, or at a no-break space, which it prints as a plain one. A width of 0 is unlimited.
+func Fold(text string, width int) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
-		if utf8.RuneCountInString(line) <= width || lineToCopy.MatchString(line) {
+		if width == 0 || utf8.RuneCountInString(line) <= width {
 			continue
 		}
 
-		lines[i] = foldedLine(line, width)
+		label := lineLabel.FindString(line)
+		indent := utf8.RuneCountInString(label)
+		lines[i] = label + strings.Join(WrapProse(line[len(label):], width-indent), "\n"+strings.Repeat(" ", indent))
 	}
 
-	return strings.Join(lines, "\n")
+	return strings.ReplaceAll(strings.Join(lines, "\n"), noBreakSpace, " ")
 }
 
-// foldedLine breaks one line between words. The first word always stays beside the label.
-func foldedLine(line string, width int) string {
-	label := lineLabel.FindString(line)
-	indent := strings.Repeat(" ", utf8.RuneCountInString(label))
-
-	var done []string
-	next := label
-	for n, word := range lineWord.FindAllString(line[len(label):], -1) {
-		if n > 0 && utf8.RuneCountInString(next+strings.TrimRight(word, " ")) > width {
-			done = append(done, strings.TrimRight(next, " "))
-			next = indent
+// WrapProse splits a text into lines between words. A word or a quoted command that is too wide stays whole, so that it
+// can be copied. For an agent's text, which must stay in its column, use [Wrap].
+func WrapProse(text string, width int) []string {
+	var lines []string
+	line := ""
+	for _, word := range proseWord.FindAllString(text, -1) {
+		if line != "" && utf8.RuneCountInString(line+strings.TrimRight(word, " ")) > width {
+			lines = append(lines, strings.TrimRight(line, " "))
+			line = ""
 		}
-		next += word
+		line += word
 	}
 
-	return strings.Join(append(done, strings.TrimRight(next, " ")), "\n")
+	return append(lines, strings.TrimRight(line, " "))
 }
 
 // LineFunc prints a line of a status, with its label in the first column.

@@ -80,7 +80,8 @@ func fetchEnvelope(
 
 	found := certificate.VerifyBundle(bundle, doc)
 	if !found.Valid() || found.Entry == nil || found.Entry.Envelope == nil {
-		return nil, fmt.Errorf("the bundle for proof %s has no valid envelope: run `bizra verify` for details", name)
+		return nil, fmt.Errorf("the bundle for proof %s has no valid envelope: inspect it with `bizra bundle %[1]s`",
+			name)
 	}
 	return found.Entry.Envelope, nil
 }

@@ -63,7 +63,7 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 		agent := s.OpenBreakers[0]
 		return finding("breaker-open", wire.SeverityWarning,
 			"delivered to region "+s.Region+", which has opened the circuit breaker for "+agent,
-			"review its denied calls with `bizra log`, then run `bizra agent reset "+agent+"`")
+			"review its denied calls with `bizra log`, then run `bizra agent reset "+format.Shell(agent)+"`")
 	default:
 		return finding("", wire.SeverityOK, "delivered to region "+s.Region, "")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -33,7 +34,8 @@ type Status struct {
 	HookBroken     string   `json:"hook_broken"` // program of the hook that is missing or not executable
 	DiskFull       bool     `json:"disk_full,omitempty"`
 	Restarts       string   `json:"restarts"`
-	LogCommand     string   `json:"log"` // command that shows the service's log
+	LogCommand     string   `json:"log"`                 // command that shows the service's log
+	HookOnly       bool     `json:"hook_only,omitempty"` // the service was never installed
 	Guarded        []string `json:"guarded"`
 	Unguarded      []string `json:"unguarded"`                 // CLIs without the hook
 	SettingsErrors []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
@@ -84,6 +86,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		LogCommand: inst.manager.Log(),
 		PID:        inst.Dir.Process(),
 		DiskFull:   inst.Dir.DiskFull(),
+		HookOnly:   !servicedir.HasRegion(inst.Dir),
 		Region:     homedir.LocalRegion,
 		Guarded:    []string{},
 		Unguarded:  []string{},

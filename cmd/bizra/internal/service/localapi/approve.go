@@ -39,7 +39,7 @@ func RegionApprover(region *client.Client, keyPath string) *operate.Approver {
 	if public, err := keyfile.PublicKey(keyPath); err == nil {
 		desk.Public = &public
 	}
-	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApproverKey(keyPath, ask) }
+	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return keyfile.Open(keyPath, ask) }
 	return desk
 }
 
@@ -50,15 +50,19 @@ func LocalApprover(home *homedir.Home, keyPath, userAgent string) *operate.Appro
 	desk := RegionApprover(home.Connect(quick), keyPath)
 	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
 	desk.Workstation = machine{home}
+	if keyPath == home.ApproverPath() {
+		desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApproverKey(keyPath, ask) }
+	}
 	return desk
 }
 
-// OpenApproverKey opens the key that signs approvals. It calls ask for the passphrase.
+// OpenApproverKey opens the approver key of a home. It must have a passphrase, because the home's agents run as the
+// same user.
 func OpenApproverKey(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("approver key %s not found: create one with `bizra up --approver`, "+
-			"or specify another with --key", format.Tilde(path))
+			"or specify another with --approver-key", format.Tilde(path))
 	}
 	return key, err
 }
