@@ -45,6 +45,7 @@ type AccessResponse struct {
 	Refusal  string       `cbor:"2,keyasint,omitempty"` // human-readable; if set, Status has only its Reason
 	Region   string       `cbor:"3,keyasint,omitempty"`
 	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
+	Open     bool         `cbor:"5,keyasint,omitempty"` // the node accepts any read replica from the caller's machine
 }
 
 // RequestAccess asks a peer about this host's own access to the region: for its status, or to join, renew or release

@@ -228,6 +228,11 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 			if uninvited && !h.Votes() {
 				d.Enrolled = dir
 				d.setReadReplicaDefaults(&cfg)
+
+				// If any process of this machine may join and copy the ledger, authentication would protect nothing.
+				if d.mayOpenHTTP(&cfg) {
+					cfg.API.Open = setup.HasOpenAdmission(ctx, h, asked)
+				}
 			}
 		}
 
@@ -272,6 +277,12 @@ func (d *Daemon) setReadReplicaDefaults(cfg *node.Config) {
 	if !d.started.flags.Changed("log-level") && isTrial {
 		d.level.Set(slog.LevelWarn)
 	}
+}
+
+// mayOpenHTTP reports whether a read replica is a trial on loopback, for which the user has not configured access.
+func (d *Daemon) mayOpenHTTP(cfg *node.Config) bool {
+	isConfigured := d.started.flags.Changed("open-http") || cfg.API.SSO != nil
+	return !isConfigured && p2p.OnLoopback(cfg.Join) && cfg.OnLoopback()
 }
 
 // isInUse reports whether this process cannot listen on a TCP address.

@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -165,4 +166,23 @@ func (a *applicant) saveAccepted(response *p2p.AccessResponse) error {
 	a.Log.Info("joined "+doc.Name+"/"+response.Region,
 		"name", who.Name, "document", fmt.Sprintf("%x", doc.Digest()), "data_dir", a.dataDir.Dir)
 	return a.dataDir.SaveReadReplica(who, doc)
+}
+
+// HasOpenAdmission reports whether the voter that an accepted read replica joins through would accept any other node of
+// this machine too, as those of `bizra dev` do. It returns false if no voter says so.
+func HasOpenAdmission(ctx context.Context, replica *datadir.DataDir, cfg JoinConfig) bool {
+	h, err := cfg.NewHost(p2p.Config{Key: replica.NodeKey})
+	if err != nil {
+		return false
+	}
+	defer h.Close()
+
+	targets, err := p2p.ParseAddresses(h.ID(), cfg.Addresses)
+	if err != nil || len(targets) == 0 {
+		return false
+	}
+
+	a := &applicant{JoinConfig: cfg, host: h}
+	response, err := a.requestFromAll(ctx, targets)
+	return err == nil && response.Open
 }

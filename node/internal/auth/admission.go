@@ -137,6 +137,7 @@ func (s *AdmissionServer) Respond(ctx context.Context, from p2p.AccessRequester)
 	answer := p2p.AccessResponse{Status: standing}
 	if from.Introduced || standing.Accepted {
 		answer.Region = s.cfg.Region
+		answer.Open = s.cfg.Open != nil && from.Loopback
 		if from.Document {
 			answer.Document = s.cfg.Node.Document().Canonical()
 		}
