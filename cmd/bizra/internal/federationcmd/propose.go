@@ -3,10 +3,12 @@ package federationcmd
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/federation"
@@ -211,7 +214,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return nil
 	}
 
-	next, err := operate.ProposedDocument(cmd.Context(), region, args[0])
+	next, err := awaitProposal(cmd.Context(), region, args[0])
 	if err != nil {
 		return err
 	}
@@ -256,6 +259,27 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	}
 	repeatRemains(cmd, remains)
 	return nil
+}
+
+// A proposal reaches the other regions within seconds.
+const (
+	proposalTimeout = 20 * time.Second
+	proposalPoll    = 200 * time.Millisecond
+)
+
+// awaitProposal is [operate.ProposedDocument]. If the digest is complete, and so was copied and not typed, it waits for
+// a proposal that another region has only just made.
+func awaitProposal(ctx context.Context, region *client.Client, digits string) (*federation.Document, error) {
+	isComplete := len(digits) == 2*sha256.Size
+	for began := time.Now(); ; {
+		next, err := operate.ProposedDocument(ctx, region, digits)
+		if err == nil || !isComplete || time.Since(began) > proposalTimeout {
+			return next, err
+		}
+		if err := periodic.Sleep(ctx, proposalPoll); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // chooseLoss sets how many attested entries the approval of a readmission gives up, and prints that.
