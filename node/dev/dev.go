@@ -1,6 +1,6 @@
 // Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`,
-// and connect over loopback. Their ports persist across restarts. The package also registers an agent with credits for
-// the user, and can run example agents and two child federations.
+// and connect over loopback. Their ports persist across restarts. The package also logs the user in to every region,
+// and can run example agents and two child federations.
 package dev
 
 import (
@@ -36,7 +36,6 @@ import (
 
 // Files that this package adds to the federation's directory.
 const (
-	FileAgentKey   = "agent.key" // key of the user's agent in the first region
 	FileMultiaddr  = "multiaddr" // address of the first node
 	filePorts      = "ports.json"
 	dirReadReplica = "example-replica" // data directory of the read replica that joins with the example agents
@@ -125,6 +124,9 @@ type Config struct {
 	Visitors bool   // whoever opens the pages may decide about the calls of the example agents
 	Version  string // of the program
 	Log      *slog.Logger
+
+	// Constitution replaces the active one, unless it is nil.
+	Constitution *constitution.Constitution
 }
 
 // Federation is a running federation.
@@ -133,12 +135,13 @@ type Federation struct {
 	Nodes    []*node.Node // in the order of the document
 	Children []*Federation
 
+	voters   map[string][]*node.Node   // by region
 	clients  map[string]*client.Client // by region
 	visitors map[string]*visitor       // by region
 	ports    sync.Map                  // HTTP port of each region's first node; nodes read it while others start
 }
 
-// Start starts all nodes. It returns when they are ready and the user's agent is registered.
+// Start starts all nodes. It returns when they are ready and the user is logged in.
 func Start(ctx context.Context, cfg Config) (*Federation, error) {
 	if used, _ := datadir.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
 		return nil, fmt.Errorf(
@@ -156,14 +159,18 @@ func Start(ctx context.Context, cfg Config) (*Federation, error) {
 // start starts a federation and its children. parent has the URLs of the parent's region, if there is one.
 func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*Federation, error) {
 	f := &Federation{Config: cfg, clients: map[string]*client.Client{}}
+	f.voters = map[string][]*node.Node{}
 	f.visitors = map[string]*visitor{}
 
 	err := f.startNodes(ctx, plan, parent)
 	if err == nil {
 		err = node.AwaitReady(ctx, f.Nodes...)
 	}
+	if err == nil && cfg.Constitution != nil {
+		err = f.applyConstitution(ctx)
+	}
 	if err == nil {
-		_, err = f.register(ctx, cfg.Document.Regions[0].Name, "", userOwner, FileAgentKey)
+		err = f.logIn(ctx)
 	}
 	if err == nil {
 		err = f.admitVisitors(ctx)
@@ -221,6 +228,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 				return err
 			}
 			f.Nodes = append(f.Nodes, n)
+			f.voters[region.Name] = append(f.voters[region.Name], n)
 			urls = append(urls, n.HTTPAddress())
 		}
 
@@ -241,8 +249,9 @@ func (f *Federation) portOf(region string) string {
 	return port
 }
 
-// Close stops all nodes, also those of the children.
-func (f *Federation) Close() (err error) {
+// Close removes the logins and stops all nodes, also those of the children.
+func (f *Federation) Close() error {
+	err := f.logOut()
 	for _, child := range f.Children {
 		err = errors.Join(err, child.Close())
 	}
@@ -272,8 +281,7 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 }
 
 // register returns the agent whose key is in a file of the federation's directory. At the first call, it creates the
-// key, and the region's operator registers the agent and grants credits to its owner. An empty id means the key's
-// default id.
+// key, and the region's operator registers the agent and grants credits to its owner.
 func (f *Federation) register(
 	ctx context.Context, region, id, owner, file string, teams ...string,
 ) (client.Sender, error) {
@@ -308,7 +316,11 @@ func (f *Federation) register(
 }
 
 func (f *Federation) operatorKey(region string) (pci.Signer, error) {
-	return keyfile.Open(filepath.Join(f.Dir, setup.DirOperators, region+".key"), nil)
+	return keyfile.Open(f.operatorKeyPath(region), nil)
+}
+
+func (f *Federation) operatorKeyPath(region string) string {
+	return filepath.Join(f.Dir, setup.DirOperators, region+".key")
 }
 
 // openKey reads a key file, or creates it.

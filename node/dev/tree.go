@@ -20,13 +20,14 @@ const anchorInterval = 2 * time.Second
 func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err error) {
 	first := f.Document.Regions[0]
 	var urls []string
-	for _, n := range f.Nodes[:len(first.Voters)] {
+	for _, n := range f.voters[first.Name] {
 		urls = append(urls, n.HTTPAddress())
 	}
 
 	for _, name := range []string{"east", "west"} {
 		cfg := Config{Dir: filepath.Join(f.Dir, name), Version: f.Version, Log: f.Log.With("child", name)}
 		cfg.Visitors = f.Visitors
+		cfg.Constitution = f.Constitution
 		if cfg.Document, err = open(cfg.Dir, name, len(f.Document.Regions), 1); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 // TestDev pastes the commands that `bizra dev` prints, before and after a restart. The folder's name needs quotes.
 func TestDev(t *testing.T) {
 	t.Parallel()
-	testDev(t, "--voters 1", 6, 4)
+	testDev(t, "--voters 1", 5, 4)
 }
 
 // TestDev_Tree does the same with a tree. The commands then work in a child, and verify a bundle with the root's
@@ -101,5 +101,120 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	if len(first) != nodes || !slices.Equal(first, second) {
 		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s",
 			strings.Join(first, "\n"), strings.Join(second, "\n"))
+	}
+}
+
+// devLoginTour uses the login of the `bizra dev` in the default directory, beside a second one with the same names. Their
+// ports are not the default ones.
+const devLoginTour = `
+~~~console tour background
+$ bizra dev --regions 2 --voters 1 --http 127.0.0.1:0
+…
+Open … in a browser, or paste this into another terminal:
+
+  bizra session step try-1 …
+…
+…Press Ctrl-C to stop.
+~~~
+
+~~~console tour background
+$ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0 --data-dir ~/other
+…
+  export BIZRA_CONTEXT=~/other/contexts/a
+…
+…Press Ctrl-C to stop.
+~~~
+
+~~~console tour background
+$ bizra node --join "$(cat ~/.bizra-dev/multiaddr)" > >(tee replica.log)
+…
+Press Ctrl-C to stop.…
+~~~
+
+A read replica works like a voter, and a node of another region gets that region's keys.
+
+~~~console tour
+$ replica=$(awk '/^listening/ {print $4}' replica.log)
+$ url() { echo http://$(grep -A2 "\"$2\"" $1/ports.json | grep -o '127.0.0.1:[0-9]*'); }
+$ bizra session step s1 --tool refund --args '{"amount":900}' --ask --node $replica
+$ echo $?
+3
+$ bizra approve $(bizra approve | grep -o '^[0-9a-f]*-[0-9]*') --node $replica
+$ bizra session step s1 --tool refund --args '{"amount":900}' --ask --node $replica --wait attested
+$ bizra bundle --session s1 --out s1.json --node $replica --wait attested
+$ bizra verify s1.json --federation ~/.bizra-dev/federation.json | grep ^what
+…refund amount=900…
+$ bizra log --node $replica --context none
+$ bizra market pay you 1 --yes --node $(url ~/.bizra-dev b-1)
+…
+…of region b
+~~~
+
+The login signs for no other federation, and is never trusted for verification.
+
+~~~console tour
+$ bizra session step s2 --command ls --node $(url ~/other a-1) 2>&1 | head -n 1
+bizra: --key is required…
+$ bizra market pay you 1 --yes --node $(url ~/other a-1) --context ~/.bizra-dev/contexts/a 2>&1 | head -n 1
+bizra: specify either --key…
+$ bizra session step s2 --command ls --node $(cat ~/other/multiaddr) 2>&1 | head -n 1
+bizra: --key is required…
+$ bizra login --node $(cat ~/other/multiaddr) 2>&1 | head -n 1
+…log in with an invitation first
+$ bizra verify s1.json --context ~/.bizra-dev/contexts/a 2>&1 | head -n 1
+bizra: --federation is required…
+$ bizra ledger audit 2>&1 | grep -c 'NOT VERIFIED'
+1
+~~~
+
+Everything else outranks it, unless the user selects it.
+
+~~~console tour
+$ outranks() { ! bizra session show s1 >/dev/null 2>&1 && bizra session show s1 --context ~/.bizra-dev/contexts/a; }
+$ BIZRA_INVITATION=bz1 outranks
+$ BIZRA_CONTEXT=~/other/contexts/a outranks
+$ touch ~/.bizra/service.lock && outranks && rm ~/.bizra/service.lock && bizra session show s1
+$ bizra login --federation ~/other/federation.json --operator-key ~/other/operators/a.key --node $(cat ~/other/multiaddr)
+$ outranks && bizra login --use none
+~~~
+`
+
+// devPolicyTour starts the federation of [devLoginTour] again, with a limit of LIMIT.
+const devPolicyTour = `
+~~~yaml policy.yaml
+version: 4
+extends: default
+rules:
+  - {name: daily-limit, deny: {tool: refund}, above: {sum: amount, limit: LIMIT, per: day}}
+~~~
+
+~~~console tour
+$ ls ~/.bizra-dev/contexts | wc -l
+0
+~~~
+
+~~~console tour background
+$ bizra dev --constitution policy.yaml
+…
+…Press Ctrl-C to stop.
+~~~
+
+~~~console tour
+$ bizra constitution show --context ~/.bizra-dev/contexts/b | grep -c 'limit: LIMIT'
+1
+$ bizra session show s1
+~~~
+`
+
+func TestDev_LogsInAndAppliesPolicy(t *testing.T) {
+	t.Parallel()
+	r := &reader{t, tourConfig{Dir: t.TempDir(), Env: []string{
+		"HOME=" + t.TempDir(), "BIZRA_HOME=",
+		"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
+	}}}
+
+	r.follow(withoutDeadlines(strings.ReplaceAll(devLoginTour, "~~~", "```")), 20)
+	for _, limit := range []string{"5000", "7000"} {
+		r.follow(strings.NewReplacer("~~~", "```", "LIMIT", limit).Replace(devPolicyTour), 5)
 	}
 }

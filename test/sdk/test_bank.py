@@ -5,7 +5,6 @@ import csv
 import os
 import random
 import re
-import shutil
 import signal
 import sqlite3
 import subprocess
@@ -20,7 +19,6 @@ import pytest
 
 CLONE = Path(__file__).resolve().parents[2]
 EXAMPLE = CLONE / "examples/bank"
-PASSPHRASE = "correct horse battery staple"  # sign-approval types it
 PAYMENTS = int(os.environ.get("BANK_PAYMENTS", "24"))
 
 
@@ -30,18 +28,14 @@ class Shop:
     def __init__(self, home: Path, processes: contextlib.ExitStack) -> None:
         self.home, self.processes = home, processes
         self.env = {"HOME": str(home), "PATH": os.environ["PATH"], "PYTHONPATH": str(CLONE / "sdk/python/src")}
-        self.document, self.keys = home / ".bizra-dev/federation.json", home / ".bizra-dev/operators"
+        self.document = home / ".bizra-dev/federation.json"
 
-        started = self.start("export BIZRA_NODE", "bizra", "dev", "--voters", "1")
-        self.nodes = dict(re.findall(r"listening (\w)-1 \S+ (\S+)", started))
-        self.env["BIZRA_NODE"] = self.nodes["a"]
+        self.start("Press Ctrl-C", "bizra", "dev", "--voters", "1")
+        self.env["BIZRA_CONTEXT"] = str(home / ".bizra-dev/contexts/a")
         self.env["BANK"] = self.start("listening", sys.executable, EXAMPLE / "bank.py", self.document, "0").split()[-1]
 
-        invited = self.run("bizra", "invite", "agent", "--name", "shop", "--reusable", "--operator-key", self.keys / "a.key")
+        invited = self.run("bizra", "invite", "agent", "--name", "shop", "--reusable")
         self.invitation = {"BIZRA_INVITATION": invited.strip().split("=")[1]}
-
-        shutil.copy(self.keys / "a.key", home / "approver.key")
-        self.run("ssh-keygen", "-q", "-p", "-N", PASSPHRASE, "-f", "approver.key")
 
     def start(self, ready: str, *command: str | Path) -> str:
         server = self.processes.enter_context(
@@ -60,13 +54,9 @@ class Shop:
         return subprocess.check_output(command, cwd=self.home, env=self.env | env, text=True)
 
     def apply(self, policy: Path) -> None:
-        proposed = self.run("bizra", "constitution", "apply", policy, "--operator-key", self.keys / "a.key", "--yes")
-        [proposal] = re.findall(r"bizra federation approve (\w+)", proposed)
-
-        for region in "bc":
-            self.await_output(proposal, "bizra", "federation", "show", "--node", self.nodes[region])
-            options = ["--node", self.nodes[region], "--operator-key", self.keys / f"{region}.key", "--yes"]
-            self.run("bizra", "federation", "approve", proposal, *options)
+        proposed = self.run("bizra", "constitution", "apply", policy, "--yes")
+        for command in re.findall(r"bizra federation approve .*", proposed):
+            self.run("sh", "-c", command)
         self.await_output("refunds of up to 50", "bizra", "constitution", "show")
 
     def await_output(self, text: str, *command: str) -> None:
@@ -76,8 +66,8 @@ class Shop:
             time.sleep(0.2)
 
     def approve(self, approval: str) -> str:
-        options = ["--approver-key", "approver.key", "--reason", "for jane.doe"]
-        return self.run("sign-approval", "--run", "bizra", "approve", approval, *options)
+        command = ["bizra", "approve", approval, "--reason", "for jane.doe"]
+        return subprocess.check_output(command, cwd=self.home, env=self.env, text=True, stderr=subprocess.STDOUT)
 
     def audit(self, *filters: str) -> list[dict[str, str]]:
         text = self.run("bizra", "ledger", "audit", "--federation", self.document, "--calls", "--csv", *filters)
@@ -89,8 +79,7 @@ class Shop:
             return {key: (order, f"payment-{number}") for number, key, order, _ in bank.execute("SELECT * FROM payments")}
 
     def await_attested(self) -> None:
-        key = self.home / ".bizra-dev/agent.key"
-        self.run("bizra", "session", "step", f"s{time.time_ns()}", "--key", key, "--wait", "attested", "--command", "ls")
+        self.run("bizra", "session", "step", f"s{time.time_ns()}", "--wait", "attested", "--command", "ls")
 
 
 @pytest.fixture
@@ -121,10 +110,10 @@ def test_the_example_pays_once_and_its_conversation_can_be_erased(shop: Shop) ->
     ] * 2
     assert shop.run("bizra", "log", "--session", "ticket-7").count("refund") == len(calls)
 
-    shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
+    shop.run("bizra", "ledger", "erase", "--session", "ticket-7", "--yes")
     for flag in "--session", "--agent":  # these orders would have the name in clear text
         with pytest.raises(subprocess.CalledProcessError):
-            shop.run("bizra", "ledger", "erase", flag, "ticket-7", "--operator-key", shop.keys / "a.key", "--yes")
+            shop.run("bizra", "ledger", "erase", flag, "ticket-7", "--yes")
     shop.await_attested()
     shop.await_output("is gone", "sh", "-c", "grep -rlaE 'ticket-7|jane.doe' .bizra-dev || echo is gone")
 

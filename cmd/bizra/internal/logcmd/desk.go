@@ -10,6 +10,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -50,6 +52,7 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 		return desks, nil
 	}
 
+	opts.UseDevVoters()
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)
 	if err != nil {
 		return nil, err
@@ -77,6 +80,10 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 	}
 
 	desk := localapi.RegionApprover(region, opts.regionKey)
+	if opts.DevLogin != "" {
+		// A key for `bizra dev` protects nothing, so unlike a real approver key it need not have a passphrase.
+		desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return keyfile.Open(opts.regionKey, ask) }
+	}
 	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
 	desk.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
 	return desk, err

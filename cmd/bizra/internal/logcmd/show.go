@@ -139,7 +139,7 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 		Details: calllog.Details{Call: c, AttestedBy: []string{}},
 		cmd:     cmd,
 		node:    opts.FlagText(),
-		pinned:  opts.UsesLogin(),
+		pinned:  opts.PinsDocument(),
 		width:   terminal.Width(cmd.OutOrStdout()),
 	}
 	if l, ok := from.(*calllog.Log); ok {

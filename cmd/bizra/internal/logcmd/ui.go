@@ -76,6 +76,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	opts.NoteSource(cmd)
+	opts.UseDevVoters()
 	nodes, err := opts.Targets()
 	if err != nil {
 		return err

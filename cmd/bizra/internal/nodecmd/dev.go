@@ -17,6 +17,8 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
@@ -25,7 +27,6 @@ import (
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/dev"
-	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -39,6 +40,8 @@ type devOptions struct {
 	http    string
 	voters  int
 	log     string
+
+	constitution string
 }
 
 // NewCmdDev returns `bizra dev`.
@@ -52,21 +55,32 @@ func NewCmdDev() *cobra.Command {
 Raft cluster with a compute market. The regions attest each other's ledgers, and a federation of
 four tolerates one Byzantine or unavailable region.
 
+While it runs, you are logged in as the operator and approver of every region. Commands use this
+login only if nothing else selects a region. After "bizra up" or "bizra login", or with --data-dir,
+paste the "export" line that the command prints.
+
+With --constitution, the regions adopt the file at startup if it differs from the active constitution.
+Without the flag, the active constitution is kept.
+
 With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
 voter per region.
 
 Data, keys and ports are preserved across restarts. To start over, delete the data directory. Nodes
-retain the last two days on which proofs were submitted, and permanently delete older entries.
+retain the last two days on which proofs were submitted, and permanently delete older entries. A
+constitution of your own extends this to its limits.history_days.
 
 Do not use this federation in production. Unknown agents are registered on their first accepted
 proof, any local process can read the ledger, and any local node can join as a read replica.`,
 		Example: `  bizra dev
   bizra dev --traffic                            # with example agents
+  bizra dev --constitution policy.yaml           # with your own rules
   bizra dev --tree                               # a parent and two children
   bizra dev --regions 1 --voters 1 --data-dir ./small`,
 		RunE: opts.run,
 	}
 
+	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
+		"YAML constitution `file` to apply in all regions (default: keep the active constitution)")
 	cmd.Flags().BoolVar(&opts.traffic, "traffic", false,
 		"generate sample traffic for an hour with example agents and a read replica")
 	cmd.Flags().BoolVar(&opts.tree, "tree", false,
@@ -115,6 +129,11 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	// The printed commands must work in any folder.
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return err
+	}
+	if opts.constitution != "" {
+		if cfg.Constitution, err = rulefile.ReadConstitution(cmd, opts.constitution); err != nil {
+			return err
+		}
 	}
 	if cfg.Document, err = opts.openDev(cmd, cfg.Dir); err != nil {
 		return err
@@ -227,9 +246,8 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 		return err
 	}
 
-	file := func(name ...string) string { return format.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
-
 	regions := len(cfg.Document.Regions)
+	last := cfg.Document.Regions[regions-1].Name
 	wait := " --wait attested"
 	if regions == 1 {
 		wait = ""
@@ -238,7 +256,7 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
 	// If other machines can reach the federation, a new read replica needs an invitation.
 	if !netutil.IsLocal(cfg.HTTP) {
-		join = "bizra invite read-replica --operator-key " + file(setup.DirOperators, "a.key")
+		join = "bizra invite read-replica --context " + format.Path(fed.LoginPath("a"))
 	}
 
 	agents := "Use --traffic to run example agents."
@@ -252,24 +270,40 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 A federation of %[1]s is up, with %[2]s each. Data is stored in %[3]s.
 Open %[4]s/ in a browser, or paste this into another terminal:
 
-  export BIZRA_NODE=%[4]s
-  bizra session step %[5]s --key %[6]s%[7]s \
-      --command 'go test ./...' --description 'Run the tests'
-  bizra bundle --session %[5]s --with-attachments --wait attested --out %[5]s.json
-  bizra verify %[5]s.json --federation %[8]s
-  bizra market show
+%[5]s  bizra session step %[6]s --command 'go test ./...'%[7]s
+  bizra bundle --session %[6]s --wait attested --out %[6]s.json
+  bizra verify %[6]s.json --federation %[8]s
 
 To join it as a peer, run this in a third terminal:
 
   %[9]s
 
-The operator key for region a is %[10]s.
-%[11]s Press Ctrl-C to stop.
+You are the operator and approver of every region. To use region %[10]s, add --context %[11]s.
+%[12]s Press Ctrl-C to stop.
 `,
 		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
-		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), session,
-		file(dev.FileAgentKey), wait, file(datadir.FileDocument), join, file(setup.DirOperators, "a.key"), agents)
+		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), selectLogin(cmd, fed), session, wait,
+		format.Path(filepath.Join(cfg.Dir, datadir.FileDocument)), join,
+		last, format.Path(fed.LoginPath(last)), agents)
 	return err
+}
+
+// selectLogin returns the lines that make a terminal use the login for a federation's first region. There are none if
+// commands choose it anyway, which they do only on a machine without another login or `bizra up`.
+func selectLogin(cmd *cobra.Command, fed *dev.Federation) string {
+	path := fed.LoginPath("a")
+	hasNode := os.Getenv(target.NodeEnv) != ""
+
+	// The other terminal may lack this one's variables.
+	if !hasNode && os.Getenv(target.ContextEnv) == "" && target.DefaultDevLogin(cmd) == path {
+		return ""
+	}
+
+	lines := "  export " + target.ContextEnv + "=" + format.Path(path) + "\n"
+	if hasNode {
+		lines += "  unset " + target.NodeEnv + "\n"
+	}
+	return lines
 }
 
 // greetTree prints the commands that lead from a step in a child to its check with the root's document.
@@ -286,19 +320,15 @@ Open %[3]s/network for the root, and %[4]s/network for east.
 
 Paste this into another terminal. It submits a proof in east and verifies it using only the root's document:
 
-  export BIZRA_NODE=%[4]s
-  bizra session step %[5]s --key %[6]s --wait root \
-      --command 'go test ./...' --description 'Run the tests'
-  bizra bundle --session %[5]s --wait root --out %[5]s.json
-  bizra verify %[5]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
-  bizra federation child list --node %[3]s
+%[5]s  bizra session step %[6]s --command 'go test ./...' --wait root
+  bizra bundle --session %[6]s --wait root --out %[6]s.json
+  bizra verify %[6]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
+  bizra federation child list --context %[8]s
 
-The operator key for the root's region a is %[8]s. Press Ctrl-C to stop.
+You are the operator and approver of every region. Press Ctrl-C to stop.
 `,
 		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
-		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
-		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)),
-		format.Path(filepath.Join(root.Dir, datadir.FileDocument)),
-		format.Path(filepath.Join(root.Dir, setup.DirOperators, "a.key")))
+		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), selectLogin(cmd, child), session,
+		format.Path(filepath.Join(root.Dir, datadir.FileDocument)), format.Path(root.LoginPath("a")))
 	return err
 }

@@ -208,7 +208,7 @@ func (opts *bundleOptions) adviseCheck(cmd *cobra.Command, b *certificate.Bundle
 
 // checkCommands returns the commands that check a saved bundle against the federation document of its source.
 func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
-	if opts.UsesLogin() {
+	if opts.PinsDocument() {
 		return []string{"bizra verify " + format.Shell(path) + opts.FlagText()}, ""
 	}
 
@@ -242,6 +242,7 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 
 	attachmentsOf := backup.Dir(opts.backup).Attachments
 	if opts.backup == "" {
+		opts.UseDevVoters()
 		region, err := opts.Dial(cmd, target.ReadRetriesMax)
 		if err != nil {
 			return err

@@ -148,7 +148,8 @@ func (opts *submissionOptions) signsSteps(
 	submit func(cmd *cobra.Command, s *submission, id string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		const keyHelp = "specify the agent's key file, or create one with `bizra keygen --out agent.key`"
+		const keyHelp = "specify the agent's key file, create one with `bizra keygen --out agent.key`, " +
+			"or use the login that `bizra dev` prints"
 		if err := opts.RequireKey(keyHelp); err != nil {
 			return err
 		}
@@ -254,9 +255,8 @@ func (opts *sessionStepOptions) approvalAdvice(receipt *outcome.Receipt, rules [
 	case receipt.Reason != outcome.ReasonApprovalNeeded, opts.ask:
 		return ""
 	default:
-		return "To approve it, rerun the command with --approver-key and an operator key file (`bizra dev` prints " +
-			"the path to its operator key), or with --approve if you are logged in as an operator. To request " +
-			"approval through `bizra approve` instead, use --ask."
+		return "To approve it, rerun the command with --approver-key and an operator key file, or with --approve if " +
+			"you are logged in as an operator. To request approval through `bizra approve` instead, use --ask."
 	}
 }
 

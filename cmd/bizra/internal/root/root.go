@@ -172,7 +172,7 @@ can verify it offline.
 On a workstation, bizra also guards agent CLIs such as Claude Code, blocking harmful commands before
 they run.`,
 		`  bizra dev                               # start four local regions
-  bizra session step s1 --key agent.key --command ls   # submit a tool call as a signed proof
+  bizra session step s1 --command ls      # submit a tool call as a signed proof
   bizra node --join MULTIADDR             # join a peer network
   bizra-sim --nodes 10000                 # simulate 10,000 nodes (a separate binary)
   bizra up                                # guard the agent CLIs on this machine`)

@@ -3,11 +3,13 @@ package signing
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -53,6 +55,10 @@ func Propose(
 	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
 		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
 		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
+		if chosen := target.ChoiceOf(cmd); chosen.DevLogin != "" {
+			text = missing + " To approve it as the operator of other regions, run:\n\n" +
+				devApprovals(&chosen, was, next, p.Approved)
+		}
 	}
 
 	// The approval is recorded, so a missing status must not fail the command.
@@ -63,4 +69,19 @@ func Propose(
 		"Region %s approved version %d of the federation document. %s\nRun `bizra federation show` to track "+
 			"progress.\n",
 		p.Receipt.Region, next.Version, text)
+}
+
+// devApprovals returns the commands with which the user of `bizra dev` adds the approvals that a document still needs.
+func devApprovals(chosen *target.Choice, was, next *federation.Document, approved []string) (lines string) {
+	for _, region := range slices.Concat(was.ChangedRegions(next), was.RegionNames()) {
+		if slices.Contains(approved, region) || operate.ApprovalsMissing(was, next, approved) == "" {
+			continue
+		}
+
+		approved = append(approved, region)
+		command := fmt.Sprintf("bizra federation approve %x --yes --context %s",
+			next.Digest(), format.Path(chosen.DevLoginFor(region)))
+		lines += "  " + format.Command(command) + "\n"
+	}
+	return lines
 }

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"errors"
+	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -73,6 +76,10 @@ func UsesNode(cmd *cobra.Command) bool { return cmd.Annotations[suggest.UsesNode
 type Choice struct {
 	Nodes   []string // nil without --node
 	Context string
+
+	// DevLogin is the path of the login of `bizra dev` that the command uses, or "". Only a command with
+	// [Options.AddNodeFlag] has one, and only if all its nodes are in that login's region.
+	DevLogin string
 }
 
 // ChoiceOf returns the values of --node and --context.
@@ -82,6 +89,7 @@ func ChoiceOf(cmd *cobra.Command) (chosen Choice) {
 		chosen.Nodes = cli.Must(flags.GetStringSlice(NodeFlag))
 	}
 	chosen.Context, _ = flags.GetString(ContextFlag)
+	chosen.DevLogin = openedBy(cmd).devLogin
 	return chosen
 }
 
@@ -112,6 +120,15 @@ func withScheme(address string) string {
 
 // ContextName returns the login whose keys and document a command uses, or "".
 func (c *Choice) ContextName() string {
+	name := c.selectedContext()
+	if name == "" || name == login.None || isDevLogin(name) {
+		return c.DevLogin
+	}
+	return name
+}
+
+// selectedContext returns the value of --context or $BIZRA_CONTEXT, otherwise the current login, otherwise "".
+func (c *Choice) selectedContext() string {
 	name := cmp.Or(c.Context, os.Getenv(ContextEnv))
 
 	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
@@ -120,21 +137,22 @@ func (c *Choice) ContextName() string {
 	if store, err := login.DefaultStore(); err == nil && name == "" && !isElsewhere {
 		name = store.Current()
 	}
-
-	if name == login.None {
-		return ""
-	}
 	return name
 }
 
 // UsesLogin reports whether a command goes to the voters of a context.
 func (c *Choice) UsesLogin() bool { return len(c.NamedNodes()) == 0 && c.ContextName() != "" }
 
+// PinsDocument reports whether `bizra verify` takes its federation document from the command's login. The user has
+// never chosen to trust that of `bizra dev`.
+func (c *Choice) PinsDocument() bool { return c.UsesLogin() && c.DevLogin == "" }
+
 // openLogin is the context of one run of the program. Its parts are opened when they are first needed, so that a
 // command connects once and asks for the passphrase once.
 type openLogin struct {
 	context    *login.Context
 	connection *login.Conn
+	devLogin   string // see [Choice.DevLogin]
 }
 
 type openLoginKey struct{}
@@ -146,7 +164,13 @@ func WithLogin(ctx context.Context) (_ context.Context, done func() error) {
 		if opened.connection == nil {
 			return nil
 		}
-		return opened.connection.Close()
+
+		// `bizra dev` removes its logins when it stops, which may be before a long command such as `bizra ui` ends.
+		err := opened.connection.Close()
+		if opened.devLogin != "" && errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
 	}
 }
 
@@ -156,18 +180,29 @@ func openedBy(cmd *cobra.Command) *openLogin {
 }
 
 // Login returns the context of a command, or nil if it has none.
-func Login(cmd *cobra.Command) (*login.Context, error) {
+func Login(cmd *cobra.Command) (_ *login.Context, err error) {
 	name := new(ChoiceOf(cmd)).ContextName()
 	if name == "" {
 		return nil, nil //nolint:nilnil // the user has not logged in
 	}
 
 	opened := openedBy(cmd)
-	store, err := login.DefaultStore()
-	if err == nil && opened.context == nil {
-		opened.context, err = store.Open(name)
+	if opened.context == nil {
+		opened.context, err = openContext(name)
 	}
 	return opened.context, err
+}
+
+func openContext(name string) (*login.Context, error) {
+	if isDevLogin(name) {
+		return login.Store(filepath.Dir(name)).Open(filepath.Base(name))
+	}
+
+	store, err := login.DefaultStore()
+	if err != nil {
+		return nil, err
+	}
+	return store.Open(name)
 }
 
 // connectLogin returns the connection of a command that has a context.

@@ -53,7 +53,7 @@ const (
 //  3. the current context of `bizra login`
 //  4. the service of `bizra up`
 //  5. the socket of a server on this machine
-//  6. the address of `bizra dev`, unless anything names another region; see [Options.localNode]
+//  6. the login of `bizra dev`, or else [NodeDefault], unless anything names another region; see [Options.localNode]
 type Options struct {
 	Choice
 
@@ -76,6 +76,11 @@ func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts.Choice = ChoiceOf(cmd)
+
+		// This is decided once, so that the node and the keys still match if `bizra dev` starts or stops meanwhile.
+		opts.DevLogin = opts.findDevLogin(cmd.Context())
+		openedBy(cmd).devLogin = opts.DevLogin
+
 		opts.Token, _ = cmd.Flags().GetString(TokenFlag)
 		return opts.explained(run(cmd, args))
 	}
@@ -344,6 +349,9 @@ func (opts *Options) explained(err error) error {
 	}
 	if errors.Is(err, homedir.ErrNotSetUp) && (opts.WantsRegion() || HasRunDev()) {
 		return errors.New("this works only for agents that bizra guards on this machine, and there are none")
+	}
+	if opts.UsesLogin() && opts.DevLogin != "" {
+		return explainedToDevLogin(opts.DevLogin, err)
 	}
 	if opts.UsesLogin() {
 		return explainedToLogin(opts.ContextName(), err)

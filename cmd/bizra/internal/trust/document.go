@@ -21,9 +21,9 @@ import (
 )
 
 // DocumentPath returns the file in --federation, otherwise that of the context's pinned document, otherwise "". It
-// needs no network.
+// needs no network. The login of `bizra dev` does not count, because the user has never chosen to trust it.
 func DocumentPath(cmd *cobra.Command, flagValue string) (string, error) {
-	if flagValue != "" {
+	if flagValue != "" || target.ChoiceOf(cmd).DevLogin != "" {
 		return flagValue, nil
 	}
 

@@ -26,12 +26,15 @@ func (c *Context) Agent() (key *pci.PrivateKey, id string, err error) {
 	case grant.Agent:
 		return key, c.Holder(), nil
 	case grant.Operator:
-		return key, grant.NameFor("cli", key.Public()), nil
+		return key, AgentID(key), nil
 	default:
 		return nil, "", fmt.Errorf("you are logged in to %s as %s, a role that %w: pass an agent key with "+
 			"--key, or log in with a code from `bizra invite agent`", c.Name, c.Role, ErrNoAgent)
 	}
 }
+
+// AgentID returns the ID under which an operator's login key signs proofs.
+func AgentID(loginKey pci.Signer) string { return grant.NameFor("cli", loginKey.Public()) }
 
 // RegisterAgent registers an operator's [Context.Agent] unless it is already registered, and reports whether it did so.
 // ask returns the operator key's passphrase.

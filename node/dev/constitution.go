@@ -1,0 +1,49 @@
+package dev
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+const (
+	adoptionTimeout = 2 * time.Minute
+	adoptionPoll    = 50 * time.Millisecond
+)
+
+// applyConstitution activates [Config.Constitution] as the operators of a real federation would: a quorum of the
+// regions approves the next federation document. It returns when all nodes have adopted that.
+func (f *Federation) applyConstitution(ctx context.Context) error {
+	was := f.Nodes[0].Document()
+	next, err := operate.WithConstitution(was, f.Constitution)
+	if err != nil || next == nil {
+		return err
+	}
+
+	for _, region := range was.Regions[:federation.DecisionQuorum(len(was.Regions))] {
+		operator := &operate.Operator{Client: f.clients[region.Name]}
+		if operator.Key, err = f.operatorKey(region.Name); err != nil {
+			return err
+		}
+		if _, err := operator.Propose(ctx, was, next); err != nil {
+			return fmt.Errorf("approve the constitution in region %s: %w", region.Name, err)
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
+	defer cancel()
+
+	isBehind := func(n *node.Node) bool { return n.Document().Digest() != next.Digest() }
+	for slices.ContainsFunc(f.Nodes, isBehind) {
+		if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
+			return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
+		}
+	}
+	return nil
+}

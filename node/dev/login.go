@@ -1,0 +1,92 @@
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
+)
+
+// LoginPath returns the directory of the operator's login for a region. It exists only while the federation runs.
+func (f *Federation) LoginPath(region string) string {
+	return filepath.Join(string(f.logins()), region)
+}
+
+func (f *Federation) logins() login.Store { return login.Store(filepath.Join(f.Dir, login.DirName)) }
+
+// logIn creates a login for each region, and registers the agent of the first one.
+func (f *Federation) logIn(ctx context.Context) error {
+	first := f.Document.Regions[0].Name
+	key, err := pci.LoadKey(filepath.Join(f.Dir, loginKeyFile(first)))
+	if err != nil {
+		return err
+	}
+	if _, err := f.register(ctx, first, login.AgentID(key), userOwner, loginKeyFile(first)); err != nil {
+		return err
+	}
+
+	// A process that was killed has left its logins, and the ports or the directory may have changed since.
+	if err := f.logOut(); err != nil {
+		return err
+	}
+
+	// The login that is created last becomes the current one.
+	for _, region := range slices.Backward(f.Document.Regions) {
+		if err := f.createLogin(region.Name); err != nil {
+			return fmt.Errorf("log in to region %s: %w", region.Name, err)
+		}
+	}
+	return nil
+}
+
+func (f *Federation) createLogin(region string) error {
+	key, err := pci.LoadKey(filepath.Join(f.Dir, loginKeyFile(region)))
+	if err != nil {
+		return err
+	}
+	operator, err := f.operatorKey(region)
+	if err != nil {
+		return err
+	}
+
+	mine, err := f.logins().Begin(login.Request{
+		Name:        region,
+		Federation:  f.Document.Name,
+		Region:      region,
+		Role:        string(grant.Operator),
+		LoginKey:    key,
+		OperatorKey: f.operatorKeyPath(region),
+	})
+	if err != nil {
+		return err
+	}
+
+	profile := &connect.Profile{Region: region, Name: outcome.OperatorID(operator.Public()), Role: grant.Operator}
+	for _, voter := range f.voters[region] {
+		profile.Document = voter.Document()
+		profile.Addresses = append(profile.Addresses, voter.Addresses()...)
+	}
+	return mine.Finish(profile)
+}
+
+// logOut removes the logins, so that commands no longer choose this federation. Their keys remain in the directory.
+func (f *Federation) logOut() error {
+	for _, region := range f.Document.Regions {
+		if err := f.logins().Remove(region.Name); err != nil && !errors.Is(err, login.ErrNotFound) {
+			return fmt.Errorf("log out of region %s: %w", region.Name, err)
+		}
+	}
+	return nil
+}
+
+func loginKeyFile(region string) string {
+	return filepath.Join(setup.DirOperators, region+".login.key")
+}
