@@ -176,12 +176,17 @@ release: ## Build the archives, deb and rpm packages, wheels and npm packages in
 	cp bin/packages/* dist/
 
 .PHONY: demo
-demo: ## Submit proofs, join a node, kill a leader, run a simulation
-	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-sim
-	@echo "Preparing the demo."
-	@$(GO) test $(FAST_COMPILER) -vet off -ldflags '-s -w' -c -o bin/e2e.test ./test/e2e
-	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -programs '$(CURDIR)/bin' -narrate $(DEMO_FLAGS) | \
-		grep --line-buffered -vx PASS
+# The auditor gives a first result after a sixth of the compile time, and bizra reuses its packages.
+demo: ## Approve, pay and verify a refund; join a node, kill a leader, run a simulation
+	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./examples/auditor
+	@echo "Who allowed this refund? An auditor verifies a recorded one offline:"
+	@cd examples/auditor/sample && '$(CURDIR)/bin/auditor' refund.json
+	@echo 'With the amount changed from $$900 to $$90, it fails:'
+	@! sed 's/:900,/:90,/' examples/auditor/sample/refund.json | \
+		bin/auditor -federation examples/auditor/sample/federation.json /dev/stdin 2>&1 | cut -d : -f 2
+	@echo "Next, twelve real nodes will produce such a proof."
+	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./test/demo
+	@bin/demo nice $(GO) build $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra-sim
 
 .PHONY: clean
 clean: ## Remove build output

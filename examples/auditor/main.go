@@ -29,6 +29,8 @@ func main() {
 	agent := flag.String("agent", "", "list only calls by the agent with this `name`")
 	effect := flag.String("effect", "money", "list only calls whose effects contain these `words`")
 	flag.Parse()
+
+	log.SetFlags(0)
 	if *node == "" && *backup == "" && flag.NArg() == 0 {
 		log.Fatal("usage: auditor -federation FILE [-node URL | -backup DIR] [-agent NAME] [-effect WORDS] [BUNDLE...]")
 	}

@@ -304,14 +304,14 @@ func TestDrill_RestartWithoutDNS(t *testing.T) {
 	expectHealthy(r)
 }
 
-// TestDrill_Demo runs the demo with its twelve voters on three machines.
-func TestDrill_Demo(t *testing.T) {
-	d := newDemo(t)
+// TestDrill_ByzantineRegion convicts and readmits a region, with twelve voters on three machines.
+func TestDrill_ByzantineRegion(t *testing.T) {
+	regions := newFederation(t, Options{Name: "test"}, "a", "b", "c", "d")
 	hosts := placeOnHosts(t, newRegion(t))
-	for i, v := range append(d.honestVoters(), d.d.Voters...) {
+	for i, v := range slices.Concat(regions[0].Voters, regions[1].Voters, regions[2].Voters, regions[3].Voters) {
 		ip := lan(11 + i%len(hosts))
 		v.binary = hosts[i%len(hosts)].Program(builtPrograms(t).bizra)
 		v.listen, v.http = fmt.Sprintf("/ip4/%s/tcp/%d", ip, 4420+i), fmt.Sprintf("%s:%d", ip, 8420+i)
 	}
-	d.run()
+	convictAndReadmit(t, regions)
 }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -119,12 +121,65 @@ func hasEvidenceAgainst(t *testing.T, v *Node, region string) bool {
 	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{of=%q} 1\n", region))
 }
 
+// TestFederation_ConvictsAndReadmitsByzantineRegion steals the keys of one of four regions.
+func TestFederation_ConvictsAndReadmitsByzantineRegion(t *testing.T) {
+	t.Parallel()
+	convictAndReadmit(t, newFederation(t, Options{Name: "test"}, "a", "b", "c", "d"))
+}
+
+// convictAndReadmit starts four regions, and lets the last one sign two histories.
+func convictAndReadmit(t *testing.T, regions []*Region) {
+	a, b, c, d := regions[0], regions[1], regions[2], regions[3]
+	startAll(regions...)
+	honest := slices.Concat(a.Voters, b.Voters, c.Voters)
+	inA := a.Agent("builder", &workload.Record{}, a.Voters...)
+	inD := d.Agent("driver", &workload.Record{}, d.Voters...)
+
+	awaitFinality(t, inD, workload.OpenStep("d", "honest"), Patience, nil)
+	if slices.ContainsFunc(honest, func(v *Node) bool { return hasEvidenceAgainst(t, v, "d") }) {
+		t.Fatal("a voter has evidence against d before d lied")
+	}
+
+	equivocate(t, d.Voters[2], d.Voters[1], a.Voters[0])
+	for _, v := range honest {
+		Await(t, "wait until "+v.Name+" has evidence against d", func(context.Context) error {
+			return errUnless(hasEvidenceAgainst(t, v, "d"))
+		})
+	}
+	if out := b.MustBizra("status", "--node", b.Voters[1].Ready.HTTP); !strings.Contains(out, "EVIDENCE") {
+		t.Errorf("the status of b-2 does not show the evidence:\n%s", out)
+	}
+
+	awaitFinality(t, inA, workload.OpenStep("a", "without-d"), Patience, nil)
+	awaitFinality(t, inD, workload.OpenStep("d", "convicted"), unattestedFor, client.ErrFinalityNotReached)
+
+	// The stolen voter has stopped. The region continues with its leader, which has every acknowledged proof.
+	survivor := d.Leader()
+	for _, v := range d.Others(survivor) {
+		if v != d.Voters[2] {
+			v.Stop()
+		}
+	}
+	survivor.Stop()
+
+	recoveryDrill{t, d, survivor, []string{"--yes", "--timeout", "1s"}}.mustSucceed()
+	d.Voters = []*Node{survivor}
+	survivor.Start()
+	survivor.AwaitReady()
+	readmit(t, survivor, 2, operatorOf(a), operatorOf(b), operatorOf(c))
+	for _, v := range honest {
+		awaitVersion(t, v, 2)
+	}
+
+	reopen(d, survivor)
+	awaitFinality(t, d.Agent("returned", &workload.Record{}, survivor), workload.OpenStep("d", "back"), Patience, nil)
+}
+
 // equivocate stops a voter and uses the keys in its data directory to sign another ledger than the certified one. It
 // sends the result to a voter of another region.
 func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
-	printVerbose(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.DataDir, to.Name))
 	h, err := datadir.Open(stolen.DataDir)
 	if err != nil {
 		t.Fatal(err)

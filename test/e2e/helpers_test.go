@@ -299,3 +299,11 @@ func logRecoveryTime(t *testing.T, what string, took time.Duration) {
 	t.Helper()
 	t.Logf("recovered: %-74s %6.1f s", what, took.Seconds())
 }
+
+// errUnless returns an error for [Await] unless a condition holds.
+func errUnless(holds bool) error {
+	if holds {
+		return nil
+	}
+	return errors.New("not yet")
+}

@@ -185,7 +185,7 @@ func (r *Region) cleanUp() {
 		if n.run != nil {
 			n.cleanUp()
 		}
-		if r.t.Failed() && n.Runs > 0 && (!*narrate || *showCommands) { // in `make demo`, the logs would hide the failure
+		if r.t.Failed() && n.Runs > 0 {
 			r.t.Logf("the log of %s ends:\n%s", n.Name, n.logTail(30))
 		}
 	}
@@ -244,8 +244,6 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 	var out, errOut bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errOut
 	err := c.Run()
-	printVerbose(fmt.Sprintf("$ %s %s\n%s%s%s",
-		filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || ctx.Err() != nil) {
 		t.Fatalf("%s %s did not run to its end: %v\n%s%s", program, strings.Join(args, " "), err, out.String(), errOut.String())
@@ -277,7 +275,6 @@ func (n *Node) StartUnready(flags ...string) {
 		}
 	}
 
-	printVerbose("$ bizra " + strings.Join(cfg.Args(), " ") + " &")
 	run, err := proc.Start(cfg)
 	if err != nil {
 		n.t.Fatal(err)
