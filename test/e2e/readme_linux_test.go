@@ -21,8 +21,36 @@ $ bizra session list --json | grep -c '"s1"\|trip-1' || true # nothing of the fe
 0
 ` + "```\n"
 
-// varying matches the values in the README's output that differ between runs: keys, digests and the entry's index.
-var varying = regexp.MustCompile(`[0-9a-f]{8,}|entry \d+`)
+// varying matches the values in the README's output that differ between runs: keys, digests, entry indexes and the
+// cosigning regions.
+var varying = regexp.MustCompile(`[0-9a-f]{8,}(-\d+)?|entry \d+|b and c`)
+
+// asReader returns the README with what it tells its reader in words: approve the printed ID, and paste the commands
+// that `bizra constitution apply` prints. It also checks the exit codes, and that the new policy is then active.
+func asReader(readme string) string {
+	readme = regexp.MustCompile(`(?m)^\$ bizra approve \S+$`).ReplaceAllLiteralString(readme, `$ echo $?
+3
+$ bizra approve $(bizra approve | grep -o '^[0-9a-f]*-[0-9]*')`)
+
+	readme = strings.Replace(readme, "$ bizra constitution apply policy.yaml\n", `$ bizra constitution apply policy.yaml > printed
+$ bash -e <(grep '^  bizra ' printed)
+$ until bizra constitution show | grep -q daily-limit; do :; done
+$ bizra session step s2 --tool refund --args '{"amount":9000}' --ask
+denied …
+  ✗ ethics          rule daily-limit
+…
+$ echo $?
+3
+`, 1)
+	return withoutDeadlines(varying.ReplaceAllString(readme, anyText))
+}
+
+// verification returns the README's first commands as a tour of their own, to run after the cluster has stopped.
+func verification(readme string) string {
+	_, commands, _ := strings.Cut(readme, "```console\n")
+	commands, _, _ = strings.Cut(commands, "```")
+	return "```console tour\n" + varying.ReplaceAllString(commands, anyText) + "…\n$ echo $?\n3\n```\n"
+}
 
 // TestReadme follows the README and then the tour, in one home and in a terminal. TestDemo covers `make demo`.
 func TestReadme(t *testing.T) {
@@ -30,7 +58,12 @@ func TestReadme(t *testing.T) {
 	r.cfg.Output = func() (*os.File, *os.File, error) { return openTerminal(120) }
 	readme := readTour(t, "README.md")
 
-	r.follow(withoutDeadlines(varying.ReplaceAllString(readme, anyText)), 9)
+	if words := len(strings.Fields(readme)); words >= 1000 {
+		t.Errorf("the README has %d words, want fewer than 1,000", words)
+	}
+
+	r.follow(asReader(readme), 14)
+	r.follow(verification(readme), 3)
 	checkSimulation(t, readme)
 	r.follow(withoutDeadlines(readTour(t, "docs/guides/tour.md")), 20)
 	r.follow(agentAtWork, 5)
