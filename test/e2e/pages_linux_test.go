@@ -133,7 +133,7 @@ func TestPages_Dev(t *testing.T) {
 
 	step := func(wantCode int, flags ...string) {
 		t.Helper()
-		args := []string{"session", "step", "s1", "--node", address, "--key", filepath.Join(dir, "agent.key")}
+		args := []string{"session", "step", "s1", "--context", filepath.Join(dir, "contexts", "a")}
 		if out, errOut, code := Run(t, "", builtPrograms(t).bizra, append(args, flags...)...); code != wantCode {
 			t.Fatalf("the step %q: exit %d, want %d\n%s%s", flags, code, wantCode, out, errOut)
 		}
