@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,56 +13,212 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestErase_ReportsIncompleteOnPrunedNode(t *testing.T) {
+// agedDays is enough for a voter that keeps two days to prune the first.
+const agedDays = 5
+
+// agingVoter is a voter at which an agent makes calls before and after the first day is pruned. Each attachment has
+// the name of its call's order.
+type agingVoter struct {
+	*nodetest.Node
+	t       *testing.T
+	region  *client.Client
+	agent   *fsmtest.Sender
+	archive string
+	key     string
+}
+
+func startAgingVoter(t *testing.T, archive string) *agingVoter {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
 
-	days := []int{256, 1, 1, 1, 1}
-	options := nodetest.Options{DaysAgo: len(days), Configure: nodetest.WithRetention(2, retention.NoArchive)}
-	voter, err := nodetest.StartWith(t.Context(), options, fsmtest.ShortHistory)
+	options := nodetest.Options{DaysAgo: agedDays, Configure: nodetest.WithRetention(2, archive)}
+	voter, err := nodetest.StartWith(t.Context(), options, fsmtest.ShortHistory, fsmtest.Lenient)
 	check.NoError(t, err)
-	defer voter.Stop()
-
-	for _, sessions := range days {
-		_, err := voter.PassDay(t.Context(), sessions)
-		check.NoError(t, err)
-	}
-
+	t.Cleanup(func() { _ = voter.Stop() })
 	t.Setenv("BIZRA_NODE", voter.URL)
-	key := filepath.Join(t.TempDir(), "operator.key")
-	check.NoError(t, keyfile.Save(voter.Operator, key))
-	erase := func(args ...string) (stdout string) {
-		t.Helper()
-		var out, notes strings.Builder
-		args = slices.Concat([]string{"ledger", "erase", "--yes", "--operator-key", key}, args)
-		code := run(t.Context(), args, strings.NewReader(""), &out, &notes)
-		if code == root.ExitOK || !strings.Contains(notes.String(), "are pruned") {
-			t.Errorf("bizra %v exits with %d and %q, want an error about pruned entries", args, code, &notes)
+
+	v := &agingVoter{Node: voter, t: t, agent: voter.Agent(), archive: archive}
+	v.region = check.Must(client.New(client.Config{URLs: []string{voter.URL}}))
+	t.Cleanup(v.region.Close)
+	v.key = filepath.Join(t.TempDir(), "operator.key")
+	check.NoError(t, keyfile.Save(voter.Operator, v.key))
+	return v
+}
+
+// ageAndPrune lets the days pass until today.
+func (v *agingVoter) ageAndPrune() {
+	for _, sessions := range [agedDays]int{256, 1, 1, 1, 1} {
+		_, err := v.PassDay(v.t.Context(), sessions)
+		check.NoError(v.t, err)
+		if v.archive != retention.NoArchive {
+			v.mustRun(root.ExitOK, "ledger", "backup", "--out", v.archive)
 		}
-		return out.String()
 	}
 
-	if out := erase("--call", "5"); out != "" {
-		t.Errorf("for a pruned call, erase prints %q, want no order", out)
+	if status := check.Must(v.region.Status(v.t.Context())); status.Ledger.First == 0 {
+		v.t.Fatalf("the voter has not pruned: %+v", status.Retention)
 	}
-	if out := erase("--agent", "agent-1"); !strings.Contains(out, "the erasure may be incomplete") {
-		t.Errorf("erase prints %q, want that it may be incomplete", out)
+}
+
+func (v *agingVoter) mustRun(wantCode int, args ...string) (stdout, stderr string) {
+	v.t.Helper()
+	var out, notes strings.Builder
+	if code := run(v.t.Context(), args, strings.NewReader(""), &out, &notes); code != wantCode {
+		v.t.Errorf("bizra %v exits with %d, want %d:\n%s%s", args, code, wantCode, &out, &notes)
+	}
+	return out.String(), notes.String()
+}
+
+func (v *agingVoter) mustErase(wantCode int, args ...string) (stdout, stderr string) {
+	v.t.Helper()
+	return v.mustRun(wantCode, slices.Concat([]string{"ledger", "erase", "--yes", "--operator-key", v.key}, args)...)
+}
+
+// submit signs a proof. It replaces each attachment among the values of data and data.meta with its digest.
+func (v *agingVoter) submit(sender *fsmtest.Sender, name string, data map[string]any, head string) *outcome.Receipt {
+	v.t.Helper()
+	var attachments []attachment.Attachment
+	meta, _ := data["meta"].(map[string]any)
+	for _, fields := range []map[string]any{data, meta} {
+		for name, value := range fields {
+			if attached, ok := value.(attachment.Attachment); ok {
+				attachments = append(attachments, attached)
+				fields[name] = check.Must(attached.Digest()).Fields()
+			}
+		}
 	}
 
-	var shown struct {
-		Index      int64  `json:"index"`
-		Incomplete string `json:"incomplete"`
+	sender.NowMillis = v.Clock.Wall().UnixMilli()
+	proof := attachment.Join(sender.Sign(name, data, head).Canonical(), attachments)
+	receipt, err := v.region.Submit(v.t.Context(), proof)
+	check.NoError(v.t, err)
+	if receipt.Index == nil {
+		v.t.Fatalf("%s made no entry: %v", name, receipt.Err())
 	}
-	check.NoError(t, json.Unmarshal([]byte(erase("--agent", "agent-2", "--json")), &shown))
-	if shown.Index == 0 || shown.Incomplete == "" {
-		t.Errorf("erase --json prints %+v, want the order's entry, and why it is incomplete", shown)
+	return receipt
+}
+
+func inputOf(order, session string) attachment.Attachment {
+	return attachment.Attachment{Salt: fsmtest.Key(session).Seed(), Text: fmt.Sprintf(`{"order":%q}`, order)}
+}
+
+// call makes a call in a new session. more has names and values of further fields.
+func (v *agingVoter) call(session, order string, more ...any) *outcome.Receipt {
+	v.t.Helper()
+	opened := v.submit(v.agent, action.SessionOpen, map[string]any{"region": "a", "session": session}, "")
+	fields := append([]any{"input", inputOf(order, session)}, more...)
+	return v.submit(v.agent, action.SessionTransition, fsmtest.Transition(session, "computing", fields...), opened.Head)
+}
+
+// refund is [agingVoter.call] for a call that requires approval.
+func (v *agingVoter) refund(session, order string, more ...any) *outcome.Receipt {
+	v.t.Helper()
+	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	receipt := v.call(session, order, append(more, "tool", "refund", "effects", []any{pays.Fields()})...)
+	if receipt.Verdict != outcome.Held {
+		v.t.Fatalf("the refund is %s, want it held", receipt.Verdict)
+	}
+	return receipt
+}
+
+// archiveHas runs a backup, and reports whether a text is in its attachments.
+func (v *agingVoter) archiveHas(text string) bool {
+	v.t.Helper()
+	v.mustRun(root.ExitOK, "ledger", "backup", "--out", v.archive)
+	files := check.Must(filepath.Glob(filepath.Join(v.archive, "attachments", "*")))
+	return slices.ContainsFunc(files, func(path string) bool {
+		return bytes.Contains(check.Must(os.ReadFile(path)), []byte(text))
+	})
+}
+
+func TestErase_FindsPrunedCalls(t *testing.T) {
+	v := startAgingVoter(t, filepath.Join(t.TempDir(), "archive"))
+	inConversation := func(name string) map[string]any {
+		return map[string]any{"conversation": attachment.Attachment{Text: fmt.Sprintf(`{"name":%q}`, name)}}
+	}
+
+	v.refund("tried-a", "order-a")
+	request := attachment.Attachment{Text: `{"tool":"refund","args":{"order":"order-a"}}`}
+	asked := v.refund("asked-a", "order-a", "request", request)
+	operator := &fsmtest.Sender{Key: v.Operator, AgentID: outcome.OperatorID(v.Operator.Public()), AgentType: "SAT"}
+	operator.Follow(v.Document)
+	v.submit(operator, action.ApprovalEnd, map[string]any{
+		"region": "a", "agent_id": v.agent.AgentID, "call": fmt.Sprintf("%x", request.Sum()),
+		"reason": attachment.Attachment{Text: "order-a is paid"},
+	}, "")
+
+	for _, name := range []string{"b", "c", "d"} {
+		v.refund("tried-"+name, "order-"+name)
+	}
+	v.refund("again-b", "order-b")
+	v.refund("again-c", "order-c")
+	v.call("talk-e", "order-e", "meta", inConversation("order-e"))
+	v.call("talk-kept", "order-kept", "meta", inConversation("other"))
+	v.ageAndPrune()
+	v.refund("today-d", "order-d")
+
+	// Without the archive, the copies can't be found, and a later run would have nothing to compare them with.
+	check.NoError(t, os.Rename(v.archive, v.archive+".unmounted"))
+	if out, notes := v.mustErase(root.ExitFailure, "--session", "today-d"); out != "" || !strings.Contains(notes, "archive") {
+		t.Errorf("without the archive, erase prints %q and %q, want only an error about it", out, notes)
+	}
+	check.NoError(t, os.Rename(v.archive+".unmounted", v.archive))
+
+	for _, c := range []struct {
+		order string
+		args  []string
+	}{
+		{"order-a", []string{"--call", fmt.Sprint(*asked.Index)}},
+		{"order-b", []string{fmt.Sprintf("%x", new(inputOf("order-b", "again-b")).Sum())}},
+		{"order-e", []string{"--session", "order-e"}},
+		{"order-c", []string{"--session", "again-c"}},
+		{"order-d", []string{"--session", "today-d"}},
+		{"order-kept", []string{"--agent", v.agent.AgentID}},
+	} {
+		if !v.archiveHas(c.order) {
+			t.Fatalf("the archive lacks %s before its erasure", c.order)
+		}
+		v.mustErase(root.ExitOK, c.args...)
+		if v.archiveHas(c.order) {
+			t.Errorf("after erasing %v, the archive still has %s", c.args, c.order)
+		}
+	}
+}
+
+func TestErase_ReportsCallsPrunedWithoutArchive(t *testing.T) {
+	v := startAgingVoter(t, retention.NoArchive)
+	old := v.refund("tried", "order-a")
+	v.ageAndPrune()
+	v.refund("again", "order-a")
+	v.call("plain", "order-b")
+	v.call("talk", "order-c", "meta", map[string]any{"cli_session": "ticket-7"})
+
+	if out, _ := v.mustErase(root.ExitFailure, "--call", fmt.Sprint(*old.Index)); out != "" {
+		t.Errorf("for a call that is gone, erase prints %q, want no order", out)
+	}
+	v.mustErase(root.ExitOK, "--session", "plain")
+
+	for _, args := range [][]string{{"--session", "again"}, {"--session", "ticket-7"}, {"--agent", "agent-2"}} {
+		var shown struct {
+			Index      int64  `json:"index"`
+			Incomplete string `json:"incomplete"`
+		}
+		out, _ := v.mustErase(root.ExitFailure, append(args, "--json")...)
+		check.NoError(t, json.Unmarshal([]byte(out), &shown))
+		if shown.Index == 0 || !strings.Contains(shown.Incomplete, "no archive") {
+			t.Errorf("erase %v prints %+v, want the order's entry, and why it is incomplete", args, shown)
+		}
 	}
 }
 

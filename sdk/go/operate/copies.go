@@ -26,42 +26,72 @@ import (
 // ErrSeveralAgents means that the name of a conversation is ambiguous.
 var ErrSeveralAgents = errors.New("several agents have a conversation of that name")
 
-// Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
-// erasure's session may be a conversation, in which case the error may be [ErrSeveralAgents]. On error, Copies returns
-// the digests found so far.
-//
-// It requires the reader role and the node's call index.
-func Copies(ctx context.Context, region *client.Client, erasure Erasure) ([]string, error) {
-	search := newCopySearch(region, erasure)
+// ErrNotArchived means that a search has found all that it can, but the node lacks entries that may have more.
+var ErrNotArchived = errors.New("copies may remain in entries that this node has pruned and has no archive for")
 
-	var err error
+// CopyFinder finds the attachments of the attempts of calls. It requires the reader role. It uses the node's call
+// index, or reads the whole ledger if the node has pruned.
+//
+// On error, its methods return the digests found so far. The error may be [ErrSeveralAgents] or [ErrNotArchived].
+type CopyFinder struct {
+	Region *client.Client
+	// Progress is called during each pass over a pruned ledger, with the entries read and their total. It may be nil.
+	Progress func(done, total int64)
+}
+
+// Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
+// erasure's session may be a conversation.
+//
+// A voter cannot count the attachments in its archive. On a pruned node, known therefore lists the erasure's digests or
+// its session, if they occur in the ledger.
+func (f CopyFinder) Copies(ctx context.Context, erasure Erasure) (copies, known []string, err error) {
+	search, err := f.newSearch(ctx, erasure)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	switch {
 	case erasure.Session != "":
 		err = search.addConversation(ctx, erasure.Session, "")
 	case erasure.AgentID != "":
 		err = search.addAgent(ctx, erasure.AgentID)
+	case search.scan != nil:
+		err = search.scanForArguments(ctx)
 	default:
 		err = search.addByArguments(ctx)
 	}
-	return search.finish(ctx, err)
+
+	copies, err = search.finish(ctx, err)
+	return copies, slices.Collect(maps.Keys(search.known)), err
 }
 
 // AttachmentsOfCall returns the SHA-256 digests of the attachments from every attempt of a call. The id is the same as
-// for [client.Calls.Get].
-func AttachmentsOfCall(ctx context.Context, region *client.Client, id string) ([]string, error) {
-	call, err := region.Calls("").Get(ctx, id)
+// for [client.Calls.Get]. For a pruned call, it is its own ID, its approval ID or a prefix of its proof's digest.
+func (f CopyFinder) AttachmentsOfCall(ctx context.Context, id string) ([]string, error) {
+	search, err := f.newSearch(ctx, Erasure{})
 	if err != nil {
 		return nil, err
 	}
 
-	search := newCopySearch(region, Erasure{})
+	call, err := f.Region.Calls("").Get(ctx, id)
+	if errors.Is(err, wire.ErrNotFound) && search.scan != nil {
+		call, err = search.scanForCall(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
 	return search.finish(ctx, search.addCall(ctx, call))
 }
 
-// AttachmentsOfConversation is [AttachmentsOfCall] for the calls of one agent and its instances in a conversation or a
-// session. agent is their name, or the ID of one that made such a call. The error may be [ErrSeveralAgents].
-func AttachmentsOfConversation(ctx context.Context, region *client.Client, name, agent string) ([]string, error) {
-	search := newCopySearch(region, Erasure{})
+// AttachmentsOfConversation is [CopyFinder.AttachmentsOfCall] for the calls of one agent and its instances in a
+// conversation or a session. agent is their name, or the ID of one that made such a call.
+func (f CopyFinder) AttachmentsOfConversation(ctx context.Context, name, agent string) ([]string, error) {
+	search, err := f.newSearch(ctx, Erasure{})
+	if err != nil {
+		return nil, err
+	}
+
+	search.isOpenEnded = true
 	return search.finish(ctx, search.addConversation(ctx, name, agent))
 }
 
@@ -74,7 +104,14 @@ type copySearch struct {
 	requests map[int64]bool      // entries of the requests of the calls that were found
 	attempts map[agentName]*kind // of the calls that were added
 
-	unsearched int64 // calls whose conversation the node cannot read
+	decisions  map[int64]int64 // the entry of each decision, and that of its request
+	unsearched int64           // calls whose conversation the node cannot read
+
+	// The remaining fields matter only on a pruned node.
+	scan        *ledgerScan     // nil on any other node
+	known       map[string]bool // see [CopyFinder.Copies]
+	hasOpening  bool            // the earliest entry read of the erasure's session has opened it
+	isOpenEnded bool            // nothing shows where the selection begins: a conversation, or the attempts of a call
 }
 
 // agentName names an agent with its instances.
@@ -114,15 +151,26 @@ func commandOf(call *wire.Call) string {
 	return describe.Command(&listed, 0)
 }
 
-func newCopySearch(region *client.Client, erasure Erasure) *copySearch {
-	return &copySearch{
-		region:   region,
-		erasure:  erasure,
-		found:    map[string]bool{},
-		names:    map[string]bool{},
-		requests: map[int64]bool{},
-		attempts: map[agentName]*kind{},
+func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch, error) {
+	status, err := f.Region.Status(ctx)
+	if err != nil {
+		return nil, err
 	}
+
+	search := &copySearch{
+		region:    f.Region,
+		erasure:   erasure,
+		found:     map[string]bool{},
+		names:     map[string]bool{},
+		requests:  map[int64]bool{},
+		attempts:  map[agentName]*kind{},
+		known:     map[string]bool{},
+		decisions: map[int64]int64{},
+	}
+	if status.Ledger.First > 0 {
+		search.scan, err = f.newLedgerScan(ctx, status.Ledger.Size)
+	}
+	return search, err
 }
 
 // finish completes a search that has not failed, and returns the result.
@@ -131,11 +179,14 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 		err = s.addAttempts(ctx)
 	}
 	if err == nil && len(s.requests) > 0 {
-		err = errors.Join(s.addDecisions(ctx, action.ApprovalGrant), s.addDecisions(ctx, action.ApprovalEnd))
+		err = s.addDecisions(ctx)
 	}
 	if err == nil && s.unsearched > 0 {
 		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
 			format.Count(s.unsearched, "call", "calls"))
+	}
+	if err == nil && s.mayMissCopies() {
+		err = fmt.Errorf("%w (those before %d)", ErrNotArchived, s.scan.oldest.Index)
 	}
 
 	for _, named := range s.erasure.Attachments {
@@ -154,13 +205,30 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	return append(digests, names...), err
 }
 
-// visitCalls visits the calls that a query selects.
-func (s *copySearch) visitCalls(ctx context.Context, query wire.CallQuery, visit func(*wire.Call) error) error {
+// visitCalls visits the calls that some queries select. No call may match more than one of them.
+func (s *copySearch) visitCalls(ctx context.Context, queries []wire.CallQuery, visit func(*wire.Call) error) error {
+	if s.scan != nil {
+		return s.scanCalls(ctx, queries, visit)
+	}
+
+	for _, query := range queries {
+		if err := s.listCalls(ctx, query, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listCalls visits the calls in the index that a query selects.
+func (s *copySearch) listCalls(ctx context.Context, query wire.CallQuery, visit func(*wire.Call) error) error {
 	query.Limit = wire.PageItemsMax
 	for more := true; more; more = query.Before != 0 {
 		page, err := s.region.Calls("").List(ctx, query)
 		if err != nil {
 			return err
+		}
+		if page.FirstEntry > 0 {
+			return errors.New("the node has pruned entries since the search began: try again")
 		}
 
 		s.unsearched += page.Unsearched
@@ -176,7 +244,7 @@ func (s *copySearch) visitCalls(ctx context.Context, query wire.CallQuery, visit
 
 // addAgent adds the calls of the agent with an ID.
 func (s *copySearch) addAgent(ctx context.Context, id string) error {
-	return s.visitCalls(ctx, wire.CallQuery{Agent: id}, func(call *wire.Call) error {
+	return s.visitCalls(ctx, []wire.CallQuery{{Agent: id}}, func(call *wire.Call) error {
 		// The query also matches the name of a program.
 		if call.AgentID != id {
 			return nil
@@ -187,11 +255,15 @@ func (s *copySearch) addAgent(ctx context.Context, id string) error {
 
 // addConversation adds the calls in a conversation or a session. agent may be "".
 func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
+	var named []wire.Call
 	selected := map[agentName]string{} // and how to name each in an error
 	isConversation := false
-	err := s.visitCalls(ctx, wire.CallQuery{Session: name, Agent: agent}, func(call *wire.Call) error {
-		selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
-		isConversation = isConversation || call.Session != name
+	err := s.visitCalls(ctx, []wire.CallQuery{{Session: name}}, func(call *wire.Call) error {
+		named = append(named, *call)
+		if calls.Matches(&wire.CallQuery{Agent: agent}, call) {
+			selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
+			isConversation = isConversation || call.Session != name
+		}
 		return nil
 	})
 	if err != nil {
@@ -202,15 +274,18 @@ func (s *copySearch) addConversation(ctx context.Context, name, agent string) er
 	if isConversation && len(selected) > 1 {
 		return fmt.Errorf("%w: %s", ErrSeveralAgents, format.List(slices.Sorted(maps.Values(selected))))
 	}
+	s.isOpenEnded = s.isOpenEnded || isConversation
 
-	// An ID has selected only one instance, so list the calls again. That also counts the unsearched ones again.
-	s.unsearched = 0
-	return s.visitCalls(ctx, wire.CallQuery{Session: name}, func(call *wire.Call) error {
-		if selected[nameOf(call)] == "" {
-			return nil
+	// An ID has selected only one instance, so add the calls of all.
+	for i := range named {
+		if selected[nameOf(&named[i])] == "" {
+			continue
 		}
-		return s.addCall(ctx, call)
-	})
+		if err := s.addCall(ctx, &named[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // addByArguments adds the calls whose arguments or request the erasure names. Other attachments have no copies.
@@ -225,9 +300,6 @@ func (s *copySearch) addByArguments(ctx context.Context) error {
 		}
 
 		entry, err := s.region.Entry(ctx, strconv.FormatInt(count.Last, 10), "")
-		if errors.Is(err, merkle.ErrPruned) {
-			continue
-		}
 		if err != nil {
 			return err
 		}
@@ -265,6 +337,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		s.attempts[nameOf(call)] = attempts
 	}
 
+	s.isOpenEnded = s.isOpenEnded || call.Verdict == outcome.Held || call.RequestEntry != 0
 	attempts.conversations[call.Conversation] = true
 	if call.ArgumentsState == "" {
 		attempts.commands[commandOf(call)] = true
@@ -272,12 +345,12 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 
 	// If the call's own arguments are erased already, its request may still have them.
 	if call.ArgumentsState == wire.ArgumentsErased && call.RequestEntry != 0 {
-		request, err := s.region.Calls("").Get(ctx, strconv.FormatInt(call.RequestEntry, 10))
-		if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		request, err := s.region.Entry(ctx, strconv.FormatInt(call.RequestEntry, 10), "")
+		if err != nil && !errors.Is(err, merkle.ErrPruned) {
 			return err
 		}
-		if err == nil && request.ArgumentsState == "" {
-			attempts.commands[commandOf(request)] = true
+		if err == nil && request.Call != nil && request.Call.ArgumentsState == "" {
+			attempts.commands[commandOf(request.Call)] = true
 		}
 	}
 
@@ -298,17 +371,19 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 			verdicts = append(verdicts, outcome.Allowed)
 		}
 
+		var queries []wire.CallQuery
 		for _, verdict := range verdicts {
-			query := wire.CallQuery{Agent: agent.name, Person: agent.owner, Verdict: string(verdict)}
-			err := s.visitCalls(ctx, query, func(call *wire.Call) error {
-				if !attempts.includes(call) {
-					return nil
-				}
-				return s.addAttachments(ctx, call)
-			})
-			if err != nil {
-				return err
+			queries = append(queries, wire.CallQuery{Agent: agent.name, Person: agent.owner, Verdict: string(verdict)})
+		}
+
+		err := s.visitCalls(ctx, queries, func(call *wire.Call) error {
+			if !attempts.includes(call) {
+				return nil
 			}
+			return s.addAttachments(ctx, call)
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -347,9 +422,22 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 	return s.addEntries(ctx, entries...)
 }
 
-// addDecisions adds the reasons of the decisions with one action about the noted requests. They belong to no session
-// and to another agent. Voters store no reason for a decision that ends no request.
-func (s *copySearch) addDecisions(ctx context.Context, name string) error {
+// addDecisions adds the reasons of the decisions about the noted requests. They belong to no session and to another
+// agent. Voters store no reason for a decision that ends no request.
+func (s *copySearch) addDecisions(ctx context.Context) error {
+	if s.scan == nil {
+		err := errors.Join(s.listDecisions(ctx, action.ApprovalGrant), s.listDecisions(ctx, action.ApprovalEnd))
+		if err != nil {
+			return err
+		}
+	}
+
+	maps.DeleteFunc(s.decisions, func(_, request int64) bool { return !s.requests[request] })
+	return s.addEntries(ctx, slices.Sorted(maps.Keys(s.decisions))...)
+}
+
+// listDecisions notes the decisions in the index that have one action, and follow the first of the noted requests.
+func (s *copySearch) listDecisions(ctx context.Context, name string) error {
 	first := slices.Min(slices.Collect(maps.Keys(s.requests)))
 	query := wire.EntryQuery{From: first, Action: name, OldestFirst: true}
 	for query.From != 0 {
@@ -359,12 +447,8 @@ func (s *copySearch) addDecisions(ctx context.Context, name string) error {
 		}
 
 		for i := range page.Entries {
-			decision := &page.Entries[i]
-			if decision.Receipt == nil || !s.requests[decision.Receipt.Ends] {
-				continue
-			}
-			if err := s.addEntries(ctx, decision.Index); err != nil {
-				return err
+			if decision := &page.Entries[i]; decision.Receipt != nil {
+				s.decisions[decision.Index] = decision.Receipt.Ends
 			}
 		}
 		query.From = page.Next
@@ -375,7 +459,7 @@ func (s *copySearch) addDecisions(ctx context.Context, name string) error {
 func (s *copySearch) addEntries(ctx context.Context, entries ...int64) error {
 	for _, index := range entries {
 		attachments, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")
-		if err != nil && !errors.Is(err, merkle.ErrPruned) {
+		if err != nil {
 			return err
 		}
 		for i := range attachments {

@@ -3,7 +3,6 @@ package operate
 import (
 	"encoding/hex"
 	"fmt"
-	"net/http"
 	"slices"
 	"testing"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/check"
 )
 
 // nodeWithApprovedCall has a call of ada in entry 1, with its result in entry 2 and its approval in entry 3. Each has
@@ -23,6 +21,7 @@ func nodeWithApprovedCall() (responses map[string]any, digests []string) {
 	}
 	approval := wire.Entry{Index: 3, Receipt: &outcome.Receipt{Details: outcome.Details{Ends: 1}}}
 	responses = map[string]any{
+		"/v1/status":            wire.Status{},
 		"/v1/calls":             wire.CallPage{Calls: []wire.Call{call, {AgentID: "ada"}, {AgentID: "another"}}},
 		"/v1/calls?session=s":   wire.CallPage{Calls: []wire.Call{call}},
 		"/v1/calls/c":           call,
@@ -52,7 +51,7 @@ func TestCopies_FindsAllOrFails(t *testing.T) {
 		{Erasure{Session: "s"}, digests[2:]},
 	} {
 		failEachRequest(t, responses, func(region *client.Client) error {
-			got, err := Copies(t.Context(), region, c.erasure)
+			got, _, err := CopyFinder{Region: region}.Copies(t.Context(), c.erasure)
 			if want := slices.Sorted(slices.Values(c.want)); err == nil && !slices.Equal(got, want) {
 				t.Errorf("%+v: got %q, want %q", c.erasure, got, want)
 			}
@@ -61,16 +60,13 @@ func TestCopies_FindsAllOrFails(t *testing.T) {
 	}
 }
 
-func TestCopies_SkipsPrunedEntry(t *testing.T) {
-	responses, _ := nodeWithApprovedCall()
-	responses["/v1/entries/1"] = &wire.Problem{Status: http.StatusGone}
-	if got := check.Must(Copies(t.Context(), dialScriptedNode(responses), Erasure{Attachments: []string{"input"}})); len(got) > 0 {
-		t.Errorf("got %q, want no copies", got)
+func TestCopies_ReportsIncompleteIndex(t *testing.T) {
+	for want, page := range map[string]wire.CallPage{
+		"conversations of 2 calls": {Unsearched: 2},
+		"has pruned entries since": {FirstEntry: 256},
+	} {
+		region := dialScriptedNode(map[string]any{"/v1/status": wire.Status{}, "/v1/calls": page})
+		_, _, err := CopyFinder{Region: region}.Copies(t.Context(), Erasure{Session: "chat"})
+		wantError(t, err, want)
 	}
-}
-
-func TestCopies_ReportsUnsearchedCalls(t *testing.T) {
-	region := dialScriptedNode(map[string]any{"/v1/calls": wire.CallPage{Unsearched: 2}})
-	_, err := Copies(t.Context(), region, Erasure{Session: "chat"})
-	wantError(t, err, "conversations of 2 calls")
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 type eraseOptions struct {
@@ -36,6 +37,8 @@ type eraseOptions struct {
 	reason  string
 	unknown bool
 	yes     bool
+
+	known []string // see [operate.CopyFinder.Copies]
 }
 
 func newCmdErase() *cobra.Command {
@@ -50,9 +53,9 @@ overwrites the attachments on disk as soon as it receives that entry, or when it
 Copies elsewhere, such as exported bundles and backups of a node's data directory, are not erased.
 
 If a call required approval, its requests and other attempts contain copies of its arguments. These are
-also found and erased, which requires read access to the audit log. If the search fails, the attachments
-you specified are still erased, but the exit code is 1. The exit code is also 1 if the node has pruned
-entries, because the archive is not searched.
+also found and erased, which requires read access to the audit log. On a pruned node, the search reads
+the whole ledger, including the archive. If the search fails, the attachments you specified are still
+erased, but the exit code is 1. If the archive is not mounted, nothing is erased.
 
 An erasure requires as many operator signatures as a change to the federation document (operators_needed).
 
@@ -120,17 +123,16 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return usage.Errorf("nothing was erased, because %v: select one with --agent", unsearched)
 	}
 
-	pruned := opts.checkNotPruned(cmd.Context(), region)
-	if unsearched != nil && opts.call != "" {
-		return errors.Join(unsearched, pruned)
+	// A later run could not find the copies in the archive, because it would have no arguments to compare them with.
+	if backup.IsPruned(unsearched) {
+		return fmt.Errorf("nothing was erased, because pruned entries could not be searched: %w", unsearched)
+	}
+	if opts.call != "" && len(erasure.Attachments) == 0 {
+		return unsearched
 	}
 	if unsearched != nil {
-		cli.Note(cmd, "warning: failed to search for copies of these attachments, so some may remain")
+		cli.Note(cmd, "warning: the search for copies of these attachments is incomplete, so some may remain")
 	}
-	if pruned != nil {
-		cli.Note(cmd, "warning: pruned entries are not searched for copies, so some may remain")
-	}
-	unsearched = errors.Join(unsearched, pruned)
 
 	// An order with the session would cover the other agents too.
 	if opts.narrowsSession() {
@@ -200,26 +202,37 @@ func (opts *eraseOptions) findCopies(
 		region = region.WithToken(opts.Token)
 	}
 
-	if opts.call != "" {
-		erasure.Attachments, err = operate.AttachmentsOfCall(ctx, region, opts.call)
-		if err == nil && len(erasure.Attachments) == 0 {
-			err = fmt.Errorf("no attachments found on the voter for call %q: it had none, or they were already "+
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "searching the ledger", terminal.SizeUnknown, false)
+	defer bar.Finish()
+	finder := operate.CopyFinder{Region: region, Progress: bar.SetTotal}
+
+	switch {
+	case opts.call != "":
+		erasure.Attachments, err = finder.AttachmentsOfCall(ctx, opts.call)
+		if err != nil && !errors.Is(err, operate.ErrNotArchived) {
+			return nil, err
+		}
+		if len(erasure.Attachments) == 0 {
+			return nil, fmt.Errorf("no attachments found on the voter for call %q: it had none, or they were already "+
 				"erased", opts.call)
 		}
-		return nil, err
+	case opts.narrowsSession():
+		copies, err = finder.AttachmentsOfConversation(ctx, opts.session, opts.agent)
+	default:
+		copies, opts.known, err = finder.Copies(ctx, *erasure)
 	}
 
-	if opts.narrowsSession() {
-		copies, err = operate.AttachmentsOfConversation(ctx, region, opts.session, opts.agent)
-	} else {
-		copies, err = operate.Copies(ctx, region, *erasure)
-	}
-	if err != nil && !errors.Is(err, operate.ErrSeveralAgents) {
+	switch {
+	case err == nil, errors.Is(err, operate.ErrSeveralAgents), backup.IsPruned(err):
+		return copies, err
+	case errors.Is(err, operate.ErrNotArchived):
+		return copies, fmt.Errorf("%w. Other voters and older backups may still have them: use a voter that has "+
+			"these entries, or start one with such a backup as --archive", err)
+	default:
 		return copies, fmt.Errorf("copies of the arguments may remain, because the search for them failed: %w\nTo "+
 			"find them, run `bizra log` with read access on a voter that has a call index. Then run `bizra ledger "+
 			"erase --call ID` for each call that still shows the arguments", err)
 	}
-	return copies, err
 }
 
 // narrowsSession reports whether --agent only selects among the calls of --session.
@@ -250,7 +263,12 @@ func (opts *eraseOptions) checkAgent(ctx context.Context, region *client.Client)
 // mayRecordSession reports whether an order may have the value of --session. Every region stores that permanently, so
 // it must not be the name of a conversation. count is nil if it is not known.
 func (opts *eraseOptions) mayRecordSession(count *wire.AttachmentCount) bool {
-	return opts.unknown || (count != nil && count.Attachments+count.Erased > 0)
+	return opts.unknown || opts.isSessionKnown(count)
+}
+
+// isSessionKnown reports whether the value of --session is a session of the ledger. count may be nil.
+func (opts *eraseOptions) isSessionKnown(count *wire.AttachmentCount) bool {
+	return slices.Contains(opts.known, opts.session) || (count != nil && count.Attachments+count.Erased > 0)
 }
 
 // eraseConversation erases the attachments of the calls in the conversation that --session names.
@@ -357,6 +375,10 @@ func (opts *eraseOptions) count(
 		total.Erased += count.Erased
 		total.Unknown = append(total.Unknown, count.Unknown...)
 	}
+
+	// The voter does not count the attachments in its archive.
+	isKnown := func(digest string) bool { return slices.Contains(opts.known, digest) }
+	total.Unknown = slices.DeleteFunc(total.Unknown, isKnown)
 	return total, nil
 }
 
@@ -409,7 +431,7 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 		return fmt.Errorf("no attachment with SHA-256 %s found on the voter: check the digest with `bizra log show "+
 			"--with-attachments`",
 			terminal.Escape(format.List(count.Unknown)))
-	case opts.session != "" && count.Attachments+count.Erased == 0:
+	case opts.session != "" && !opts.isSessionKnown(count):
 		return fmt.Errorf("no attachments found on the voter for session %q: run `bizra log show ID` to see a call's "+
 			"exact session ID and conversation", opts.session)
 	default:

@@ -1,0 +1,197 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/sdk/go/calls"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// ledgerScan takes the place of the call index on a pruned node. The index has no pruned calls, but the node still
+// serves their entries and attachments from its archive. The scan trusts the node, as a search of the index does.
+type ledgerScan struct {
+	region   *client.Client
+	progress func(done, total int64) // may be nil
+	size     int64
+	agents   map[string]wire.Agent // by ID
+
+	oldest entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
+	erased map[string]int64 // for each value that an erasure names, the end of the entries that it covers
+
+	// The tile that is being read, and its attachments by entry. Those are nil until one is needed.
+	start, end  int64
+	attachments map[int64][]attachment.Attachment
+}
+
+// newLedgerScan prepares a scan of the first size entries.
+func (f CopyFinder) newLedgerScan(ctx context.Context, size int64) (*ledgerScan, error) {
+	scan := &ledgerScan{
+		region:   f.Region,
+		progress: f.Progress,
+		size:     size,
+		agents:   map[string]wire.Agent{},
+		erased:   map[string]int64{},
+	}
+
+	for after, more := "", true; more; more = after != "" {
+		page, err := f.Region.Agents(ctx, after, wire.PageItemsMax)
+		if err != nil {
+			return nil, err
+		}
+		for _, agent := range page.Agents {
+			scan.agents[agent.AgentID] = agent
+		}
+		after = page.Next
+	}
+	return scan, nil
+}
+
+// visitEntries visits each entry that the node serves, with its row if it is a call. It goes backward, so that it has
+// seen the result or the decision of a call before the call itself.
+func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, *calls.Row) error) error {
+	followups := map[int64]*calls.Followup{}
+	for l.end = l.size; l.end > 0; l.end = l.start {
+		l.start = (l.end - 1) / torchwood.TileWidth * torchwood.TileWidth
+		l.attachments = nil
+		entries, err := l.readTile(ctx)
+
+		// The earlier entries are in no archive. One that is only unreadable causes a different error.
+		if errors.Is(err, merkle.ErrPruned) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		for _, recorded := range slices.Backward(entries) {
+			l.oldest = *recorded
+			l.noteErasure(recorded)
+			if err := visit(recorded, l.buildRow(recorded, followups)); err != nil {
+				return err
+			}
+		}
+
+		if l.progress != nil {
+			l.progress(l.size-l.start, l.size)
+		}
+	}
+	return nil
+}
+
+// readTile returns the entries from l.start to l.end.
+func (l *ledgerScan) readTile(ctx context.Context) ([]*entry.Entry, error) {
+	tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: l.start / torchwood.TileWidth, W: int(l.end - l.start)}
+	data, err := l.region.Tile(ctx, tile, "")
+	if err != nil {
+		return nil, err
+	}
+
+	entries := make([]*entry.Entry, tile.W)
+	for i := range entries {
+		var text []byte
+		text, data, err = torchwood.ReadTileEntry(data)
+		if err == nil {
+			entries[i], err = entry.Parse(text)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read entry %d: %w", l.start+int64(i), err)
+		}
+	}
+	return entries, nil
+}
+
+// buildRow returns the row of an entry without its attachments, or nil if it is not a call. followups has what the
+// later entries say about calls, and buildRow updates it.
+func (l *ledgerScan) buildRow(recorded *entry.Entry, followups map[int64]*calls.Followup) *calls.Row {
+	if followup := calls.FollowupOf(recorded); followup != nil {
+		if later := followups[followup.Call]; later == nil || !later.Overrides() {
+			followups[followup.Call] = followup
+		}
+	}
+
+	row := calls.Of(recorded)
+	if row == nil {
+		return nil
+	}
+
+	if name := l.agents[row.AgentID].Name; name != "" {
+		row.Agent = name
+	}
+	row.Complete(followups[row.Awaits], time.Now())
+	delete(followups, recorded.Index)
+	return row
+}
+
+// noteErasure follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
+func (l *ledgerScan) noteErasure(recorded *entry.Entry) {
+	erasure, _ := recorded.Erasure()
+	for _, sum := range erasure.Attachments {
+		l.erased[fmt.Sprintf("sha256 %x", sum)] = math.MaxInt64
+	}
+	if name := "session " + erasure.Session; erasure.Session != "" {
+		l.erased[name] = max(l.erased[name], recorded.Index)
+	}
+	if name := "agent " + erasure.Agent; erasure.Agent != "" {
+		l.erased[name] = max(l.erased[name], recorded.Index)
+	}
+}
+
+// isErased reports whether one of the entries read so far has erased an attachment.
+func (l *ledgerScan) isErased(ref *calls.Ref) bool {
+	bySum := l.erased[fmt.Sprintf("sha256 %x", ref.Sum)]
+	return ref.Entry < max(bySum, l.erased["session "+ref.Session], l.erased["agent "+ref.Agent])
+}
+
+// attachmentReader returns the reader for the attachments of the entry that is being visited.
+func (l *ledgerScan) attachmentReader(ctx context.Context) calls.ReadFunc {
+	return func(ref *calls.Ref) (text string, isErased bool, err error) {
+		if l.isErased(ref) {
+			return "", true, nil
+		}
+		if l.attachments == nil {
+			err = l.loadAttachments(ctx)
+		}
+		return ref.In(l.attachments[ref.Entry]), false, err
+	}
+}
+
+func (l *ledgerScan) loadAttachments(ctx context.Context) error {
+	l.attachments = map[int64][]attachment.Attachment{}
+	for from := &l.start; from != nil && *from < l.end; {
+		page, err := l.region.EntryAttachments(ctx, *from, "")
+		if err != nil {
+			return err
+		}
+
+		for _, listed := range page.Attachments {
+			attached := attachment.Attachment{Text: listed.Text}
+			if pci.DecodeHex(attached.Salt[:], listed.Salt) {
+				l.attachments[listed.Index] = append(l.attachments[listed.Index], attached)
+			}
+		}
+		from = page.Next
+	}
+	return nil
+}
+
+// readCall returns the call of the row that is being visited, with its arguments and its conversation.
+func (l *ledgerScan) readCall(ctx context.Context, row *calls.Row) (*wire.Call, error) {
+	read := l.attachmentReader(ctx)
+	if _, err := row.ReadConversation(read); err != nil {
+		return nil, err
+	}
+	return &row.Call, row.ReadArguments(read)
+}
