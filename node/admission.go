@@ -24,7 +24,10 @@ func (n *Node) handleAccessRequest(ctx context.Context, from p2p.AccessRequester
 	if !n.running.Load() {
 		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
-	return n.admission.Respond(ctx, from)
+
+	response, err := n.admission.Respond(ctx, from)
+	response.Removed = n.hasRemoved(from.ID)
+	return response, err
 }
 
 // acceptsAccessRequests reports whether this node is a voter that has not been removed. Only voters hold pending access

@@ -92,6 +92,7 @@ type Node struct {
 	running             atomic.Bool // Start has created all parts
 	workers             sync.WaitGroup
 	certificatePollTask periodic.Task // see startCertificatePoll
+	removalTask         periodic.Task // runs checkRemoval
 	closers             closers.List
 }
 
@@ -389,7 +390,7 @@ func (n *Node) Close() error {
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
 		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatePollTask, &n.checks.versionsTask,
-		&n.amendments.chooseTask, &n.amendments.readmissionTask,
+		&n.amendments.chooseTask, &n.amendments.readmissionTask, &n.removalTask,
 	} {
 		task.Stop()
 	}

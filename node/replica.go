@@ -34,6 +34,7 @@ func (n *Node) startReplica() error {
 	n.checks.versionsTask.Start(voters.VersionsFirstPoll, n.checks.versions.Poll)
 	if !n.cfg.Alone {
 		n.startCertificatePoll()
+		n.removalTask.Start(periodic.Vary(removalCheckInterval), n.checkRemoval)
 		n.amendments.chooseTask.Start(amend.IdleInterval, n.amendments.pollChooser)
 	}
 

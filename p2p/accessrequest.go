@@ -46,6 +46,7 @@ type AccessResponse struct {
 	Region   string       `cbor:"3,keyasint,omitempty"`
 	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
 	Open     bool         `cbor:"5,keyasint,omitempty"` // the node accepts any read replica from the caller's machine
+	Removed  bool         `cbor:"6,keyasint,omitempty"` // the region has removed the caller permanently
 }
 
 // RequestAccess asks a peer about this host's own access to the region: for its status, or to join, renew or release

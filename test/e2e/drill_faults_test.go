@@ -160,9 +160,14 @@ var faultDrills = []faultDrill{
 		serving:  "a-1",
 	},
 	{
-		name:        "replica revoked",
-		inject:      func(l *lab) { l.operate("access", "revoke", "replica", "--yes") },
-		verdicts:    []verdict{{"replica", `FAULT .* replica has no access.*revoked…bizra invite read-replica`}, {"a-1", healthy}},
+		name: "replica revoked",
+		inject: func(l *lab) {
+			l.operate("access", "revoke", "replica", "--yes")
+			if code := l.nodes["replica"].AwaitExit(); code != rejectedExit {
+				l.t.Errorf("the replica ended with exit code %d, want %d", code, rejectedExit)
+			}
+		},
+		verdicts:    []verdict{{"a-1", healthy}},
 		serving:     "a-1",
 		isPermanent: true,
 	},

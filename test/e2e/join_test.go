@@ -310,7 +310,7 @@ func TestJoin_ByMultiaddr(t *testing.T) {
 
 	node.stop()
 	operate("access", "revoke", "reports", "--yes", "--operator-key", r.Operator)
-	startJoin(t, dir, other.Ready.Address).await("the region rejected this .*was revoked")
+	startJoin(t, dir, other.Ready.Address).await("removed from its region: its access was revoked")
 }
 
 func ledgerSize(t *testing.T, n *Node) int64 {

@@ -122,7 +122,7 @@ func TestWorkstation_FollowsVoterChanges(t *testing.T) {
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(first.Client(), 1)
 
-	// The removed voter keeps running. The workstation must leave it by itself.
+	// The removed voter runs for another minute. The workstation must leave it by itself.
 	second := replaceVoter(t, r, first, first, r.Operator, "a-2")
 	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
 	Await(t, "wait until the workstation uses the new voter", func(ctx context.Context) error {

@@ -1,8 +1,11 @@
 package invariant
 
 import (
+	"errors"
+
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -15,8 +18,12 @@ type pruning struct{ Tally }
 func (p *pruning) audit() error {
 	p.auditAlarms()
 	for _, n := range p.auditor.world.All() {
-		if up := n.Running(); up != nil && n.IsHonest() && up.Failure() != nil {
-			p.Violatedf("%s has stopped: %w", n.Name(), up.Failure())
+		up := n.Running()
+		if up == nil || !n.IsHonest() {
+			continue
+		}
+		if err := up.Failure(); err != nil && !errors.Is(err, node.ErrRemoved) {
+			p.Violatedf("%s has stopped: %w", n.Name(), err)
 		}
 	}
 

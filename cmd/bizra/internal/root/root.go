@@ -40,6 +40,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -73,7 +74,7 @@ func ExitCode(err error) int {
 	if usage.Is(err) {
 		return ExitUsage
 	}
-	if errors.Is(err, datadir.ErrRejected) {
+	if errors.Is(err, datadir.ErrRejected) || errors.Is(err, node.ErrRemoved) {
 		return ExitRejected
 	}
 	refused := errors.Is(err, cli.ErrDenied) || errors.Is(err, operate.ErrDenied)
