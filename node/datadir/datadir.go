@@ -91,7 +91,8 @@ type DataDir struct {
 	// Document is nil on a read replica that has not joined yet.
 	Document *federation.Document
 
-	lock io.Closer // held while a node runs; nil in the simulator
+	lock      io.Closer // held while a node runs; nil in the simulator
+	isCreated bool      // [LockNew] has created the directory
 }
 
 // ErrInUse is returned if a node is already running with the data directory.
@@ -161,8 +162,8 @@ func Open(dir string) (*DataDir, error) {
 
 	b, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no %s; specify an existing data directory, or create one with `bizra "+
-			"node --init` or --join",
+		return nil, fmt.Errorf("%w: %s has no %s; check the path and that its volume is mounted, or create a new "+
+			"node with `bizra node --init` or --join",
 			ErrNotDataDir, dir, FileNode)
 	}
 	if err != nil {

@@ -23,11 +23,12 @@ func LockNew(dir string, unfinished ...string) (d *DataDir, fresh bool, err erro
 	if !errors.Is(err, ErrNotDataDir) {
 		return d, false, err
 	}
+
+	_, err = os.Lstat(dir)
+	d = &DataDir{Dir: dir, isCreated: errors.Is(err, fs.ErrNotExist)}
 	if err := checkUnused(dir, unfinished); err != nil {
 		return nil, false, err
 	}
-
-	d = &DataDir{Dir: dir}
 	if err := d.takeLock(); err != nil {
 		return nil, false, err
 	}
@@ -113,10 +114,13 @@ func (d *DataDir) SaveReadReplica(who Identity, doc *federation.Document) error 
 	return WithAdvice(d.Dir, err)
 }
 
-// Discard removes the key that [LockNew] made, and the directory if it has nothing else.
+// Discard removes the key that [LockNew] made, and the directory if LockNew made that too. One that existed may be the
+// mount point of a volume that is not mounted.
 func (d *DataDir) Discard() error {
 	err := errors.Join(os.Remove(d.Path(FileNodeKey)), os.Remove(d.Path(fileLock)))
-	_ = os.Remove(d.Dir) // fails for a mount point
+	if d.isCreated {
+		_ = os.Remove(d.Dir) // fails if it has other files by now
+	}
 	return err
 }
 

@@ -54,7 +54,19 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 		return nil
 	}
 
+	// The directory may be the mount point of an existing node's volume.
+	if fresh {
+		a.OnWait = func(fingerprint string) {
+			a.Log.Info("the data directory is empty, so this node joins as a new one", "data_dir", dir)
+			cfg.OnWait(fingerprint)
+		}
+	}
+
 	err = a.run(ctx)
+	if fresh && cfg.Invitation != nil && errors.Is(err, connect.ErrRefused) {
+		err = fmt.Errorf("%s is empty. If this node has joined before, mount its volume and start it again. "+
+			"The region refused it as a new node: %w", dir, err)
+	}
 	if err != nil && !a.keepKey && !a.hasDataDir() {
 		return errors.Join(err, locked.Discard())
 	}

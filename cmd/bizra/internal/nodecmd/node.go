@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -29,7 +30,7 @@ import (
 func NewCmdNode() *cobra.Command {
 	given := daemon.NewOptions()
 	cmd := &cobra.Command{
-		Use:   "node (--init FEDERATION/REGION | --join INVITATION | --join MULTIADDR | --data-dir DIR)",
+		Use:   "node [--init FEDERATION/REGION | --join INVITATION | --join MULTIADDR]",
 		Short: "Run a node that creates or joins a region",
 		Args:  cli.ExactArgs(),
 		Long: `Run a node. To restart it, run the same command again. Data is stored in ~/.bizra/nodes unless
@@ -45,7 +46,7 @@ With --join and a voter's multiaddr, the node prints its fingerprint, waits for
 "bizra access accept", and joins as a read replica. "bizra dev" accepts local nodes automatically.
 If the node has already joined, the multiaddr only updates the region's address.
 
-With only --data-dir, the command starts the existing node in that directory. Use --join if it
+Without --init or --join, the command starts the node in its data directory. Use --join if it
 doesn't know the addresses of the other voters.
 
 Once the node is listening, it prints:
@@ -200,6 +201,10 @@ func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Cont
 		watchers.Go(func() error {
 			select {
 			case <-n.Failed():
+				// The other nodes of a development federation go on without a removed one.
+				if len(nodes) > 1 && errors.Is(n.Failure(), node.ErrRemoved) {
+					return nil
+				}
 				return fmt.Errorf("node %s has stopped: %w", n.Name(), n.Failure())
 			case <-ctx.Done():
 				return nil
@@ -221,6 +226,8 @@ func showWaiting(cmd *cobra.Command, notice setup.BootstrapNotice) {
 			return
 		}
 
+		fmt.Fprintf(w, "%s has no node, so this is a new region. If it should have one, stop now and mount its "+
+			"volume.\n\n", filepath.Dir(notice.File))
 		fmt.Fprintf(w, "Waiting for the first operator of %s. Run this on your own machine before %s:\n\n  %s\n\n",
 			notice.Name, notice.Expires.Format("15:04 MST"), format.Command("bizra login "+notice.Invitation))
 		fmt.Fprintf(w, "Keep this code secret. It is also saved in %s. It points to %s; "+
