@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"log/slog"
 	"math"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -125,5 +127,50 @@ func TestClockSkew_ReadReplicaLogsOffset(t *testing.T) {
 
 	if !check.Within(check.Patience, wrong.warned.Load) {
 		t.Errorf("the log lacks %q", wrong.warning)
+	}
+}
+
+func TestClockSkew_EntriesAreFoundByClockTime(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	// The clock is right for entries 0 and 1, ahead for entry 2, and right again for entries 3 and 4.
+	dir, fed := newVoterDataDir(t)
+	began := time.Now().Add(-time.Minute)
+	var region *client.Client
+	var n *Node
+	for i, ahead := range []time.Duration{0, 24 * time.Hour, 0, 0} {
+		if n != nil {
+			closeNode(t, n)
+		}
+		n = (&skewedEnv{ahead: ahead}).startNode(t, dir)
+		region = check.Must(client.New(client.Config{URLs: []string{n.HTTPAddress()}}))
+		t.Cleanup(region.Close)
+
+		key := grant.HashToken(fmt.Sprint(i))
+		token := grant.Batch{Add: []grant.Item{{Kind: grant.KindToken, Role: grant.Reader, Key: key}}}
+		operator := fed.Operator("a", time.Now().Add(ahead).UnixMilli())
+		proof := operator.Sign(action.AccessGrant, token.Data(fed.Document, "a"), "", func(d *pci.Draft) { d.Nonce = key })
+		check.NoError(t, check.Must(region.Submit(t.Context(), proof.Canonical())).Err())
+	}
+
+	ctx := client.AwaitIndex(t.Context(), func(wire.IndexLag) {})
+	later := time.Now().Add(time.Hour)
+	for _, c := range []struct {
+		query wire.EntryQuery
+		want  []int64
+	}{
+		{wire.EntryQuery{Until: later}, []int64{4, 3, 1, 0}},
+		{wire.EntryQuery{Since: began, Until: later, OldestFirst: true, Limit: 3}, []int64{0, 1, 3}},
+		{wire.EntryQuery{Until: later, Before: 4, Limit: 2}, []int64{3, 1}},
+		{wire.EntryQuery{Since: later}, []int64{2}},
+	} {
+		var got []int64
+		for _, entry := range check.Must(region.Entries(ctx, c.query, "")).Entries {
+			got = append(got, entry.Index)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%+v finds %v, want %v", c.query, got, c.want)
+		}
 	}
 }

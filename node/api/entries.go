@@ -37,8 +37,8 @@ func (s *Server) entryRoutes() []route {
 		gates = append(gates, string(g))
 	}
 
-	since := param{in: inQuery, name: sinceParam, isTime: true, description: "Only entries at or after this log time"}
-	until := param{in: inQuery, name: untilParam, isTime: true, description: "Only entries before this log time"}
+	since := param{in: inQuery, name: sinceParam, isTime: true, description: "Only entries at or after this clock time"}
+	until := param{in: inQuery, name: untilParam, isTime: true, description: "Only entries before this clock time"}
 	return []route{
 		get(auth.Agent, "/v1/entries", "List ledger entries, including denials", wire.Entries{}, s.listEntries, since,
 			until,
@@ -93,22 +93,67 @@ func (v view) entryByIndexOrDigest(id string) (*entry.Entry, error) {
 	return nil, fsm.ErrNotFound
 }
 
-// firstIndexSince returns the index of the first retained entry whose log time is at or after at, or the ledger's size.
-// It uses binary search, because log time never decreases.
-func (v view) firstIndexSince(at time.Time) (index int64, err error) {
-	found := sort.Search(int(v.size-v.first), func(i int) bool {
-		e, readErr := v.Entry(v.first + int64(i))
+// firstIndexSince returns the index of the first entry in [from, end) whose clock time is at or after at, or end. It
+// uses binary search, so the clock must not go back to before at within that range.
+func (v view) firstIndexSince(at time.Time, from, end int64) (index int64, err error) {
+	found := sort.Search(int(end-from), func(i int) bool {
+		e, readErr := v.Entry(from + int64(i))
 		err = cmp.Or(err, readErr)
-		return err != nil || !time.UnixMilli(e.TimeMillis).Before(at)
+		return err != nil || e.ClockMillis() >= at.UnixMilli()
 	})
-	return v.first + int64(found), err
+	return from + int64(found), err
 }
 
-// entryQuery translates the parameters of GET /v1/entries into a query for [callindex.Index.Entries]. It converts the
-// time filters into a range of indexes. The query asks for one extra entry, which shows whether there is another page.
+// findEntries returns the indexes of the entries that a query selects. It converts the query's period into ranges of
+// indexes. There are several if the region's clock was set back.
+func (s *Server) findEntries(ctx context.Context, v view, query wire.EntryQuery) (indexes []int64, err error) {
+	setbacks, err := s.cfg.CallIndex.Setbacks(ctx, query.Since, query.Until)
+	if err != nil {
+		return nil, err
+	}
+
+	isOutside := func(index int64) bool { return index <= query.From || index >= query.Before }
+	bounds := slices.Concat([]int64{query.From}, slices.DeleteFunc(setbacks, isOutside), []int64{query.Before})
+	if !query.OldestFirst {
+		slices.Reverse(bounds)
+	}
+
+	for i := 1; i < len(bounds) && query.From < query.Before && len(indexes) < query.Limit; i++ {
+		part := query
+		part.From = min(bounds[i-1], bounds[i])
+		part.Before = max(bounds[i-1], bounds[i])
+		part.Limit -= len(indexes)
+		if err := v.narrowToPeriod(&part); err != nil {
+			return nil, err
+		}
+
+		found, err := s.cfg.CallIndex.Entries(ctx, part)
+		if err != nil {
+			return nil, err
+		}
+		indexes = append(indexes, found...)
+	}
+	return indexes, nil
+}
+
+// narrowToPeriod limits the range of a query to the entries of its period.
+func (v view) narrowToPeriod(query *wire.EntryQuery) (err error) {
+	if !query.Since.IsZero() {
+		query.From, err = v.firstIndexSince(query.Since, query.From, query.Before)
+	}
+	if err == nil && !query.Until.IsZero() {
+		query.Before, err = v.firstIndexSince(query.Until, query.From, query.Before)
+	}
+	return err
+}
+
+// entryQuery translates the parameters of GET /v1/entries into a query for [Server.findEntries]. The query asks for one
+// extra entry, which shows whether there is another page.
 func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 	query := wire.EntryQuery{
-		From:        params.number(fromParam, 0),
+		Since:       params.time(sinceParam),
+		Until:       params.time(untilParam),
+		From:        max(params.number(fromParam, 0), v.first),
 		Before:      min(cmp.Or(params.number(beforeParam, 0), v.size), v.size),
 		Outcome:     params["outcome"],
 		Gate:        wire.Gate(params["gate"]),
@@ -119,33 +164,20 @@ func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 		Limit:       params.limit() + 1,
 	}
 
-	first := v.first
-	end := v.size
-	var err1, err2 error
-	if params[sinceParam] != "" {
-		first, err1 = v.firstIndexSince(params.time(sinceParam))
-	}
-	if params[untilParam] != "" {
-		end, err2 = v.firstIndexSince(params.time(untilParam))
-	}
-
 	// The search term names either one entry or a session.
 	switch e, err := v.entryByIndexOrDigest(params["search"]); {
 	case err == nil:
-		first = max(first, e.Index)
-		end = min(end, e.Index+1)
+		query.From = max(query.From, e.Index)
+		query.Before = min(query.Before, e.Index+1)
 		query.Session = params["session"]
 	case errors.Is(err, merkle.ErrPruned):
 		// The list has no pruned entries, but the number may name a session.
 	case !errors.Is(err, fsm.ErrNotFound):
 		return query, err
 	case params["search"] != "" && params["search"] != query.Session:
-		end = 0 // the filters name two different sessions, so nothing matches
+		query.Before = 0 // the filters name two different sessions, so nothing matches
 	}
-
-	query.From = max(query.From, first)
-	query.Before = min(query.Before, end)
-	return query, cmp.Or(err1, err2)
+	return query, nil
 }
 
 // reasonLookupsMax is how many rollbacks on a page get their reason from an attachment. Each may have 64 KiB.
@@ -160,7 +192,7 @@ func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		indexes, err := s.cfg.CallIndex.Entries(ctx, q)
+		indexes, err := s.findEntries(ctx, v, q)
 		page := &wire.Entries{Entries: []wire.Entry{}}
 		reasonLookups := 0
 		if len(indexes) > a.limit() {

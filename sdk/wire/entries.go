@@ -175,7 +175,7 @@ const (
 
 // EntryQuery is a filter for entries. Fields with zero values are ignored.
 type EntryQuery struct {
-	Since, Until time.Time // log time; Since is inclusive, Until exclusive
+	Since, Until time.Time // by the region's clock; Since is inclusive, Until exclusive
 	From, Before int64     // indexes; From is inclusive, Before exclusive
 	Outcome      string    // an entry without a proof counts as accepted
 	Gate         Gate

@@ -39,7 +39,12 @@ CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, newest INTEGER 
 CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 	active INTEGER NOT NULL, denied INTEGER NOT NULL,
 	opening INTEGER NOT NULL); -- the entry that opened it; 0 if the index has not seen it
+-- entries at which the region's clock went back, with its readings before and after
+CREATE TABLE setbacks (entry INTEGER PRIMARY KEY, before INTEGER NOT NULL, after INTEGER NOT NULL);
 `
+
+// cursorClock is the region's clock at the last indexed entry.
+const cursorClock = "clock"
 
 // runEntriesMax is small, because a search may read a run for each entry that it returns.
 const runEntriesMax = 32
@@ -110,6 +115,20 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	w.addRuns(list)
 	w.addGates(list)
 	w.addSessions(list)
+	w.addSetbacks(list)
+}
+
+// addSetbacks notes where the region's clock went back; see [Index.Setbacks].
+func (w *Writer) addSetbacks(list []wire.Entry) {
+	clock := w.position(cursorClock)
+	for i := range list {
+		before := clock
+		clock = int64(list[i].RecordedAt())
+		if clock < before {
+			w.exec(`INSERT INTO setbacks VALUES (?, ?, ?)`, list[i].Index, before, clock)
+		}
+	}
+	_ = w.SetCursor(cursorClock, strconv.FormatInt(clock, 10)) // the writer keeps the error
 }
 
 // addRuns lists each entry in its scopes.
@@ -310,7 +329,16 @@ func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error)
 	return indexes[:min(len(indexes), q.Limit)], nil
 }
 
-// GateCounts counts the proofs between two log times by the gate that refused them, with the same steps as
+// Setbacks returns the indexes of the entries at which the region's clock went back to before since or until, in order.
+// Between two of them, the entries of that period are consecutive.
+func (x *Index) Setbacks(ctx context.Context, since, until time.Time) ([]int64, error) {
+	const query = `SELECT entry FROM setbacks
+		WHERE (after < ?1 AND ?1 <= before) OR (after < ?2 AND ?2 <= before) ORDER BY entry`
+	args := []any{since.UnixMilli(), until.UnixMilli()}
+	return search(ctx, x, query, args, func(index *int64) []any { return []any{index} })
+}
+
+// GateCounts counts the proofs between two times by the gate that refused them, with the same steps as
 // [Index.Counts].
 func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.GateCount, error) {
 	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, gate, sum(n) FROM gates

@@ -173,6 +173,7 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		w.exec(`DELETE FROM reopened WHERE entry < ?`, first)
 		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
+		w.exec(`DELETE FROM setbacks WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)
 		return w.advance(cursorSwept, first)
 	})

@@ -150,7 +150,7 @@ func (w *Writer) Clear() error {
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
 		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
 			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
-		DELETE FROM erased; DELETE FROM followups`)
+		DELETE FROM erased; DELETE FROM followups; DELETE FROM setbacks`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
 }
