@@ -30,7 +30,11 @@ func (s *Server) listSnapshots(context.Context) (wire.Snapshots, error) {
 	shown := wire.Snapshots{Snapshots: []wire.Snapshot{}}
 	list, err := s.backend.Snapshots().List()
 	for i := range list {
-		shown.Snapshots = append(shown.Snapshots, wire.Snapshot{Size: list[i].Size, Bytes: list[i].Bytes})
+		shown.Snapshots = append(shown.Snapshots, wire.Snapshot{
+			Size:     list[i].Size,
+			Bytes:    list[i].Bytes,
+			Document: list[i].Document,
+		})
 	}
 	return shown, err
 }

@@ -80,11 +80,12 @@ func (a CallAudit) runOnNode(ctx context.Context, node backup.Source) (AuditedCa
 	if backup.IsPruned(err) {
 		copied := backup.Dir(filepath.Join(a.Scratch, "backup"))
 		_, err = backup.Run(ctx, backup.Config{
-			Source:   node,
-			Dir:      copied,
-			Token:    a.Audit.Token,
-			Document: a.Audit.Document,
-			Progress: a.Audit.Progress,
+			Source:       node,
+			Dir:          copied,
+			Token:        a.Audit.Token,
+			Document:     a.Audit.Document,
+			Progress:     a.Audit.Progress,
+			AllowPartial: true,
 		})
 		if err != nil {
 			return AuditedCalls{}, fmt.Errorf("copy the ledger of a pruned node: %w", err)

@@ -50,8 +50,9 @@ type Certificates struct {
 
 // Snapshot describes a file that contains the certified state of a ledger.
 type Snapshot struct {
-	Size  int64 `json:"size"`  // number of ledger entries that the snapshot covers
-	Bytes int64 `json:"bytes"` // file size
+	Size     int64 `json:"size"`     // number of ledger entries that the snapshot covers
+	Bytes    int64 `json:"bytes"`    // file size
+	Document int64 `json:"document"` // version of the federation document that its certificate names
 }
 
 // Snapshots lists a node's snapshots of its region's ledger, oldest first.

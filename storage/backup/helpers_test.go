@@ -58,7 +58,7 @@ func (s snapshotSource) DocumentText(context.Context, string) ([]byte, error) {
 }
 
 func (s snapshotSource) Snapshots(context.Context, string) (*wire.Snapshots, error) {
-	return &wire.Snapshots{Snapshots: []wire.Snapshot{{Size: s.size}}}, nil
+	return &wire.Snapshots{Snapshots: []wire.Snapshot{{Size: s.size, Document: s.region.Document().Version}}}, nil
 }
 
 func (s snapshotSource) SnapshotPart(_ context.Context, _, offset int64, _ string) ([]byte, error) {

@@ -29,6 +29,7 @@ import (
 const (
 	certificateWait = 30 * time.Second // for one that covers what was acknowledged before the run
 	certificatePoll = 200 * time.Millisecond
+	snapshotWait    = 15 * time.Second // for one under new keys
 	leaderWait      = 15 * time.Second // longer than an election
 )
 
@@ -48,7 +49,7 @@ var ErrDamaged = errors.New("is damaged")
 // ErrIncomplete is returned by [Report.Err].
 var ErrIncomplete = errors.New("the backup is valid but not up to date")
 
-// ErrPartial is returned if an unattended run would begin a backup that lacks entries of the node's archive.
+// ErrPartial is returned if a run would begin a backup that lacks entries of the node's archive.
 var ErrPartial = errors.New("a new backup would be missing the earliest entries")
 
 var errOtherRegion = errors.New("choose another directory")
@@ -91,8 +92,8 @@ type Config struct {
 	Document *federation.Document
 	// All makes the run check every file that is there already, and replace damaged and missing ones.
 	All bool
-	// Unattended keeps the run from beginning a backup at a snapshot if the node has an archive: see [ErrPartial].
-	Unattended bool
+	// AllowPartial lets the run begin a backup at a snapshot, although the node has an archive: see [ErrPartial].
+	AllowPartial bool
 	// Progress is called with the number of entries read and the total. It may be nil.
 	Progress func(done, total int64)
 }
@@ -109,7 +110,8 @@ type Report struct {
 	NoAttachments bool   `json:"no_attachments"` // the node is not a voter, so it has no attachments
 	Leaderless    bool   `json:"leaderless"`     // no leader confirmed that the node has the latest entries
 
-	BeganAtSnapshot bool `json:"began_at_snapshot,omitempty"` // this run has begun the backup, and First is not 0
+	// OldSnapshot is set if the node had no snapshot under the current keys. A restore then replays every entry.
+	OldSnapshot bool `json:"old_snapshot,omitempty"`
 }
 
 // Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
@@ -234,6 +236,9 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 			r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
 	}
 
+	if err := r.awaitSnapshot(ctx, fed); err != nil {
+		return none, err
+	}
 	claimed, err := r.awaitCertificate(ctx)
 	if err != nil {
 		return none, err

@@ -50,11 +50,16 @@ type uncertifiedSource struct {
 }
 
 func (s uncertifiedSource) Federation(context.Context) (*wire.Federation, error) {
-	return &wire.Federation{Federation: s.region.Document().Name, Region: s.region.Name}, nil
+	doc := s.region.Document()
+	return &wire.Federation{Federation: doc.Name, Region: s.region.Name, Document: doc.Canonical()}, nil
 }
 
 func (uncertifiedSource) Status(context.Context) (*wire.Status, error) {
 	return &wire.Status{Role: wire.RoleReadReplica}, nil
+}
+
+func (uncertifiedSource) Snapshots(context.Context, string) (*wire.Snapshots, error) {
+	return &wire.Snapshots{}, nil
 }
 
 func (s uncertifiedSource) Checkpoint(context.Context) ([]byte, error) { return s.note, nil }

@@ -197,10 +197,10 @@ func (r *run) findStart(ctx context.Context) (err error) {
 	}
 
 	// The archive may only be unmounted. The node would prune against the new backup, which the mount later hides.
-	r.report.BeganAtSnapshot = r.was == nil && r.start.First > 0
-	if r.report.BeganAtSnapshot && r.Unattended && r.hasArchive {
+	beginsAtSnapshot := r.was == nil && r.start.First > 0
+	if beginsAtSnapshot && r.hasArchive && !r.AllowPartial {
 		return fmt.Errorf("%w: %s has no backup, and the node cannot read the entries before %d from its archive. "+
-			"Check that both are mounted. If the archive is lost, run the backup once without --every",
+			"Check that both are mounted. If the archive is lost, run the backup once with --allow-partial",
 			ErrPartial, r.Dir, r.start.First)
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -36,17 +37,13 @@ func TestBackup_StartsFromSnapshotOfPrunedNode(t *testing.T) {
 	}
 
 	r.must(os.Rename(dir, dir+".lost"))
-	unattended := r.config()
-	unattended.Unattended = true
-	if _, err := backup.Run(t.Context(), unattended); !errors.Is(err, backup.ErrPartial) {
-		t.Fatalf("an unattended run into the empty archive: %v, want ErrPartial", err)
+	r.wantBackupError(r.config(), backup.ErrPartial, "--allow-partial")
+	partial := r.config()
+	partial.AllowPartial = true
+	if report, err := backup.Run(t.Context(), partial); err != nil || report.First != pruned || report.New != report.Entries-pruned {
+		t.Fatalf("a new backup reports %+v, %v; want the entries from %d on", report, err, pruned)
 	}
-	if report := r.runBackup(); report.First != pruned || report.New != report.Entries-pruned || !report.BeganAtSnapshot {
-		t.Fatalf("a new backup reports %+v, want the entries from %d on", report, pruned)
-	}
-	if report, err := backup.Run(t.Context(), unattended); err != nil || report.BeganAtSnapshot {
-		t.Fatalf("an unattended run after the first: %+v, %v; want it to continue the backup", report, err)
-	}
+	r.runBackup()
 
 	// It has the old memory, although it lacks its entry.
 	r.wantContents(pruned, 1)
@@ -84,6 +81,36 @@ func TestBackup_StartsFromSnapshotOfPrunedNode(t *testing.T) {
 	r.wantContents(0, 1)
 }
 
+// rekeyedSource is a node that lists its snapshots with a retired key set, until it has been asked a few times.
+type rekeyedSource struct {
+	backup.Source
+	oldListings int
+}
+
+func (s *rekeyedSource) Snapshots(ctx context.Context, token string) (*wire.Snapshots, error) {
+	if s.oldListings > 0 {
+		s.oldListings--
+		return &wire.Snapshots{Snapshots: []wire.Snapshot{{Document: 0}}}, nil
+	}
+	return s.Source.Snapshots(ctx, token)
+}
+
+func TestBackup_AwaitsSnapshotUnderCurrentKeys(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+	r.appendEntries(1)
+	r.prune()
+
+	cfg := r.config()
+	cfg.Source = &rekeyedSource{Source: r, oldListings: 3}
+	report, err := backup.Run(t.Context(), cfg)
+	r.must(err)
+	if copied := check.Must(r.dir.Snapshots().List()); len(copied) != 1 || report.OldSnapshot {
+		t.Errorf("the backup has the snapshots %+v and reports %+v, want the current one", copied, report)
+	}
+}
+
 // truncatingSource is a node that sends each snapshot without its end.
 type truncatingSource struct{ backup.Source }
 
@@ -102,6 +129,7 @@ func (r *backupRig) wantBaseKept(first int64) {
 	cfg := r.config()
 	cfg.Source = truncatingSource{r}
 	cfg.All = true
+	cfg.AllowPartial = true
 
 	for name, damage := range map[string]func() error{
 		"a stray file":  func() error { return os.WriteFile(r.path("base/1.snapshot"), nil, 0o600) },

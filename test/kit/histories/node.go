@@ -175,7 +175,7 @@ func (n *Node) DocumentText(_ context.Context, digest string) ([]byte, error) {
 
 // Federation names the ledger.
 func (n *Node) Federation(context.Context) (*wire.Federation, error) {
-	return &wire.Federation{Federation: n.Last.Name, Region: "a"}, nil
+	return &wire.Federation{Federation: n.Last.Name, Region: "a", Document: n.Last.Canonical()}, nil
 }
 
 // Checkpoint returns the only certificate.

@@ -28,6 +28,7 @@ type backupOptions struct {
 	federation string
 	every      time.Duration
 	all        bool
+	partial    bool
 	out        string
 }
 
@@ -48,8 +49,7 @@ You can copy the directory to other storage with any tool. To verify it, run
 
 If the node has pruned entries and has no archive, a new backup starts from a snapshot and reports which
 entries are missing. To add them, run the backup again against a node that still stores them.
-With --every, a backup does not start
-from a snapshot while the node's archive is missing, because the archive may just be unmounted.
+If the node's archive is missing, that requires --allow-partial, because it may just be unmounted.
 
 The exit code is 5 if the backup is valid but not up to date, because the latest entries have no
 certificate or the region has no leader. With --every, the command exits if the node rejects its token
@@ -71,12 +71,15 @@ or another permanent error occurs.`,
 		})
 	cmd.Flags().BoolVar(&opts.all, "all", false, "verify all existing files, and replace any that are corrupt or "+
 		"missing")
+	cmd.Flags().BoolVar(&opts.partial, "allow-partial", false,
+		"start a new backup without the pruned entries, because the node's archive is lost")
+	cmd.MarkFlagsMutuallyExclusive("allow-partial", "every")
 	return cmd
 }
 
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	job := &backup.Job{
-		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, Unattended: opts.every > 0},
+		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, AllowPartial: opts.partial},
 		Note:   cli.Noter(cmd),
 	}
 	if job.Document, err = trust.Document(cmd, opts.federation); err != nil {
@@ -106,12 +109,6 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		return err
 	}
 
-	if result.BeganAtSnapshot {
-		cli.Note(cmd, "WARNING: %s contained no backup, and the new backup is missing entries before %d. If the "+
-			"earlier backup is just unmounted, move the new one aside now and mount the earlier one. Otherwise, a "+
-			"node using this --archive will prune entries that exist only in the new backup.", job.Dir, result.First)
-	}
-
 	err = cli.Show(cmd, result, func(w io.Writer) {
 		lastTime := time.UnixMilli(result.LogTime).UTC().Format(time.RFC3339)
 		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, up to %s\n",
@@ -129,6 +126,10 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		if result.Leaderless {
 			fmt.Fprintln(w, "not in the backup: entries stored only on other nodes, because this node cannot reach a "+
 				"leader")
+		}
+		if result.OldSnapshot {
+			fmt.Fprintln(w, "not in the backup: a snapshot under the current keys, so a restore would replay every "+
+				"entry. Run the backup again later")
 		}
 		if result.NoAttachments {
 			fmt.Fprintln(w, "not in the backup: attachments, which only voters store. Specify a voter with --node")
