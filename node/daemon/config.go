@@ -41,13 +41,6 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	}
 
 	cfg.DataDir = o.dataDir
-	createsDataDir := o.init != "" || len(cfg.Join) > 0
-	if cfg.DataDir == "" && !createsDataDir {
-		return cfg, usage.Errorf(
-			"--data-dir is required unless you create a region with --init acme/eu or join one with --join" +
-				"; to resume a node, rerun the command that first started it")
-	}
-
 	cfg.Listen = multiaddrs(o.listen)
 	cfg.Announce = multiaddrs(o.announce)
 	cfg.HTTP = o.http

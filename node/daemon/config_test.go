@@ -67,7 +67,6 @@ func TestConfig_RejectsInvalidOptions(t *testing.T) {
 
 	const provider = "--oidc-issuer https://id.example --oidc-client bizra "
 	for line, want := range map[string]string{
-		"--data-dir=":                     "--data-dir is required",
 		"--min-free -1":                   "invalid --min-free -1",
 		"--request-rate -1":               "invalid --request-rate -1",
 		"--log-level loud":                `invalid --log-level "loud"`,

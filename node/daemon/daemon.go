@@ -252,7 +252,16 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	if err != nil {
 		return err
 	}
-	return setup.InDefaultDataDir(ctx, dir, asked, start)
+	if len(cfg.Join) > 0 {
+		return setup.InDefaultDataDir(ctx, dir, asked, start)
+	}
+
+	server := datadir.Default(dir)
+	if setup.IsEmptyDir(server) {
+		return usage.Errorf("%s has no node: specify --data-dir, create a region with --init acme/eu, "+
+			"or join one with --join", server)
+	}
+	return start(server)
 }
 
 // setReadReplicaDefaults sets what the options leave open for a read replica that has joined without an invitation. It

@@ -222,14 +222,8 @@ func (s setting) check() error {
 	return nil
 }
 
-// Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing data directory, and
-// then sets it to ".".
+// Check looks for mistakes in options from a file.
 func (o *Options) Check() error {
-	dataDir := setting{name: "data-dir", values: []string{"."}}
-	if err := dataDir.put(o.flags); err != nil {
-		return err
-	}
-
 	cfg, err := o.Config()
 	if err != nil {
 		return errors.New(err.Error()) // without the mark of package usage: the mistake is not in the command line

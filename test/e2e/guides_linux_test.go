@@ -146,7 +146,7 @@ func (h *hostsTour) follow(steps []hostStep) {
 		later := steps[i+1:]
 		next := slices.IndexFunc(later, func(s hostStep) bool { return s.host == step.host })
 		isResumed := next >= 0 && later[next].resumes()
-		if isResumed || strings.Contains(window.title, "$ bizra node ") {
+		if isResumed || strings.Contains(window.title, "$ bizra node") {
 			continue
 		}
 
@@ -206,7 +206,7 @@ func (h *hostsTour) start(step hostStep) *hostWindow {
 		began:    time.Now(),
 		ended:    make(chan struct{}),
 	}
-	if strings.HasPrefix(line, "bizra node ") {
+	if strings.HasPrefix(line, "bizra node") {
 		h.nodes[step.host] = window
 	}
 

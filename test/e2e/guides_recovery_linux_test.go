@@ -14,11 +14,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/wrongclock"
 )
@@ -178,7 +176,7 @@ func (r *recoveryTour) loseAllButReadReplica() {
 
 func (r *recoveryTour) loseEverything() {
 	r.step("all disks are lost, and the backup lacks attested entries")
-	r.backUpSnapshot("reports")
+	r.run("admin", "bizra ledger backup --out backup/eu")
 	r.attestEverywhere("reports", "only-in-mirrors")
 	r.destroy("reports", "second", "third")
 	r.copyOperatorFile("new", "acme-eu-recovery.key")
@@ -187,23 +185,6 @@ func (r *recoveryTour) loseEverything() {
 	r.followSection("backup.md", "Restore a region from a backup")
 	r.finishRecovery("new")
 	r.wantBundle("only-in-mirrors")
-}
-
-// backUpSnapshot runs the backup until it has a snapshot under the active federation document. Right after a change of
-// keys, the node may not have written one yet. A restore would then replay and keep all entries.
-func (r *recoveryTour) backUpSnapshot(voter string) {
-	status, err := r.status(voter)
-	check.NoError(r.t, err)
-	isCurrent := func(info snapshot.Info) bool { return info.Document == status.Document.Version }
-
-	Await(r.t, "wait until the backup has a current snapshot", func(context.Context) error {
-		r.run("admin", "bizra ledger backup --out backup/eu")
-		snapshots, err := backup.Dir(filepath.Join(r.backup, "eu")).Snapshots().List()
-		if err != nil {
-			return err
-		}
-		return errUnless(slices.ContainsFunc(snapshots, isCurrent))
-	})
 }
 
 // attestEverywhere opens a session, and waits until region us has its certificate. It returns the size of the ledger.
@@ -345,6 +326,8 @@ func (r *recoveryTour) finishRecovery(survivor string) {
 	r.awaitStatus(survivor, "the region is readmitted", func(s *wire.Status) bool { return !s.Recovery.NeedsReadmission })
 	r.followSection("backup.md", "After a restore")
 
+	r.mountBackup("second")
+	r.mountBackup("third")
 	steps := r.sectionSteps("backup.md", "Finish a recovery")
 	r.follow(steps[:firstCheck(steps)])
 	r.checkResult(survivor)

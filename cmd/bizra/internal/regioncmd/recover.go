@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -44,7 +45,7 @@ type recoverOptions struct {
 func newCmdRecover() *cobra.Command {
 	opts := &recoverOptions{}
 	cmd := &cobra.Command{
-		Use:   "recover --data-dir DIR [--backup DIR]",
+		Use:   "recover [--data-dir DIR] [--backup DIR]",
 		Short: "Recover a region from a backup or a surviving node",
 		Args:  cli.ExactArgs(),
 		Long: `Recover a region by making the node in --data-dir its only voter, with new region keys. Use this
@@ -63,16 +64,14 @@ After recovery, start the node. In a multi-region federation, it requests readmi
 operators can see in "bizra federation show". The request expires after 7 days. To renew it, stop
 the node and rerun this command. The region serves only operators until it has been readmitted, you
 have reapplied any lost revocations and erasures, and you have run "bizra region reopen".`,
-		Example: `  bizra region recover --data-dir eu-4 --backup /backup/eu
+		Example: `  bizra region recover --backup /backup/eu
   bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
 		RunE: opts.run,
 	}
 
-	option.AddRequired(cmd, &opts.dataDir, "data-dir", "data directory of a surviving node, "+
-		"or a new directory with --backup",
-		"specify the data directory of a surviving node, or a new directory with --backup")
-
 	flags := cmd.Flags()
+	flags.StringVar(&opts.dataDir, "data-dir", "", "data directory of a surviving node, or a new directory with "+
+		"--backup (default: that of \"bizra node\")")
 	flags.StringVar(&opts.backup, "backup", "", "backup `directory` from which to restore attachments and, "+
 		"if it is missing, the ledger")
 	flags.BoolVar(&opts.all, "all", false, "restore every entry in the backup instead of starting from a snapshot")
@@ -92,6 +91,17 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 }
 
 func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	if !option.Given(cmd, "data-dir") {
+		home, err := servicedir.FindWritable()
+		if err != nil {
+			return err
+		}
+		opts.dataDir = servicedir.DefaultDataDir(home)
+	}
+	if err := option.Require("data-dir", opts.dataDir, "specify a data directory, or omit the flag"); err != nil {
+		return err
+	}
+
 	progress := &stepProgress{out: cmd.ErrOrStderr()}
 	defer progress.finish()
 
@@ -311,7 +321,10 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		generation = ""
 	}
 
-	start := "bizra node --data-dir " + format.Shell(opts.dataDir)
+	start := "bizra node"
+	if option.Given(cmd, "data-dir") {
+		start += " --data-dir " + format.Shell(opts.dataDir)
+	}
 	if report.First > 0 && opts.backup != "" {
 		start += " --archive " + format.Shell(opts.backup)
 	}
