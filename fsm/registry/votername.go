@@ -32,14 +32,27 @@ func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.K
 		return invitation.Name, nil
 	}
 
+	// After a recovery, nothing has the names of the lost bootstrap voters, so every former voter uses up a number.
+	var taken uint64
+	lower, upper := stateFormerVoter.Range()
+	err = ex.Tx.Scan(lower, upper, func(_, _ []byte) error {
+		taken++
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+
 	prefix := ex.Region.Name + "-"
 	var highest uint64
 	for _, v := range vs.Active {
 		digits, isNumbered := strings.CutPrefix(v.Name, prefix)
 		if number, err := strconv.ParseUint(digits, 10, 32); isNumbered && err == nil {
 			highest = max(highest, number)
+			taken++
 		}
 	}
+	highest = max(highest, taken)
 
 	// The names of pending and former voters are skipped, so that one name never means two nodes.
 	for number := highest + 1; number <= highest+skippedNamesMax; number++ {

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
@@ -66,5 +67,20 @@ func TestVoterName_SearchIsBounded(t *testing.T) {
 	want := grant.NameFor("a", fsmrig.PublicKey("server"))
 	if g, err := r.View().Registry().GrantByKey(fsmrig.PublicKey("server")); err != nil || g.Name != want {
 		t.Errorf("after 256 occupied names, the grant is %+v, %v; want the name %s", g, err, want)
+	}
+}
+
+// After a readmission, the document no longer has the names of the lost voters.
+func TestVoterName_CountsVotersThatDocumentDoesNotName(t *testing.T) {
+	r := fsmrig.NewAccessRig(t, func(d *federation.Document) {
+		d.Regions[0].Voters[1].Name = "lost-2"
+		d.Regions[0].Voters[2].Name = "lost-3"
+	})
+	r.MustAccept(changeVoterProof(r, action.VoterRemove, "a-2"), changeVoterProof(r, action.VoterRemove, "a-3"))
+
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "servers", Role: grant.Voter, Max: 2}))
+	r.MustAccept(r.JoinProof("servers", grant.Voter, "server"))
+	if g, err := r.View().Registry().GrantByKey(fsmrig.PublicKey("server")); err != nil || g.Name != "a-4" {
+		t.Errorf("the grant is %+v, %v; want the name a-4", g, err)
 	}
 }
