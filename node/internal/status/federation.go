@@ -484,9 +484,19 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 		Proposals: []wire.Proposal{},
 	}
 
+	isConnected := map[string]bool{}
+	for _, contact := range rp.Router.LocalOnly().Regions {
+		isConnected[contact.Region] = contact.Connected > 0
+	}
+
 	reasons := map[string]string{}
 	for _, r := range rp.Regions() {
 		reasons[r.Region] = r.Reason
+
+		// The mirror's own reason is then a list of failed dials.
+		if !r.Following && !isConnected[r.Region] {
+			reasons[r.Region] = "none of its voters is responding"
+		}
 	}
 
 	for _, listed := range known.Document.Regions {
