@@ -8,10 +8,21 @@ import (
 	"github.com/schollz/progressbar/v3"
 )
 
-const progressThrottle = 100 * time.Millisecond
+const (
+	progressDelay    = 500 * time.Millisecond // work that takes less time shows no bar
+	progressThrottle = 100 * time.Millisecond
+)
 
 // Progress is a progress bar. The zero value shows nothing.
-type Progress struct{ bar *progressbar.ProgressBar }
+type Progress struct {
+	out   io.Writer // nil unless it is a terminal
+	what  string
+	size  int64
+	bytes bool
+	began time.Time
+
+	bar *progressbar.ProgressBar // nil while none is shown
+}
 
 // SizeUnknown is the size of a [Progress] whose total is not known yet.
 const SizeUnknown = -1
@@ -27,27 +38,34 @@ func NewProgress(w io.Writer, what string, size int64, bytes bool) *Progress {
 	if err != nil || info.Mode()&os.ModeCharDevice == 0 || os.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
-
-	return &Progress{
-		progressbar.NewOptions64(size, progressbar.OptionSetWriter(f), progressbar.OptionSetDescription(what),
-			progressbar.OptionShowBytes(bytes), progressbar.OptionShowCount(),
-			progressbar.OptionThrottle(progressThrottle), progressbar.OptionClearOnFinish()),
-	}
+	return &Progress{out: f, what: what, size: size, bytes: bytes, began: time.Now()}
 }
 
 // Set shows how many items or bytes are done.
-func (p *Progress) Set(offset int64) {
-	if p.bar != nil {
-		_ = p.bar.Set64(offset) // errors of the terminal do not matter
-	}
-}
+func (p *Progress) Set(done int64) { p.SetTotal(done, p.size) }
 
-// SetTotal is [Progress.Set] for a total that is known only now.
+// SetTotal is [Progress.Set] for a total that is known only now. Each phase of the work may have its own.
 func (p *Progress) SetTotal(done, total int64) {
-	if p.bar != nil && p.bar.GetMax64() != total {
-		p.bar.ChangeMax64(total)
+	if p.out == nil || time.Since(p.began) < progressDelay {
+		return
 	}
-	p.Set(done)
+
+	// Each phase needs a new bar. The library never shows a full one again, and draws a resized one with its old count.
+	if total != p.size || done == total {
+		p.Finish()
+		p.size = total
+	}
+	if done == total {
+		return
+	}
+
+	if p.bar == nil {
+		p.bar = progressbar.NewOptions64(total, progressbar.OptionSetWriter(p.out),
+			progressbar.OptionSetDescription(p.what), progressbar.OptionShowBytes(p.bytes),
+			progressbar.OptionShowCount(), progressbar.OptionThrottle(progressThrottle),
+			progressbar.OptionClearOnFinish())
+	}
+	_ = p.bar.Set64(done) // errors of the terminal do not matter
 }
 
 // SetCount is [Progress.SetTotal] for a count of items.
@@ -57,5 +75,6 @@ func (p *Progress) SetCount(done, total int) { p.SetTotal(int64(done), int64(tot
 func (p *Progress) Finish() {
 	if p.bar != nil {
 		_ = p.bar.Finish()
+		p.bar = nil
 	}
 }
