@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,8 +42,12 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 
 	return Query(disk, func(v *View) (Rederived, error) {
 		// Entries reference federation documents by digest. Take their content from the store that is being checked.
+		var readErr error
 		cfg.Document = func(digest [32]byte) ([]byte, bool) {
 			b, err := documents.LoadText(v.snap, digest)
+			if err != nil && !errors.Is(err, ErrNotFound) {
+				readErr = fmt.Errorf("read federation document %x: %w", digest, err)
+			}
 			return b, err == nil
 		}
 		replayer, err := Open(scratch, cfg)
@@ -51,7 +56,9 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 		}
 
 		result, err := disk.replayAndCompare(ctx, v, replayer, progress)
-		return result, errors.Join(err, replayer.Close())
+
+		// The replay takes a document that cannot be read for a missing one, or does without it.
+		return result, errors.Join(cmp.Or(readErr, err), replayer.Close())
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -309,4 +310,24 @@ func readAll(m *fsm.Machine) {
 
 	_, _ = m.ProveSealed("s")
 	_, _ = m.ProveCertified("s")
+}
+
+// A failing disk must not look like a damaged ledger.
+func TestRederive_ReportsStoreFaults(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	r.SealAndCertify()
+	check.NoError(t, r.Machine.Close())
+
+	var faults storetest.Faults
+	st := faults.Wrap(r.Store)
+	for faulted := true; faulted; {
+		var err error
+		faulted, err = faults.Attempt(t, func() error {
+			_, err := fsm.Rederive(t.Context(), st, store.NewMemory(), fsm.Config{Region: "a"}, fsmrig.NoProgress)
+			return err
+		})
+		if faulted != (err != nil) {
+			t.Fatalf("got %v, want an error exactly after a fault (%t)", err, faulted)
+		}
+	}
 }
