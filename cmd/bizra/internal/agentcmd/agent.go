@@ -234,14 +234,14 @@ func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ 
 }
 
 func printAgents(w io.Writer, all *wire.Agents) {
-	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY\tATTENDED\tTEAMS")
+	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tSTATUS\tPUBLIC KEY\tATTENDED\tTEAMS")
 	for _, a := range all.Agents {
 		attended := "no"
 		if a.Attended {
 			attended = "yes"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey,
+			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), statusOf(&a), a.PublicKey,
 			attended, cmp.Or(strings.Join(a.Teams, ","), "-"))
 	}
 }
@@ -295,7 +295,8 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	}
 	fmt.Fprintf(w, "agent\t%s (%s) %s\n", agent.AgentID, agent.AgentType, owner)
 	fmt.Fprintf(w, "public key\t%s\n", agent.PublicKey)
-	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(agent.Registered.String()), revoked(&agent.Agent))
+	fmt.Fprintf(w, "registered\t%s\n", describe.LogTime(agent.Registered.String()))
+	fmt.Fprintf(w, "status\t%s\n", statusOf(&agent.Agent))
 	if len(agent.Teams) > 0 {
 		fmt.Fprintf(w, "teams\t%s\n", strings.Join(agent.Teams, ", "))
 	}
@@ -338,14 +339,16 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(agent.LogTime.String()))
 }
 
-func revoked(a *wire.Agent) string {
-	if a.Revoked == 0 && a.Inactive {
-		return "access has ended"
+// statusOf says whether an agent has access. An idle instance loses it with its lease, and gets it back when it runs.
+func statusOf(a *wire.Agent) string {
+	switch {
+	case a.Revoked != 0:
+		return "revoked " + describe.LogTime(a.Revoked.String())
+	case a.Inactive:
+		return "inactive"
+	default:
+		return "active"
 	}
-	if a.Revoked == 0 {
-		return "-"
-	}
-	return describe.LogTime(a.Revoked.String())
 }
 
 func quotaText(q outcome.Quota) string {
