@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/node/setup/kube"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
@@ -87,14 +86,20 @@ func newCmdKubernetesTest() *cobra.Command {
 		Short:   "Submit proofs as the agent in $BIZRA_TEST_AGENT",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra kubernetes test --node https://acme:8420",
-		RunE: opts.OnNode(func(cmd *cobra.Command, region *client.Client, _ []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			// Nobody repeats a failed test, so it must outlast an election.
+			region, err := opts.Dial(cmd, target.SubmitRetriesMax)
+			if err != nil {
+				return err
+			}
+
 			session, err := kube.Prove(cmd.Context(), region, os.Getenv("BIZRA_TEST_AGENT"))
 			if err != nil {
 				return err
 			}
 			return cli.Showf(cmd, map[string]string{"session": session}, "accepted the proofs for session %s\n",
 				session)
-		}),
+		},
 	}
 
 	opts.AddNodeFlag(cmd)
