@@ -12,8 +12,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
@@ -23,6 +25,11 @@ const (
 	requestBytesMax  = 1 << 10
 	responseBytesMax = wantedMax*(gossip.PatternBytesMax+8) + 64
 	fetchTimeout     = 10 * time.Second // for one peer; the next fetch continues with what is still missing
+
+	// After a whole store, a peer may fetch one pattern of the maximum size per second.
+	servedBytesPerSecond = gossip.PatternBytesMax
+	servedBytesBurst     = Max * gossip.PatternBytesMax
+	servedPeersMax       = 4096 // whose rates are remembered
 
 	// A peer may keep offering a pattern that this node does not store, for example that of a revoked agent.
 	attemptsMax        = 3       // downloads of one pattern from one peer
@@ -55,7 +62,30 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 		PerPeerPerSecond: 1,
 		PerPeerBurst:     1 + Max/wantedMax, // a whole store
 	}
-	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.handleRequest)
+
+	limiters := lru.New[peer.ID, *rate.Limiter](servedPeersMax)
+	handle := func(ctx context.Context, from peer.ID, req *request) (*response, error) {
+		res, err := s.handleRequest(ctx, from, req)
+		if err != nil || len(res.Envelopes) == 0 {
+			return res, err
+		}
+
+		limiter, isKnown := limiters.Get(from)
+		if !isKnown {
+			limiter = rate.NewLimiter(servedBytesPerSecond, servedBytesBurst)
+			limiters.Add(from, limiter)
+		}
+
+		size := 0
+		for _, envelope := range res.Envelopes {
+			size += len(envelope)
+		}
+		if !limiter.AllowN(time.Now(), size) {
+			return nil, p2p.ErrBusy
+		}
+		return res, nil
+	}
+	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, handle)
 }
 
 // handleRequest serves a node that fetches missing patterns, the statements that agents share with all nodes. It

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -15,7 +17,9 @@ import (
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -64,6 +68,38 @@ func TestFetch_FullStoreByRole(t *testing.T) {
 	if _, err := full.handleRequest(t.Context(), "", &request{Wanted: full.digests()[:wantedMax+1]}); err == nil {
 		t.Errorf("a request for %d patterns was answered", wantedMax+1)
 	}
+}
+
+func TestServe_LimitsBytesOfEachPeer(t *testing.T) {
+	large, _ := newTestStore(t, nil)
+	agent := fsmtest.New(1, 1).Agent("agent", 1000)
+	for i := range wantedMax {
+		statement := strings.Repeat("\x01", pattern.StatementBytesMax) // JSON needs six bytes for each
+		p := pattern.Pattern{Region: "a", Name: fmt.Sprint(i), Statement: statement, Observations: 1}
+		check.Must(large.Add(agent.Sign(action.PatternElevate, p.Data(), "")))
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		net := testnet.New(1, 1, 2)
+		defer net.Close()
+		voter := net.Nodes["a"][0]
+		defer large.Serve(voter.Host, voter.Access).Close()
+
+		fetchAll := func(by *testnet.Node) error {
+			net.Connect(by, voter)
+			_, err := (&Fetcher{Host: by.Host}).sendRequest(t.Context(), voter.Host.ID(), &request{Wanted: large.digests()})
+			return err
+		}
+
+		// One request per second is within the limit on their number.
+		var err error
+		for requests := 0; err == nil && requests < Max; requests++ {
+			<-time.After(time.Second)
+			err = fetchAll(net.Nodes["a"][1])
+		}
+		check.ErrorIs(t, err, p2p.ErrBusy)
+		check.NoError(t, fetchAll(net.Nodes["a"][2]))
+	})
 }
 
 func TestFetch_ValidatesPatterns(t *testing.T) {
