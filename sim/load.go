@@ -118,8 +118,8 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	}
 
 	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}
-	k := newWork(bed, Plan{Config: bed.Config, Work: workload})
-	send, err := r.prepare(ctx, k)
+	running := newWork(bed, Plan{Config: bed.Config, Work: workload})
+	send, err := r.prepare(ctx, running)
 	if err != nil {
 		return err
 	}
@@ -132,9 +132,9 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 		send(ctx, at)
 	}
 
-	k.wg.Wait()
+	running.wg.Wait()
 	err = bed.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
-		p := k.counts()
+		p := running.counts()
 		return p.Attested == p.Committed && len(r.measure.lagging()) == 0, r.ended()
 	})
 	r.measure.end()
@@ -143,7 +143,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	}
 
 	var took []time.Duration
-	for _, c := range k.agentGroups {
+	for _, c := range running.agentGroups {
 		for _, x := range c.tally.acked {
 			at, _ := r.measure.attestedAt(x.region, x.index)
 			took = append(took, at.Sub(x.submitted))
@@ -155,7 +155,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	r.NetworkBytes = r.measure.report(len(bed.All()), 0).BytesPerNode
 
 	// The market is meant to decline some trades, which says nothing about keeping up.
-	want := r.Rate*r.Seconds - k.counts().Declined
+	want := r.Rate*r.Seconds - running.counts().Declined
 	if r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
 		return fmt.Errorf("the federation can't keep up: it accepted %d of %d proofs, "+
 			"and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)

@@ -56,13 +56,13 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 	_ = identifyViewer(r.Context(), who) // a sender that is not a reader gets a redacted receipt
 
 	return s.longPoll(r, a, func(state view, w *waitSpec) (any, bool, error) {
-		e, err := state.proofEntry(a)
+		recorded, err := state.proofEntry(a)
 		if err != nil {
 			return nil, false, err
 		}
 
-		w.size = e.Index + 1
-		receipt, err := state.currentReceipt(e, who)
+		w.size = recorded.Index + 1
+		receipt, err := state.currentReceipt(recorded, who)
 		if err != nil || !w.needsCertificate() {
 			return receipt, true, err
 		}
@@ -71,7 +71,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 		reached := receipt.Finality == outcome.FinalityAttested
 		if w.anchorStatus != nil {
 			covered, err := w.anchorStatus.Size(state.View)
-			reached = err == nil && e.Index < covered
+			reached = err == nil && recorded.Index < covered
 		}
 		if reached {
 			receipt.Finality = w.finality
@@ -86,7 +86,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, failf(http.StatusConflict,
 				"The proof is committed but cannot be attested "+
 					"because the federation has no other region to verify it. "+
-					"To export it with only this region's signature, run `bizra bundle %d --wait attested`.", e.Index)
+					"To export it with only this region's signature, run `bizra bundle %d --wait attested`.", recorded.Index)
 		}
 		return receipt, false, err
 	})

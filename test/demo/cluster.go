@@ -273,5 +273,8 @@ func (d *demo) restartVoter(ctx context.Context, stopped, peer *node) (*node, er
 	if err != nil {
 		return nil, err
 	}
-	return voter, voter.awaitReady(ctx)
+	if err := voter.awaitReady(ctx); err != nil {
+		return nil, err
+	}
+	return voter, nil
 }

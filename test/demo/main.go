@@ -211,5 +211,5 @@ func (d *demo) copyFile(name, toDir string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(toDir, filepath.Base(name)), content, 0o600) //nolint:gosec // the user names it
+	return os.WriteFile(filepath.Join(toDir, filepath.Base(name)), content, 0o600)
 }

@@ -227,7 +227,7 @@ func (d *demo) verifyOffline(ctx context.Context) error {
 		return err
 	}
 	changed := bytes.ReplaceAll(bundle, []byte(`:900,`), []byte(`:90,`))
-	if err := os.WriteFile(d.path("changed.json"), changed, 0o600); err != nil { //nolint:gosec // in our directory
+	if err := os.WriteFile(d.path("changed.json"), changed, 0o600); err != nil {
 		return err
 	}
 

@@ -10,8 +10,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -80,10 +78,6 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 	}
 
 	desk := localapi.RegionApprover(region, opts.regionKey)
-	if opts.DevLogin != "" {
-		// A key for `bizra dev` protects nothing, so unlike a real approver key it need not have a passphrase.
-		desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return keyfile.Open(opts.regionKey, ask) }
-	}
 	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
 	desk.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
 	return desk, err

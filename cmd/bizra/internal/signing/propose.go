@@ -42,22 +42,22 @@ func Propose(
 		}
 	}
 
-	p, err := operator.Propose(cmd.Context(), was, next, removals...)
+	proposal, err := operator.Propose(cmd.Context(), was, next, removals...)
 	if err != nil {
 		return err
 	}
-	if p.Active {
-		return ShowReceipt(cmd, p.Receipt, "version %d of the federation document is active, policy hash %s",
+	if proposal.Active {
+		return ShowReceipt(cmd, proposal.Receipt, "version %d of the federation document is active, policy hash %s",
 			next.Version, next.Constitution.PolicyHash())
 	}
 
 	text := "Enough regions have approved it, and they will adopt it within seconds."
-	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
+	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
 		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
 		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
 		if chosen := target.ChoiceOf(cmd); chosen.DevLogin != "" {
 			text = missing + " To approve it as the operator of other regions, run:\n\n" +
-				devApprovals(&chosen, was, next, p.Approved)
+				devApprovals(&chosen, was, next, proposal.Approved)
 		}
 	}
 
@@ -65,10 +65,10 @@ func Propose(
 	if status, err := operator.Client.Status(cmd.Context()); err == nil {
 		text = cmp.Or(operate.VotesMissing(was, status), text)
 	}
-	return cli.Showf(cmd, p.Receipt,
+	return cli.Showf(cmd, proposal.Receipt,
 		"Region %s approved version %d of the federation document. %s\nRun `bizra federation show` to track "+
 			"progress.\n",
-		p.Receipt.Region, next.Version, text)
+		proposal.Receipt.Region, next.Version, text)
 }
 
 // devApprovals returns the commands with which the user of `bizra dev` adds the approvals that a document still needs.
