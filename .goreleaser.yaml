@@ -58,7 +58,7 @@ archives:
   - id: bizra-sim
     ids: [bizra-sim]
     name_template: "bizra-sim_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
-    files: [LICENSE, *notices, docs/guides/simulation.md]
+    files: [LICENSE, *notices, docs/cluster/simulation.md]
 
 nfpms:
   - id: packages

@@ -1,4 +1,4 @@
-# Simulates a tree of 100,000 nodes in 100 shares, then replays them. See docs/guides/simulation.md for the commands.
+# Simulates a tree of 100,000 nodes in 100 shares, then replays them. See docs/cluster/simulation.md for the commands.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: bizra-sim}

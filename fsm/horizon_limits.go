@@ -8,7 +8,7 @@ import (
 )
 
 // A record that outlives the horizon stays on every node of the region, in every mirror and in every snapshot. Each
-// kind is therefore limited in size and in number; see "What outlives the horizon" in docs/reference/protocol.md. This
+// kind is therefore limited in size and in number; see "What outlives the horizon" in docs/spec/protocol.md. This
 // file has the limits that do not follow from an action's schema or from another limit.
 
 const (

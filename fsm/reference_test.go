@@ -17,10 +17,10 @@ import (
 // example is one block of the worked example, with the line above it.
 type example struct{ caption, text string }
 
-// TestWorkedExample recomputes every line of the worked example in docs/reference/protocol.md. It also pins the formats
+// TestWorkedExample recomputes every line of the worked example in docs/spec/protocol.md. It also pins the formats
 // of the state version: it fails if a byte changes. UPDATE_DOCS=1 rewrites the blocks.
 func TestWorkedExample(t *testing.T) {
-	const path = "../docs/reference/protocol.md"
+	const path = "../docs/spec/protocol.md"
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -89,10 +89,10 @@ func workedExample(t *testing.T) []example {
 	}
 }
 
-// TestGovernanceReference_MatchesDefaults compares the defaults in docs/reference/governance.md with those of the
+// TestGovernanceReference_MatchesDefaults compares the defaults in docs/spec/governance.md with those of the
 // constitution.
 func TestGovernanceReference_MatchesDefaults(t *testing.T) {
-	doc, err := os.ReadFile("../docs/reference/governance.md")
+	doc, err := os.ReadFile("../docs/spec/governance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,9 +109,9 @@ func TestGovernanceReference_MatchesDefaults(t *testing.T) {
 	}
 }
 
-// TestProtocolReference_MatchesStatesAndActions compares the tables of docs/reference/protocol.md with the code.
+// TestProtocolReference_MatchesStatesAndActions compares the tables of docs/spec/protocol.md with the code.
 func TestProtocolReference_MatchesStatesAndActions(t *testing.T) {
-	doc, err := os.ReadFile("../docs/reference/protocol.md")
+	doc, err := os.ReadFile("../docs/spec/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestProtocolReference_MatchesStatesAndActions(t *testing.T) {
 
 	for _, a := range knownActions() {
 		if !strings.Contains(string(doc), "| `"+a+"` |") {
-			t.Errorf("action %s has no row in docs/reference/protocol.md", a)
+			t.Errorf("action %s has no row in docs/spec/protocol.md", a)
 		}
 	}
 }

@@ -244,7 +244,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 	wantFeatures(t, features)
 }
 
-// referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It
+// referenceStateRoot computes the state commitment from scratch, as docs/spec/state-commitment.md describes it. It
 // takes the sessions from the entries' JSON, and the rest from the store's records.
 func referenceStateRoot(r *fsmrig.Rig) [32]byte {
 	r.T.Helper()

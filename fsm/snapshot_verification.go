@@ -10,7 +10,7 @@ import (
 
 // A mirror that starts from a snapshot trusts its state because of signatures. Its region may have missed the
 // retirement of those keys, and cannot know that at the time. So the state must be verified again after each change of
-// keys; see "Imported states" in docs/design/safety.md. This file has the records for that.
+// keys; see "Imported states" in docs/spec/safety.md. This file has the records for that.
 
 // AnyVersion is the [Verification.Version] of a state that does not depend on signatures, and so never expires.
 const AnyVersion = math.MaxInt64

@@ -16,7 +16,7 @@ import (
 // federation of one region needs it too, because its seals also wait for certificates.
 func (n *Node) startAttestation(replica *region.Region) error {
 	// A region that has lost attested entries must not take part in attestation. See "Old disks" in
-	// docs/design/safety.md.
+	// docs/spec/safety.md.
 	isMuted := func() bool { return n.voter.entriesLostError() != nil }
 	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
 		Host:   n.host,

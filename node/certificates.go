@@ -55,7 +55,7 @@ func (c *certificateTracker) handleCertificate(cert attest.NewCertificate) {
 	}
 
 	// If that region is ever reverted to an old disk, this certificate proves that it has lost entries. It must
-	// therefore survive a restart. See "Old disks" in docs/design/safety.md.
+	// therefore survive a restart. See "Old disks" in docs/spec/safety.md.
 	if cert.Origin != c.dataDir.Identity.Region {
 		c.hasUnsaved.Store(true)
 		c.saveTask.RunWithin(certificateSaveDelay)

@@ -125,8 +125,8 @@ func TestMetrics_MatchAlertsAndReference(t *testing.T) {
 	}
 
 	var names []string
-	for _, file := range append(files, "../deploy/monitoring/alerts.yaml", "../docs/guides/operations.md", "../docs/guides/runbooks.md",
-		"../docs/guides/upgrade.md") {
+	for _, file := range append(files, "../deploy/monitoring/alerts.yaml", "../docs/cluster/operations.md", "../docs/cluster/runbooks.md",
+		"../docs/cluster/upgrade.md") {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 )
 
 // failureHandler stops the node after a fatal error. If the error shows that the data directory is stale or damaged, it
-// also marks the directory as rejected, so that the node stays down. See "Old disks" in docs/design/safety.md.
+// also marks the directory as rejected, so that the node stays down. See "Old disks" in docs/spec/safety.md.
 type failureHandler struct {
 	ctx     context.Context // ends when the node closes
 	dataDir *datadir.DataDir

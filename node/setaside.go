@@ -20,7 +20,7 @@ import (
 const expireDelay = time.Second
 
 // setAside moves a closed store with a region's ledger out of use, without deleting it. Only package retention decides
-// when certified data is deleted; see "Deletion" in docs/design/safety.md.
+// when certified data is deleted; see "Deletion" in docs/spec/safety.md.
 func (s *stores) setAside(region, dir string) error {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return s.cfg.Env.RemoveStore(dir) // nothing is on the disk, but a simulated store may be in memory

@@ -12,7 +12,7 @@ import (
 
 const (
 	documentPath = "../docs/reference/network.md"
-	protocolPath = "../docs/reference/protocol.md"
+	protocolPath = "../docs/spec/protocol.md"
 )
 
 func accessTable() string {

@@ -9,7 +9,7 @@ import (
 // Code is the outcome of a proof: [Success], or the gate that rejected it. Code numbers and names never change.
 type Code uint16
 
-// Outcome codes. docs/reference/envelope.md lists them with their HTTP status codes.
+// Outcome codes. docs/spec/envelope.md lists them with their HTTP status codes.
 const (
 	Success                  Code = 0
 	RejectSchema             Code = 1

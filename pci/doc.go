@@ -6,7 +6,7 @@
 //
 // The package defines the canonical form and the signed digest, and implements the stateless gates: time, scores and
 // policy. Results depend only on the input bytes and arguments, so all replicas agree. Agents, nonces, sessions and
-// budgets are checked by the state machine. All functions are safe for concurrent use. docs/reference/envelope.md
+// budgets are checked by the state machine. All functions are safe for concurrent use. docs/spec/envelope.md
 // specifies the format for other implementations.
 //
 // # Canonical JSON

@@ -15,20 +15,20 @@ import (
 
 func readDocument(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/reference/envelope.md")
+	text, err := os.ReadFile("../docs/spec/envelope.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(text)
 }
 
-// fencedBlock returns the fenced block of docs/reference/envelope.md with this info string.
+// fencedBlock returns the fenced block of docs/spec/envelope.md with this info string.
 func fencedBlock(t *testing.T, document, info string) string {
 	t.Helper()
 	_, rest, ok := strings.Cut(document, "```"+info+"\n")
 	text, _, closed := strings.Cut(rest, "\n```\n")
 	if !ok || !closed {
-		t.Fatalf("docs/reference/envelope.md has no block %q", info)
+		t.Fatalf("docs/spec/envelope.md has no block %q", info)
 	}
 	return text
 }
@@ -77,7 +77,7 @@ func TestDocumentCodes(t *testing.T) {
 	for _, c := range pci.Codes() {
 		table += manual.Row(strconv.Itoa(int(c)), "`"+c.String()+"`", strconv.Itoa(c.HTTPStatus()), c.Explain())
 	}
-	manual.CheckPart(t, "../docs/reference/envelope.md", "codes", table)
+	manual.CheckPart(t, "../docs/spec/envelope.md", "codes", table)
 
 	document := readDocument(t)
 	for _, limit := range []string{
@@ -86,7 +86,7 @@ func TestDocumentCodes(t *testing.T) {
 		fmt.Sprintf("at most %d bytes;", pci.PolicyHashBytesMax),
 	} {
 		if !strings.Contains(document, limit) {
-			t.Errorf("docs/reference/envelope.md does not say %q", limit)
+			t.Errorf("docs/spec/envelope.md does not say %q", limit)
 		}
 	}
 }

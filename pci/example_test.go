@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// exampleDraft returns the worked example of docs/reference/envelope.md.
+// exampleDraft returns the worked example of docs/spec/envelope.md.
 func exampleDraft() (pci.Draft, *pci.PrivateKey) {
 	var seed [32]byte
 	for i := range seed {

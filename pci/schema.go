@@ -284,7 +284,7 @@ func (e *Envelope) readSignature(r *envelopeReader) {
 		r.failf("signature.signed_fields must be %s", signedFields)
 	}
 
-	// Malformed digits are not a schema error: docs/reference/envelope.md requires RejectSignature for them, which
+	// Malformed digits are not a schema error: docs/spec/envelope.md requires RejectSignature for them, which
 	// callers return for a nil Signature.
 	var s Signature
 	if DecodeHex(s.Value[:], r.readString("value")) {

@@ -1,7 +1,7 @@
 // Package protocol is the parent of the packages that define what is signed and how to verify it. It exports nothing.
 //
 // Nodes, agents and offline verifiers share these packages. They perform no I/O, are safe to use on untrusted input,
-// and do not depend on the server. docs/reference/protocol.md specifies the formats for other implementations.
+// and do not depend on the server. docs/spec/protocol.md specifies the formats for other implementations.
 //
 // A proof is a signed envelope of package [github.com/bizra/bizra/pci]. These packages define its payload:
 //   - [github.com/bizra/bizra/protocol/action] lists what a proof can ask a region to do.

@@ -5,7 +5,7 @@
 // unless the program requested local mode. If no service submits the outbox, this process does. In a container, a call
 // that may change something runs only after the region has committed it.
 //
-// [Run] is the integration for SDKs, which exchange JSON lines with the child; see docs/reference/guard-protocol.md.
+// [Run] is the integration for SDKs, which exchange JSON lines with the child; see docs/spec/guard-protocol.md.
 // Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read
 // is denied, and the stream continues. When the input ends, every call that was started is recorded.
 //

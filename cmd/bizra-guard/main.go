@@ -21,7 +21,7 @@ import (
 )
 
 const usage = `usage: bizra-guard [--local | --connect | hook]
-The SDKs start bizra-guard and send it JSON lines; see docs/reference/guard-protocol.md.
+The SDKs start bizra-guard and send it JSON lines; see docs/spec/guard-protocol.md.
 bizra-hook starts "bizra-guard hook" if the service is not responding.`
 
 func main() { os.Exit(run(os.Args[1:])) }

@@ -32,7 +32,7 @@ import (
 
 var rewriteBundleVectors = flag.Bool("rewrite-vectors", false, "regenerate test/testdata/vectors/bundles.json")
 
-const aboutBundleVectors = "Sound and forged bundles: see 'Bundle' in docs/reference/protocol.md. documents: federation documents by name, as texts. " +
+const aboutBundleVectors = "Sound and forged bundles: see 'Bundle' in docs/spec/protocol.md. documents: federation documents by name, as texts. " +
 	"In each case, bundle is the text to verify, and document names the one document that the verifier trusts. " +
 	"fails is the first step that fails, or empty if the bundle is valid. attested: it is valid, and other regions have cosigned it, at each level from the trusted one down. " +
 	"ledger, of a valid bundle with anchors: the name of the entry's ledger. above: the levels above the trusted one. " +

@@ -155,7 +155,7 @@ func TestVerify_WarnsWhenTrustingSingleRegion(t *testing.T) {
 func TestVerify_PrintsTreePath(t *testing.T) {
 	var file bundleVectors
 	vectors.Load(t, "bundles.json", &file)
-	example := find(`(?s)path: test/a\n.*?the signers replayed the entry`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
+	example := find(`(?s)path: test/a\n.*?the signers replayed the entry`, string(must(os.ReadFile("../../docs/spec/protocol.md"))))
 	for name, want := range map[string]string{
 		"three levels": example,
 		"three levels, with the document of the leaf": "levels above your federation: 2, not checked",

@@ -358,7 +358,7 @@ func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof
 	}
 
 	// If the origin drops entries that this region has cosigned, this region's operators must have accepted that loss;
-	// see invariant 5 of docs/design/safety.md.
+	// see invariant 5 of docs/spec/safety.md.
 	own, _ := f.Document.Region(f.Region)
 	if !f.Choices[f.Region].AcceptsLoss(own, next, lock.Size) {
 		return nil, fmt.Errorf("it may drop the entries %d to %d of region %s, which this region has voted for, and "+

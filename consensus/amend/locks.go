@@ -22,7 +22,7 @@ import (
 //     NEW-VIEW.
 //
 // Step 2 can succeed for some origins and not for others. Those stay pending, and the step is repeated for them.
-// This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
+// This file enforces invariant 6 of docs/spec/safety.md, because the state machine cannot read the other regions'
 // reports.
 
 // handoverProgress is how far a region has got with the handover to the active document.
@@ -178,7 +178,7 @@ func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federatio
 }
 
 // isRestart reports whether this region adopted the federation document doc by a restart, in which operators remove
-// lost regions without a quorum; see "Restarts" in docs/design/safety.md.
+// lost regions without a quorum; see "Restarts" in docs/spec/safety.md.
 func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
@@ -308,7 +308,7 @@ func (h *handover) addReport(r attestation.LockReport) {
 // hasEnoughReports reports whether enough regions have reported what they cosigned before the federation document
 // changed. That takes a quorum, which includes an honest signer of every certificate under the previous version. To
 // cover older certificates, f+1 of the reports must be complete: from regions that had finished the previous handover
-// too. See "Handing over locks" in docs/reference/protocol.md.
+// too. See "Handing over locks" in docs/spec/protocol.md.
 func (h *handover) hasEnoughReports(reports, complete int) bool {
 	if len(h.reporters) == 0 {
 		return true // no reports are needed if only one region stays
@@ -325,7 +325,7 @@ func (h *handover) hasEnoughReports(reports, complete int) bool {
 // outnumber the regions that may be Byzantine, plus those that may have been deceived.
 //
 // A region that finishes its handover after a quorum has can still be deceived. That quorum then rejects the fork; see
-// the lemma in docs/design/safety.md.
+// the lemma in docs/spec/safety.md.
 func (h *handover) hasSoundReport(complete int) bool {
 	if len(h.reporters) == 0 {
 		return true // no reports are needed if only one region stays

@@ -540,7 +540,7 @@ func (m *Machine) handleApplied(res *attestation.Result) error {
 // handleAppliedLocks resumes voting for other regions' checkpoints after a lock handover. A lock is the size and root
 // of a ledger that a region has committed to. Under a new federation document, a region must not vote until it has
 // taken over the locks that the other regions report, or it could contradict an earlier certificate
-// (docs/design/safety.md, invariant 6).
+// (docs/spec/safety.md, invariant 6).
 func (m *Machine) handleAppliedLocks() error {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err

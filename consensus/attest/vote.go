@@ -127,7 +127,7 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	}
 
 	// Once this region has prepared to readmit origin, which restarts its ledger with new keys, it casts no more votes
-	// for it under this federation document (docs/design/safety.md, invariant 5). Nor may it vote while it needs new
+	// for it under this federation document (docs/spec/safety.md, invariant 5). Nor may it vote while it needs new
 	// keys itself: it has equivocated, or may have lost its earlier votes in a recovery.
 	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
 	if origin.isOwn || m.own.needsKeys || frozen {
@@ -189,7 +189,7 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	}
 	if !verified {
 		// The mirror began with a snapshot that is not verified under the regions' current keys. Retired keys may have
-		// signed a false state, so it must not lead to a vote (docs/design/safety.md, "Imported states").
+		// signed a false state, so it must not lead to a vote (docs/spec/safety.md, "Imported states").
 		return m.refuseIfDiverged(origin)
 	}
 
@@ -306,7 +306,7 @@ func (m *Machine) voteOnCheckpoints(origin *regionState, mirror *fsm.View, seal 
 		case seal != nil && note.Size == seal.Size:
 			origin.awaitsCheckpoint = false
 
-			// A region cosigns only what its own replay has produced (docs/design/safety.md, invariant 3).
+			// A region cosigns only what its own replay has produced (docs/spec/safety.md, invariant 3).
 			if note.Checkpoint != *seal.Checkpoint() {
 				return m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedDiverged,
 					"replay produced a different root, state or time")
@@ -379,7 +379,7 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 // findRefusalReason returns a refusal code and detail if this region must not cosign next, a checkpoint that the mirror
 // of r's ledger has reproduced. The code is empty if that ledger also contains r's latest certificate and the lock, the
 // size and root that this region has already committed to, and if the log time does not go backward. What the mirror
-// cannot prove counts as a contradiction (docs/design/safety.md, invariant 7).
+// cannot prove counts as a contradiction (docs/spec/safety.md, invariant 7).
 func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
 	case errors.Is(err, merkle.ErrPruned):

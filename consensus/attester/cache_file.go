@@ -17,7 +17,7 @@ import (
 //
 // This node's mirror of a region's ledger stores a certificate only with the next entries, so the last certificate of
 // an idle or lost region is only in the cache. But that is the one which proves to a region that runs from old copies
-// of its disks that it has lost entries, and up to which a recovery may fetch the ledger (docs/design/safety.md, "Old
+// of its disks that it has lost entries, and up to which a recovery may fetch the ledger (docs/spec/safety.md, "Old
 // disks").
 func (c *CertificateCache) Save(path, own string) error {
 	notes := map[string]string{}

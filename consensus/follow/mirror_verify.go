@@ -15,7 +15,7 @@ import (
 )
 
 // This file verifies the state of a mirror that started from a snapshot, after the import and after each key change;
-// see "Imported states" in docs/design/safety.md. An unverified mirror keeps following its region, because it may reach
+// see "Imported states" in docs/spec/safety.md. An unverified mirror keeps following its region, because it may reach
 // a certificate under the new keys that way.
 
 const (

@@ -16,7 +16,7 @@ var ErrContradicted = errors.New("the region's snapshot conflicts with this node
 // for longer than hashes are kept, or the other one hides that it has rewritten its ledger.
 var errLockUnproven = errors.New("the peer's snapshot cannot be compared with this region's lock")
 
-// syncBounds are the prefixes that a snapshot's ledger must extend. They enforce invariant 7 of docs/design/safety.md.
+// syncBounds are the prefixes that a snapshot's ledger must extend. They enforce invariant 7 of docs/spec/safety.md.
 type syncBounds struct {
 	region   string
 	lock     checkpoint.TreeHead // what this node's region is locked on; zero unless the replica is a mirror

@@ -8,5 +8,5 @@
 // certificate which the light client accepts. A Byzantine or stalled server can therefore only delay recovery.
 //
 // The package transfers no attachments, because mirrors have none, and it changes no mirror. "Recovery from mirrors" in
-// docs/design/safety.md gives the safety argument.
+// docs/spec/safety.md gives the safety argument.
 package mirrorfetch

@@ -101,7 +101,7 @@ func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.
 
 	// Retired keys may leak, and deceive the up to f honest regions that learn of a change late (f is the number of
 	// tolerated faults). The verifier allows for one such change. Over several, different regions could be deceived
-	// each time, enough for any threshold; see "Imported states" in docs/design/safety.md.
+	// each time, enough for any threshold; see "Imported states" in docs/spec/safety.md.
 	if verifiedVersion < previous.KeysSince() {
 		return "", errUnknownState
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // attachmentLog adapts an [attachmentstore.Log] to [LogBacking]. Attachments travel in the Raft entry of their proofs,
-// but the state machine never sees them (docs/design/decisions/0024).
+// but the state machine never sees them (docs/spec/decisions/0024).
 type attachmentLog struct {
 	*attachmentstore.Log
 	raft.StableStore

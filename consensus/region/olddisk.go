@@ -11,7 +11,7 @@ import (
 // Raft assumes that no voter loses what it has stored. A voter that runs from an older copy of its disk can form a
 // majority with a lagging voter, and that majority lacks committed entries. [Region.checkAcknowledged] detects such a
 // voter only while its last leader is running. In the other cases, two rules protect the entries on the third voter's
-// disk: [Region.supportsCandidate] and [Region.checkLeaderLog]. See "Old disks" in docs/design/safety.md.
+// disk: [Region.supportsCandidate] and [Region.checkLeaderLog]. See "Old disks" in docs/spec/safety.md.
 
 // LogPosition identifies a Raft entry by its term and index. The zero value is the end of an empty log.
 type LogPosition struct {

@@ -164,7 +164,7 @@ func (r *Region) Acknowledged(id raft.ServerID) uint64 { return r.progress.ackno
 
 // checkAcknowledged stops this voter, and returns an error, if its log ends before an index that it has acknowledged to
 // a leader. Its disk was then rolled back. The check at startup (Config.MayVote) misses that if the leader was
-// unreachable then, or if a running virtual machine was reverted. See "Old disks" in docs/design/safety.md.
+// unreachable then, or if a running virtual machine was reverted. See "Old disks" in docs/spec/safety.md.
 func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) error {
 	// A node that has not been promoted yet has no votes to forget, and may restart with an empty log.
 	last := r.raft.Load().LastIndex()

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// A region that has lost most of its disks can continue from one of them (docs/design/decisions/0022). The surviving
+// A region that has lost most of its disks can continue from one of them (docs/spec/decisions/0022). The surviving
 // voter creates a snapshot of its own state, with a Raft configuration that lists only itself. It installs that like a
 // snapshot from another voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
 

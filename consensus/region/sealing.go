@@ -14,7 +14,7 @@ import (
 
 // sealSchedule decides when a leader commits a seal: once per [Config.SealInterval], and on demand while a client waits
 // for a certificate. Any two seals are at least [Config.SealGap] apart. See "Checkpoints on demand" in
-// docs/reference/protocol.md.
+// docs/spec/protocol.md.
 //
 // An on-demand seal waits for the certificate of the previous seal. If certificates stop, only the periodic seals
 // remain. Seals and certificates are not ledger entries, so they cause no further seal.

@@ -28,7 +28,7 @@ const (
 	leaderlessPollInterval = 5 * time.Second        // between status requests while there is no leader
 )
 
-// VoteCheck queries the other voters to find out whether this voter may still vote (docs/design/safety.md, "Old
+// VoteCheck queries the other voters to find out whether this voter may still vote (docs/spec/safety.md, "Old
 // disks"). All fields are required.
 type VoteCheck struct {
 	// Others returns the other voters that the ledger lists, without those known to be removed. Only their claims are

@@ -1,4 +1,4 @@
-# Values for running four regions in one cluster. See docs/guides/kubernetes.md for the commands, which set each region's name.
+# Values for running four regions in one cluster. See docs/cluster/kubernetes.md for the commands, which set each region's name.
 # Each voter also mirrors and replays the ledgers of the other three regions.
 storage:
   size: 200Gi

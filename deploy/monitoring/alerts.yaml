@@ -1,5 +1,5 @@
 # Prometheus alerting rules. Critical alerts require immediate action; warnings can wait until the next business day.
-# The region label comes from the Prometheus configuration; see docs/guides/monitor.md.
+# The region label comes from the Prometheus configuration; see docs/cluster/monitor.md.
 # The runbook annotation points to a section of the manual, which the packages install in /usr/share/doc/bizra.
 groups:
   - name: bizra
@@ -17,7 +17,7 @@ groups:
             For details and advice, run `bizra status` on one of these nodes:
             {{- range printf "bizra_node_info and on (region, instance) bizra_finding{region=%q, code=%q}" $labels.region $labels.code | query | sortByLabel "node" }}
             {{ .Labels.node }}{{ end }}
-          runbook: docs/guides/runbooks.md#find-the-runbook-for-a-finding
+          runbook: docs/cluster/runbooks.md#find-the-runbook-for-a-finding
 
       - alert: BizraWarning
         # A node that cannot tell whether it is healthy needs attention too.
@@ -41,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape any node in region {{ $labels.region }}."
-          runbook: docs/guides/runbooks.md#a-node-is-down
+          runbook: docs/cluster/runbooks.md#a-node-is-down
 
       - alert: BizraNodeDown
         expr: up{job="bizra"} == 0 and on (region) up{job="bizra"} == 1
@@ -49,7 +49,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot scrape node {{ $labels.instance }} in region {{ $labels.region }}."
-          runbook: docs/guides/runbooks.md#a-node-is-down
+          runbook: docs/cluster/runbooks.md#a-node-is-down
 
       # Availability, NTU latency, the FATE pass rate and the Gini coefficient.
 
@@ -66,7 +66,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Region {{ $labels.region }} returned a decision for only {{ $value | humanizePercentage }} of the proofs it received."
-          runbook: docs/guides/runbooks.md#requests-fail-with-503-or-429
+          runbook: docs/cluster/runbooks.md#requests-fail-with-503-or-429
 
       - alert: BizraNTUSlow
         # The layer also decodes and encodes the session's NTU, so it takes microseconds. The threshold is a bucket boundary.
@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The CPU on node {{ $labels.instance }} is slow: 1% of NTU observations take longer than {{ $value | humanizeDuration }}."
-          runbook: docs/guides/runbooks.md#a-region-is-overloaded
+          runbook: docs/cluster/runbooks.md#a-region-is-overloaded
 
       - alert: BizraFATEDenials
         # Require at least 100 tool calls, so that a few denials do not trigger the alert.
@@ -87,7 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the tool calls in region {{ $labels.region }} passed the FATE gate."
-          runbook: docs/guides/runbooks.md#many-calls-are-denied
+          runbook: docs/cluster/runbooks.md#many-calls-are-denied
 
       - alert: BizraMarketUnequal
         expr: max by (region) (bizra_market_gini) > 0.40
@@ -105,14 +105,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Agents are submitting more proofs than region {{ $labels.region }} can commit; it is rejecting {{ $value | humanize }} per second."
-          runbook: docs/guides/runbooks.md#a-region-is-overloaded
+          runbook: docs/cluster/runbooks.md#a-region-is-overloaded
 
       - alert: BizraSnapshotFailed
         expr: increase(bizra_raft_snapshots_total{result="failed"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.instance }} failed to take a snapshot, so its Raft log is growing."
-          runbook: docs/guides/backup.md#check-a-disk
+          runbook: docs/cluster/backup.md#check-a-disk
 
       - alert: BizraAnchorsLate
         expr: |
@@ -122,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Attested entries from region {{ $labels.region }} have not reached the root of the tree in more than 10 minutes."
-          runbook: docs/guides/tree.md#entries-do-not-reach-the-root
+          runbook: docs/cluster/tree.md#entries-do-not-reach-the-root
 
       - alert: BizraBackupOld
         # A node loses this timestamp when it restarts, so use a lookback window.
@@ -131,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Region {{ $labels.region }} has not completed a backup in several hours."
-          runbook: docs/guides/backup.md#the-backup-is-old
+          runbook: docs/cluster/backup.md#the-backup-is-old
 
       - alert: BizraLakeBehind
         # The exporter is too slow, failing or down. An exporter that cannot reach the region does not see that the ledger has grown.
@@ -143,4 +143,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The lake for region {{ $labels.region }} is behind the ledger, or its exporter is failing."
-          runbook: docs/guides/runbooks.md#the-lake-is-behind
+          runbook: docs/cluster/runbooks.md#the-lake-is-behind

@@ -30,7 +30,7 @@ tests:
             exp_annotations:
               summary: Region eu reports voter-silent.
               description: "For details and advice, run `bizra status` on one of these nodes: eu-1 eu-2"
-              runbook: docs/guides/runbooks.md#find-the-runbook-for-a-finding
+              runbook: docs/cluster/runbooks.md#find-the-runbook-for-a-finding
 
   - name: a leader restarts for 90 seconds, and then catches up for five minutes
     interval: 15s

@@ -53,7 +53,7 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 }
 
 // Confirm applies region.confirm, by which the operators accept a state or a checkpoint of another region, the origin,
-// that this region cannot verify (docs/design/safety.md, invariant 5). A checkpoint replaces this region's lock, the
+// that this region cannot verify (docs/spec/safety.md, invariant 5). A checkpoint replaces this region's lock, the
 // tree head that its votes for the origin must extend. replaying is true on a replica that only replays the ledger.
 //
 // The action references the active federation document and the old lock, so that signatures collected for one situation

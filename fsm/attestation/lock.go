@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// This file enforces invariants 3 to 5 of docs/design/safety.md. Only two functions change the tree head of a lock:
+// This file enforces invariants 3 to 5 of docs/spec/safety.md. Only two functions change the tree head of a lock:
 //
 //   - [Lock.extend] needs a consistency proof. Votes, handovers and [AdvanceCommand] use it.
 //   - [restartLock] needs an operator decision: a document that readmits the origin, or region.confirm.

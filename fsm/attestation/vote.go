@@ -22,7 +22,7 @@ type VoteCommand struct {
 
 // apply records this region's vote for a checkpoint of another region, the origin. It verifies the origin's signature,
 // and the consistency proof from the lock, the tree head that all votes for the origin must extend. It then moves the
-// lock to the checkpoint, so the region never votes for a fork (docs/design/safety.md, invariants 3 and 4).
+// lock to the checkpoint, so the region never votes for a fork (docs/spec/safety.md, invariants 3 and 4).
 func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindVote
 	res.Origin = cmd.Origin
@@ -87,7 +87,7 @@ func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region,
 	}
 
 	// After a change of the federation document, this region must first take over the tree heads (locks) that the
-	// others are bound to. Otherwise its vote could contradict an earlier certificate (docs/design/safety.md, invariant
+	// others are bound to. Otherwise its vote could contradict an earlier certificate (docs/spec/safety.md, invariant
 	// 6).
 	if taken, err := ViewOf(ex).HandoverDoneFor(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err

@@ -76,7 +76,7 @@ func (c *Chain) Adopt(ex *module.Exec, proposal *Proposal) (*federation.Document
 
 // restart applies a federation.adopt by which the region's recovery key removes lost regions from the federation
 // document without a quorum, and returns the document that the caller must activate. Verifiers do not follow that step,
-// so each must pin the new document; see "Restarts" in docs/design/safety.md.
+// so each must pin the new document; see "Restarts" in docs/spec/safety.md.
 func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	if !ex.Region.IsRecoveryKey(p.Envelope.Sender.PublicKey) {
 		return nil, module.DenyUnrecorded(pci.RejectRoleViolation,

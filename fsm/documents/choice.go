@@ -12,7 +12,7 @@ import (
 
 // In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
 // document with a proof. The regions then agree on one in numbered rounds, with a prepare and a commit phase as in
-// Tendermint. Each step is an entry of the region's ledger, which the other regions follow. docs/reference/protocol.md
+// Tendermint. Each step is an entry of the region's ledger, which the other regions follow. docs/spec/protocol.md
 // has the rules and explains why they are safe. Package consensus/amend decides when to take which step.
 
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
@@ -78,7 +78,7 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 // AcceptsLoss reports whether enough operators of region r have accepted the loss of entries that the federation
 // document next causes. next must readmit a recovered region, which continues from a prefix of its ledger (Keeps).
 // locked is the size of that ledger that r is bound to, its lock, so nothing is lost unless that exceeds the prefix
-// (docs/design/safety.md, invariant 5).
+// (docs/spec/safety.md, invariant 5).
 func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, locked int64) bool {
 	if locked <= next.Readmitted().Keeps.Entries {
 		return true

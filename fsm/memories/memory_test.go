@@ -214,7 +214,7 @@ func TestStore_DenyRuleOverridesApproval(t *testing.T) {
 	}
 }
 
-// TestStore_CallIDMatchesReference checks the example in docs/reference/governance.md, which clients in other languages
+// TestStore_CallIDMatchesReference checks the example in docs/spec/governance.md, which clients in other languages
 // follow.
 func TestStore_CallIDMatchesReference(t *testing.T) {
 	s := memory.Store{Scope: "team:web", Sources: []string{fsmrig.CallID(1), fsmrig.CallID(2)}, Until: 5}

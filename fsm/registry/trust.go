@@ -13,7 +13,7 @@ import (
 
 // A rule can exempt an agent or team with unless_who, or require its approval with by. Granting such a name relaxes the
 // rule, so it requires as many operators as changing the rule would. So does removing an agent from a team that a rule
-// restricts with who. See "Trusted names" in docs/reference/protocol.md.
+// restricts with who. See "Trusted names" in docs/spec/protocol.md.
 
 // signers are the operators who have signed a proof.
 type signers struct {

@@ -73,7 +73,7 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 }
 
 // ParseCases parses a file that contains a non-empty list of policy test cases, each a tool call with its expected
-// verdict. See docs/guides/constitution.md for the format. Any error wraps [Problems].
+// verdict. See docs/agents/constitution.md for the format. Any error wraps [Problems].
 func ParseCases(file string, data []byte) ([]Case, error) {
 	root, problems := parseYAML(data)
 	parser := &reader{problems: problems}

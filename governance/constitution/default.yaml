@@ -67,9 +67,9 @@ labels:
 #          unknown (a program or tool whose effects are not known)
 #   where  project, temporary, cache, home, system, local (a service on this machine), remote, unknown
 #   whole  the entire target, not a part    lost  cannot be restored from git or by a build
-#   origin outside, if an address or name in the call comes from untrusted input (docs/guides/prompt-injection.md)
+#   origin outside, if an address or name in the call comes from untrusted input (docs/agents/prompt-injection.md)
 # In a rule, `does` also accepts the words of a tool declaration: reads, changes, deletes, pays, messages or grants.
-# A rule can also match on `who` and `tool`, and have a condition, a limit and approvers: see docs/guides/constitution.md.
+# A rule can also match on `who` and `tool`, and have a condition, a limit and approvers: see docs/agents/constitution.md.
 # A single effect must match all fields of a rule. Each field is one value, or a list in which any value can match.
 # The strictest matching rule wins, and a call that matches no rule is allowed. `deny` is final; `ask`
 # requires approval.

@@ -52,7 +52,7 @@ func Decide(rules []Rule, call Call) Decision {
 		}
 
 		// A guess can be wrong, and nobody can approve a denied call, so require approval instead
-		// (docs/design/decisions/0049).
+		// (docs/spec/decisions/0049).
 		verdict := rule.Decision
 		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(call.Tool) {
 			decision.Guessed = append(decision.Guessed, i)

@@ -83,7 +83,7 @@ func Evaluate(facts *Facts, threshold float64) *Decision {
 
 // computeScores fills in a tool call's four scores, their product, and whether it reaches d.Threshold. An unmeasured
 // score counts as 1 in the product. In each score method, the first matching case wins, as in table F2 of
-// docs/reference/governance.md.
+// docs/spec/governance.md.
 func (d *Decision) computeScores(facts *Facts) {
 	scores := &d.Scores
 	scores.Fidelity = facts.scoreFidelity()

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// These tests check the bounds that docs/reference/governance.md derives under "How fast the NTU converges".
+// These tests check the bounds that docs/spec/governance.md derives under "How fast the NTU converges".
 
 // beliefTarget returns the value toward which a full window moves the belief.
 func beliefTarget(c Config, window []float64) float64 {

@@ -150,7 +150,7 @@ func (u *Unit) Observe(v float64) (State, error) {
 	u.pushObservation(v)
 
 	// The float64 conversions prevent fused multiply-add, which would give different bits on different CPUs (rule A1 in
-	// docs/reference/governance.md).
+	// docs/spec/governance.md).
 	belief := float64(u.alpha*u.temporalScore()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
 	u.setState(exact.Clamp01(belief))
 	return u.state, nil

@@ -6,7 +6,7 @@
 // attacker.
 //
 // The package performs no I/O and makes no decisions. It does not detect attacks, and an attacker who knows its rules
-// can evade them; see docs/guides/prompt-injection.md.
+// can evade them; see docs/agents/prompt-injection.md.
 package origin
 
 import (

@@ -24,7 +24,7 @@ func (packedReceipt) JSONSchema() *jsonschema.Schema {
 // payloadRef stands for the schema Payload of [payloadSchemas].
 type payloadRef struct{}
 
-// envelope is a signed proof (docs/reference/envelope.md).
+// envelope is a signed proof (docs/spec/envelope.md).
 type envelope struct {
 	Version    string `json:"version" jsonschema:"enum=1.0.0"`
 	EnvelopeID string `json:"envelope_id" jsonschema:"format=uuid"`
@@ -58,13 +58,13 @@ type attachmentList struct {
 	Attachments []saltedAttachment `json:"attachments" jsonschema_description:"empty if the proof had none, or if they were erased"`
 }
 
-// saltedAttachment is an attachment of a proof (docs/reference/envelope.md).
+// saltedAttachment is an attachment of a proof (docs/spec/envelope.md).
 type saltedAttachment struct {
 	Salt string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text string `json:"text"`
 }
 
-// bundle proves an entry of the ledger offline (docs/reference/protocol.md).
+// bundle proves an entry of the ledger offline (docs/spec/protocol.md).
 type bundle struct {
 	Format      int              `json:"format" jsonschema:"enum=2"`
 	Certificate string           `json:"certificate" jsonschema_description:"a signed note that covers the entry"`

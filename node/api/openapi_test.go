@@ -174,7 +174,7 @@ func describe(t *testing.T, sections []section) object {
 			"token": object{
 				"type":        "http",
 				"scheme":      "bearer",
-				"description": "See docs/guides/access.md for roles and tokens.",
+				"description": "See docs/cluster/access.md for roles and tokens.",
 			},
 		}},
 	}

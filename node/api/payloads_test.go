@@ -52,7 +52,7 @@ func payloadSchemas() object {
 		}
 	}
 	schemas["OtherPayload"] = payloadSchema(others,
-		described(openObject(nil), "docs/reference/protocol.md lists the fields of each action"),
+		described(openObject(nil), "docs/spec/protocol.md lists the fields of each action"),
 		described(object{"type": "string", "maxLength": 0}, "empty"))
 
 	schemas["Payload"] = object{
@@ -129,7 +129,7 @@ func transitionData() object {
 		"meta": described(openObject(object{
 			"description": textOrDigest(descriptionBytesMax),
 			"rationale":   textOrDigest(descriptionBytesMax),
-		}), "up to 64 fields, which are the sender's own claims (docs/reference/protocol.md)"),
+		}), "up to 64 fields, which are the sender's own claims (docs/spec/protocol.md)"),
 
 		"effects": described(list(ref("SignedEffect"), effect.Max),
 			"effects declared by the sender, sorted and distinct; the region adds any that it detects"),
@@ -177,7 +177,7 @@ func effectSchema() object {
 		"lost":   described(object{"type": "boolean"}, "neither git nor a build can restore it"),
 		"origin": choice(string(effect.Outside)),
 		"labels": described(list(label, effect.LabelsMax), "sorted and distinct"),
-	}, "does", "what", "where"), "SignedEffect is an effect that the sender declares (docs/reference/governance.md).")
+	}, "does", "what", "where"), "SignedEffect is an effect that the sender declares (docs/spec/governance.md).")
 }
 
 func attachmentDigestSchema() object {
@@ -185,7 +185,7 @@ func attachmentDigestSchema() object {
 		"sha256":  described(matching(hashPattern), "digest of the salt and the text"),
 		"length":  described(integer(1, attachment.TextBytesMax), "in code points"),
 		"entropy": object{"type": "number", "minimum": 0, "maximum": 1},
-	}, "sha256", "length", "entropy"), "AttachmentDigest stands for an erasable attachment (docs/reference/envelope.md).")
+	}, "sha256", "length", "entropy"), "AttachmentDigest stands for an erasable attachment (docs/spec/envelope.md).")
 }
 
 func ref(name string) object { return object{"$ref": "#/components/schemas/" + name} }

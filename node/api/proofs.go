@@ -86,7 +86,8 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, failf(http.StatusConflict,
 				"The proof is committed but cannot be attested "+
 					"because the federation has no other region to verify it. "+
-					"To export it with only this region's signature, run `bizra bundle %d --wait attested`.", recorded.Index)
+					"To export it with only this region's signature, run `bizra bundle %d --wait attested`.",
+				recorded.Index)
 		}
 		return receipt, false, err
 	})

@@ -17,7 +17,7 @@ var ErrRejected = errors.New("the data directory was rejected, so the node will 
 
 // reasonUnrecorded is the reason in an empty [FileRejected].
 const reasonUnrecorded = "the node found it stale or damaged but could not record why: see the node's log " +
-	"and \"A node stops by itself\" in docs/guides/backup.md"
+	"and \"A node stops by itself\" in docs/cluster/backup.md"
 
 // claimantPrefix begins the first line of a [FileRejected] that rests on another voter's word.
 const claimantPrefix = "reported by voter "

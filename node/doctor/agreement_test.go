@@ -141,7 +141,7 @@ func conditions() []condition {
 		{"own region in EVIDENCE", "a-1", func(f *facts) {
 			f.status.Attestation.Evidence = true
 			f.status.Attestation.Unsigned = "it needs new keys"
-		}, headlineNow, "docs/guides/backup.md#a-region-signed-conflicting-statements", "0 of 4 regions are signing"},
+		}, headlineNow, "docs/cluster/backup.md#a-region-signed-conflicting-statements", "0 of 4 regions are signing"},
 		{
 			"another region in EVIDENCE", "a-1", func(f *facts) { f.status.Regions[1].Evidence = true },
 			headlineNow, "Region c is in EVIDENCE", "3 of 4 regions are signing",

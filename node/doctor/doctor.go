@@ -101,7 +101,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	}
 
 	if err := datadir.Rejection(cfg.DataDir); err != nil {
-		c.fail("data-dir", "data-dir-rejected", err.Error(), "See docs/guides/backup.md#a-node-stops-by-itself.")
+		c.fail("data-dir", "data-dir-rejected", err.Error(), "See docs/cluster/backup.md#a-node-stops-by-itself.")
 		return nil
 	}
 

@@ -49,7 +49,7 @@ func checkRaftLog(dir, scratch string) error {
 
 	err = region.CheckLog(dir, tmp)
 	if region.IsDamaged(err) {
-		err = fmt.Errorf("%w. This voter will not start: see \"Check a disk\" in docs/guides/backup.md", err)
+		err = fmt.Errorf("%w. This voter will not start: see \"Check a disk\" in docs/cluster/backup.md", err)
 	}
 	return errors.Join(err, os.RemoveAll(tmp))
 }

@@ -150,7 +150,7 @@ func TestLedgerPage_FormatsDocPathsAsCode(t *testing.T) {
 
 	s := newRulesRig(t)
 	entry := s.submitCall("guided", nil)
-	const document = `<code>docs/reference/protocol.md</code>`
+	const document = `<code>docs/spec/protocol.md</code>`
 	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
 		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
 	}

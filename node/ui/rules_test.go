@@ -34,7 +34,7 @@ rules:
   - {name: refunds, ask: {tool: goodwill}, when: args.amount > 100, by: "team:finance", within: 4h}
   - {name: daily, deny: {tool: pay}, above: {sum: amount, limit: 499.5, per: day}}
   - {name: coupons, deny: {tool: coupon}, trial: true}
-  - {name: guided, deny: {tool: guided}, message: See docs/reference/protocol.md first.}
+  - {name: guided, deny: {tool: guided}, message: See docs/spec/protocol.md first.}
 `
 
 // rulesRig is a region with rules of its own, a support agent, and an approver in finance.

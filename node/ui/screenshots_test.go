@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-// TestScreenshots takes the screenshots in docs/guides/log.md. `make check-screenshots` runs it.
+// TestScreenshots takes the screenshots in docs/agents/log.md. `make check-screenshots` runs it.
 func TestScreenshots(t *testing.T) {
 	program.Watch(t)
 

@@ -17,7 +17,7 @@ type piece struct {
 
 var (
 	hyphened     = regexp.MustCompile(`\S*-\S*`)
-	documentPath = regexp.MustCompile(`\bdocs/(guides|reference)/[a-z-]+\.md(#[a-z-]+)?`)
+	documentPath = regexp.MustCompile(`\bdocs/(agents|cluster|reference|spec)/[a-z-]+\.md(#[a-z-]+)?`)
 	blankLines   = regexp.MustCompile(`\n([\t ]*\n){3,}`)
 )
 

@@ -87,9 +87,9 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestDocument checks the worked example in docs/reference/envelope.md.
+// TestDocument checks the worked example in docs/spec/envelope.md.
 func TestDocument(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/envelope.md")
+	page, err := os.ReadFile("../../docs/spec/envelope.md")
 	if err != nil {
 		t.Fatal(err)
 	}

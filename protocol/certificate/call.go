@@ -138,7 +138,7 @@ func checkApprovalWasUsed(approval, approved *entry.Entry) error {
 
 // checkBinding checks that an approval was given for the arguments of the approved call. The approver signs a
 // "binding", a digest of the call's tool and input. If the region received the input, the binding must match it.
-// Otherwise it must be missing or zero. See "A call in a bundle" in docs/reference/protocol.md.
+// Otherwise it must be missing or zero. See "A call in a bundle" in docs/spec/protocol.md.
 func checkBinding(approvalData pci.Value, approved *entry.Entry) error {
 	var want [sha256.Size]byte
 	if hasReceivedInput(approved) {

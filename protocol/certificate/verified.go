@@ -73,7 +73,7 @@ func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
 		return CheckDocument(point, doc)
 	}
 
-	// Retired keys may have leaked, so trust never moves backward (invariant 2 in docs/design/safety.md).
+	// Retired keys may have leaked, so trust never moves backward (invariant 2 in docs/spec/safety.md).
 	if point.Document < doc.KeysSince() {
 		return fmt.Errorf("%w: it references version %d, and %w: the regions or their keys changed in version %d",
 			ErrOtherDocument, point.Document, ErrRetired, doc.KeysSince())

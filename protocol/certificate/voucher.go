@@ -13,7 +13,7 @@ import (
 )
 
 // The first certificate after a change of keys needs the votes of mirrors, and an imported mirror needs a verified
-// state before it votes. Vouchers break that cycle. "Imported states" in docs/design/safety.md has the argument.
+// state before it votes. Vouchers break that cycle. "Imported states" in docs/spec/safety.md has the argument.
 
 // Basis identifies the keys under which a region verified the state that it vouches for.
 type Basis string
@@ -115,7 +115,7 @@ func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint)
 // hasEnoughVouchers reports whether enough regions have signed that a checkpoint's state is correct. One of them must
 // be honest, and not deceived by a certificate forged with retired keys. vouched says for each of them whether it
 // verified the state under the active or the previous keys. Up to f regions may be Byzantine. See "Imported states" in
-// docs/design/safety.md for the thresholds.
+// docs/spec/safety.md for the thresholds.
 func (r votingRegion) hasEnoughVouchers(
 	vouched map[string]Basis, point *checkpoint.Checkpoint, doc *federation.Document,
 ) bool {

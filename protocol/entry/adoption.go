@@ -41,7 +41,7 @@ func (a *Adoption) CheckStep(prev *federation.Document, isPinned bool) (*federat
 		}
 
 		// With several regions, the only valid proof is a restart. No quorum has signed that, so only the caller's pin
-		// can justify it ("Restarts" in docs/design/safety.md).
+		// can justify it ("Restarts" in docs/spec/safety.md).
 		if len(prev.Regions) > 1 && !isPinned {
 			return nil, ErrRestart
 		}

@@ -19,7 +19,7 @@ const (
 
 // CallMeta is the data.meta object of a step that records a tool call or model call. Ledgers retain it forever, so
 // fields are never renamed or redefined. The region does not verify any of these values. The fields are documented in
-// docs/reference/protocol.md, under "The record of a call".
+// docs/spec/protocol.md, under "The record of a call".
 type CallMeta struct {
 	Description string `json:"description,omitempty"`
 	Record      string `json:"record,omitempty"` // format of data.input: "full", or "digest" with an optional reason

@@ -22,7 +22,7 @@ func readMeta(t *testing.T, meta string) CallMeta {
 
 // TestCallMeta_EachFieldIsReadAndDocumented gives each field a value of each type.
 func TestCallMeta_EachFieldIsReadAndDocumented(t *testing.T) {
-	reference, err := os.ReadFile("../../docs/reference/protocol.md")
+	reference, err := os.ReadFile("../../docs/spec/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}

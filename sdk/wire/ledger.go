@@ -34,7 +34,7 @@ type Approvals struct {
 // WaitMax is the maximum time that a node waits for finality in a single request.
 const WaitMax = 30 * time.Second
 
-// Certificate is a certificate for the region's ledger, encoded as a signed note. See docs/reference/protocol.md.
+// Certificate is a certificate for the region's ledger, encoded as a signed note. See docs/spec/protocol.md.
 type Certificate struct {
 	Size int64  `json:"size"` // number of entries that it covers
 	Note string `json:"note"`

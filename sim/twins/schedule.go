@@ -20,7 +20,7 @@ const (
 	readReplicasMax   = 8
 )
 
-// Schedule describes a run of [Run] in words such as show:1:bc, which docs/reference/twins.md explains. A word
+// Schedule describes a run of [Run] in words such as show:1:bc, which docs/spec/twins.md explains. A word
 // that names a missing copy takes another one, and one that names a missing region does nothing. So a schedule can
 // still run after any step was dropped.
 type Schedule []string

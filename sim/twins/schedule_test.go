@@ -41,7 +41,7 @@ func TestParseSchedule(t *testing.T) {
 }
 
 func TestKeywords_AreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/twins.md")
+	page, err := os.ReadFile("../../docs/spec/twins.md")
 	check.NoError(t, err)
 
 	for name, word := range keywords() {

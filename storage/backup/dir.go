@@ -85,7 +85,7 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, "+
-			"see \"A backup is damaged\" in docs/guides/backup.md",
+			"see \"A backup is damaged\" in docs/cluster/backup.md",
 			d.path(checkpointName), err)
 	}
 	return c, nil

@@ -22,7 +22,7 @@ import { readFileSync } from "node:fs";
 const { verify } = await import("data:text/javascript;base64," + readFileSync("../../node/ui/static/verifier.js", "base64"));
 verify(readFileSync(process.argv[1]), readFileSync(process.argv[2]));`
 
-// TestArchiveOnS3 needs the two mounts of docs/guides/backup.md, which `make check-archive` makes. The verifiers of
+// TestArchiveOnS3 needs the two mounts of docs/cluster/backup.md, which `make check-archive` makes. The verifiers of
 // Go, Python and TypeScript accept the bundles from there.
 func TestArchiveOnS3(t *testing.T) {
 	program.Watch(t)

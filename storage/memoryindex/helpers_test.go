@@ -134,7 +134,7 @@ func (f *fixture) awaitVectors() {
 
 // guideWords returns the words of the project's guides, in their order.
 var guideWords = sync.OnceValue(func() (words []string) {
-	paths, _ := filepath.Glob("../../docs/guides/*.md")
+	paths, _ := filepath.Glob("../../docs/cluster/*.md")
 	for _, path := range paths {
 		b, _ := os.ReadFile(path)
 		words = append(words, strings.Fields(string(b))...)

@@ -35,7 +35,7 @@ const (
 	approvalAbove  = 100
 )
 
-// paymentPolicy is the policy in docs/guides/approvals.md, with a number that makes each version differ.
+// paymentPolicy is the policy in docs/agents/approvals.md, with a number that makes each version differ.
 const paymentPolicy = `version: 4
 extends: default
 tools:

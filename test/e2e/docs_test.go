@@ -28,8 +28,8 @@ event PreToolUse t2 'rm -rf ~/Documents'
 
 // TestTours runs the tours in the documents one after the other, because they use the fixed port of `bizra dev`.
 func TestTours(t *testing.T) {
-	newReader(t).follow(readTour(t, "docs/guides/hooks.md"), 8)
-	newReader(t).follow(readTour(t, "docs/guides/log.md"), 10)
+	newReader(t).follow(readTour(t, "docs/agents/hooks.md"), 8)
+	newReader(t).follow(readTour(t, "docs/agents/log.md"), 10)
 }
 
 // withoutDeadlines lets the commands of a document wait as long as a test does. A new read replica may also report
@@ -115,11 +115,11 @@ func (r *reader) follow(document string, commandsMin int) {
 	}
 }
 
-// TestConstitutionDocument runs the commands in docs/guides/constitution.md, with the files that it shows. Its other
+// TestConstitutionDocument runs the commands in docs/agents/constitution.md, with the files that it shows. Its other
 // examples must be valid beside the built-in rules.
 func TestConstitutionDocument(t *testing.T) {
 	t.Parallel()
-	text := readTour(t, "docs/guides/constitution.md")
+	text := readTour(t, "docs/agents/constitution.md")
 	blocks, err := parseTour(text)
 	if err != nil {
 		t.Fatal(err)

@@ -206,7 +206,7 @@ type container struct {
 	volume      string   // as the person sees it
 }
 
-// newContainer follows docs/reference/guard-protocol.md. The region is down afterward.
+// newContainer follows docs/spec/guard-protocol.md. The region is down afterward.
 func newContainer(t *testing.T) *container {
 	t.Helper()
 	r, volume := Bootstrap(t, Options{Voters: 1}), t.TempDir()

@@ -66,7 +66,7 @@ func (h *hostsTour) followText(steps string) {
 // followApprovalsGuide runs all steps of the guide, but leaves the approval to decide.
 func followApprovalsGuide(t *testing.T, decide func(tour *hostsTour, approve hostStep)) *hostsTour {
 	tour := newHostsTour(t)
-	guide := readTour(t, "docs/guides/approvals.md")
+	guide := readTour(t, "docs/agents/approvals.md")
 	block := func(language string) []byte {
 		return []byte(regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(guide)[1])
 	}

@@ -9,7 +9,7 @@ import (
 // TestGuides_OperatorKeys rotates the only operator's key, and then replaces it after a theft.
 func TestGuides_OperatorKeys(t *testing.T) {
 	tour := newHostsTour(t)
-	tour.follow(parseHostSteps(readTour(t, "docs/guides/operations.md")))
+	tour.follow(parseHostSteps(readTour(t, "docs/cluster/operations.md")))
 	tour.follow(parseHostSteps(readSection(t, "join.md", "Join by multiaddr")))
 
 	// The guide has the operator bring the recovery key to a server.
@@ -24,5 +24,5 @@ func TestGuides_OperatorKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	tour.follow(parseHostSteps(readTour(t, "docs/guides/keys.md")))
+	tour.follow(parseHostSteps(readTour(t, "docs/cluster/keys.md")))
 }

@@ -38,7 +38,7 @@ var (
 
 // TestGuides_ServerToAudit follows the guides from an empty server to a proof that four organizations have checked.
 func TestGuides_ServerToAudit(t *testing.T) {
-	region := parseHostSteps(readTour(t, "docs/guides/operations.md"))
+	region := parseHostSteps(readTour(t, "docs/cluster/operations.md"))
 	replica := parseHostSteps(readSection(t, "join.md", "Join by multiaddr"))
 	federation := parseHostSteps(readSection(t, "federation.md", "Set up a federation"))
 
@@ -71,7 +71,7 @@ func TestGuides_ServerToAudit(t *testing.T) {
 // readSection returns the text under a heading of the second level in a guide.
 func readSection(t *testing.T, guide, heading string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(readTour(t, "docs/guides/"+guide), "\n## "+heading+"\n")
+	_, rest, found := strings.Cut(readTour(t, "docs/cluster/"+guide), "\n## "+heading+"\n")
 	if !found {
 		t.Fatalf("%s has no section %q", guide, heading)
 	}

@@ -61,7 +61,7 @@ func TestGuides_Patterns(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	guide := parseHostSteps(readTour(t, "docs/guides/prompt-injection.md"))
+	guide := parseHostSteps(readTour(t, "docs/agents/prompt-injection.md"))
 	report, find, list := guide[:2], guide[2], guide[3:]
 
 	tour.followText(`eu$ bizra node --init acme/eu

@@ -65,7 +65,7 @@ func TestReadme(t *testing.T) {
 	r.follow(asReader(readme), 14)
 	r.follow(verification(readme), 3)
 	checkSimulation(t, readme)
-	r.follow(withoutDeadlines(readTour(t, "docs/guides/tour.md")), 20)
+	r.follow(withoutDeadlines(readTour(t, "docs/cluster/tour.md")), 20)
 	r.follow(agentAtWork, 5)
 }
 

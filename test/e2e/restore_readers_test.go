@@ -192,7 +192,7 @@ func checkBackupIsMonitored(t *testing.T, n *Node) {
 // checkBucketRecipe runs the guide's commands for an object store. They may only copy, and only a sound backup.
 func checkBucketRecipe(t *testing.T, r *Region, sound string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/guides/backup.md")
+	page, err := os.ReadFile("../../docs/cluster/backup.md")
 	if err != nil {
 		t.Fatal(err)
 	}

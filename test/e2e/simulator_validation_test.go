@@ -51,7 +51,7 @@ const (
 )
 
 // BenchmarkValidation runs one scenario in the simulator and with real processes, and prints the results side by side.
-// docs/guides/simulation.md explains the differences.
+// docs/cluster/simulation.md explains the differences.
 func BenchmarkValidation(b *testing.B) {
 	for b.Loop() {
 		fmt.Println("Simulating the scenario.")

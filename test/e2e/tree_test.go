@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestTree builds two levels with the commands of docs/guides/tree.md. While the parent is dead, the child goes on. One
+// TestTree builds two levels with the commands of docs/cluster/tree.md. While the parent is dead, the child goes on. One
 // later anchor covers the gap.
 func TestTree(t *testing.T) {
 	t.Parallel()

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs every block of docs/guides/kubernetes.md in its order, and checks the page's promises between the sections.
+# Runs every block of docs/cluster/kubernetes.md in its order, and checks the page's promises between the sections.
 # usage: KUBECONFIG=FILE test/kubernetes/guide.sh     needs bizra, kubectl, helm, jq, curl and ssh-keygen
 # The cluster must be for tests. It needs the chart's two images, with the tags latest and 0.2.0.
 # SKIP is a regular expression for headings to leave out. Requests are counted only if this machine reaches Services.
@@ -98,7 +98,7 @@ after() {
 	esac
 }
 
-guide=$repo/docs/guides/kubernetes.md
+guide=$repo/docs/cluster/kubernetes.md
 blocks() { awk -v heading="## $1" '/^## / {here = $0 == heading} /^```/ {code = !code; next} here && code' "$guide"; }
 
 mapfile -t headings < <(sed -n 's/^## //p' "$guide" | grep -Ev "${SKIP:-^$}")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the Indexed Job of the simulator with the commands of docs/guides/simulation.md, for a tree of 80 nodes in 2 shares.
+# Runs the Indexed Job of the simulator with the commands of docs/cluster/simulation.md, for a tree of 80 nodes in 2 shares.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 cd "$(mktemp -d)"
@@ -18,7 +18,7 @@ sed -E -e 's,(completions: |INDEX\)/)100,\12,' \
 	-e '/cpu: /d' \
 	-e 's/ReadWriteMany/ReadWriteOnce/' "$repo/deploy/sim-tree.yaml" >deploy/sim-tree.yaml
 
-sed -n '/^## Run the shares on Kubernetes/,/^## /s/^kubectl/&/p' "$repo/docs/guides/simulation.md" | sed s/=1h/=5m/ >commands
+sed -n '/^## Run the shares on Kubernetes/,/^## /s/^kubectl/&/p' "$repo/docs/cluster/simulation.md" | sed s/=1h/=5m/ >commands
 bash -e commands | tee output
 tr -s '[:space:]' ' ' <output | grep "not all running concurrently" >/dev/null # the summary is wrapped
 echo PASS

@@ -19,7 +19,7 @@ import duckdb
 import pytest
 from pyspark.sql import SparkSession
 
-GUIDE = (Path(__file__).parents[2] / "docs/guides/lake.md").read_text()
+GUIDE = (Path(__file__).parents[2] / "docs/cluster/lake.md").read_text()
 JARS = sorted(Path(os.environ["BIZRA_JARS"]).glob("*.jar"))
 PATIENCE_SECONDS = 600  # only ends a test that hangs
 

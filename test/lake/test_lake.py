@@ -1,4 +1,4 @@
-"""Runs the SQL of docs/guides/lake.md in DuckDB and in Spark, on lakes that bizra-lake has exported from a real region."""
+"""Runs the SQL of docs/cluster/lake.md in DuckDB and in Spark, on lakes that bizra-lake has exported from a real region."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-// Tests what docs/guides/mcp.md says about hosted servers, with the official client and servers.
+// Tests what docs/agents/mcp.md says about hosted servers, with the official client and servers.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";

@@ -1,6 +1,6 @@
 package main
 
-// mutants returns one mutant for each invariant of docs/design/safety.md, and for the rules in its later sections.
+// mutants returns one mutant for each invariant of docs/spec/safety.md, and for the rules in its later sections.
 // If a leader checks in advance what the state machine enforces, both checks are disabled.
 func mutants() []mutant { return append(invariantMutants(), ruleMutants()...) }
 

@@ -108,7 +108,7 @@ unpack() {
 
 use_archive() {
 	unpack
-	expect '' ls ~/.local/opt/bizra/{docs/guides/runbooks.md,man/bizra.1,completions/bizra.bash}
+	expect '' ls ~/.local/opt/bizra/{docs/cluster/runbooks.md,man/bizra.1,completions/bizra.bash}
 	quickstarts
 	expect "$version" bizra-sim --version
 	expect 'invariants +all [0-9]+ held' bizra-sim --nodes 40
@@ -168,7 +168,7 @@ use_images() {
 
 check_deb() {
 	DEBIAN_FRONTEND=noninteractive follow 'Debian and Red Hat' apt | cat # without a progress bar
-	expect '' ls /usr/share/doc/bizra/{THIRD_PARTY_NOTICES,docs/guides/operations.md} /usr/share/man/man1/bizra-node.1
+	expect '' ls /usr/share/doc/bizra/{THIRD_PARTY_NOTICES,docs/cluster/operations.md} /usr/share/man/man1/bizra-node.1
 	as_ada quickstarts
 
 	echo 'init: acme/eu' >>/etc/bizra/node.yaml

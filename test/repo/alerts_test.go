@@ -114,18 +114,18 @@ func TestAlerts_EveryFindingHasRunbook(t *testing.T) {
 
 	for _, code := range codes {
 		if !slices.Contains(listed, code) {
-			t.Errorf("the finding %s is not in the table of docs/guides/runbooks.md", code)
+			t.Errorf("the finding %s is not in the table of docs/cluster/runbooks.md", code)
 		}
 	}
 	for _, code := range listed {
 		if !slices.Contains(codes, code) {
-			t.Errorf("docs/guides/runbooks.md lists the finding %s, which no node reports", code)
+			t.Errorf("docs/cluster/runbooks.md lists the finding %s, which no node reports", code)
 		}
 	}
 }
 
 func findingsTable(t *testing.T) string {
-	_, rest, _ := strings.Cut(read(t, repository, "docs/guides/runbooks.md"), "## Find the runbook for a finding")
+	_, rest, _ := strings.Cut(read(t, repository, "docs/cluster/runbooks.md"), "## Find the runbook for a finding")
 	section, _, _ := strings.Cut(rest, "\n## ")
 	return section
 }

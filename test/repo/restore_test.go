@@ -25,7 +25,7 @@ func TestRestoreChecklists_AreComplete(t *testing.T) {
 
 	for _, list := range []struct{ file, from, to string }{
 		{"cmd/bizra/internal/regioncmd/reopen.go", "const reopenChecklist", "\n\n"},
-		{"docs/guides/backup.md", "| Lost change |", "\n\n"},
+		{"docs/cluster/backup.md", "| Lost change |", "\n\n"},
 	} {
 		whole, err := os.ReadFile("../../" + list.file)
 		if err != nil {

@@ -1,4 +1,4 @@
-"""Follows docs/guides/submit.md and the pages for other languages, word for word, against one closed region.
+"""Follows docs/cluster/submit.md and the pages for other languages, word for word, against one closed region.
 
 Each program runs as on another host: with an empty home, no login, and only the variables that the page names.
 """
@@ -23,9 +23,9 @@ import httpx
 import pytest
 
 CLONE = Path(__file__).resolve().parents[2]
-GUIDE = (CLONE / "docs/guides/submit.md").read_text()
+GUIDE = (CLONE / "docs/cluster/submit.md").read_text()
 HTTP = (CLONE / "docs/reference/http.md").read_text()
-ENVELOPE = (CLONE / "docs/reference/envelope.md").read_text()
+ENVELOPE = (CLONE / "docs/spec/envelope.md").read_text()
 LANGUAGES = ["Python", "TypeScript", "Go"]
 NODE = subprocess.check_output(["node", "--print", "process.execPath"], text=True).strip()  # a wrapper would need the home
 

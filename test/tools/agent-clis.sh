@@ -3,7 +3,7 @@
 # usage: test/tools/agent-clis.sh [--only claude,codex] [--case injected] [--bare]     as root, since the CLIs run without network
 #
 # Installs the CLIs with npm into $AGENT_CLIS (default: /var/cache/bizra-agent-clis, 1.5 GB) if they are missing.
-# AGENT_CLIS_VERSIONS=latest takes the newest ones instead of those that docs/guides/hooks.md describes.
+# AGENT_CLIS_VERSIONS=latest takes the newest ones instead of those that docs/agents/hooks.md describes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 clis=${AGENT_CLIS:-/var/cache/bizra-agent-clis} # not in the home of root, which the CLIs cannot read

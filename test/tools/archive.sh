@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts SeaweedFS, mounts a bucket with the commands of docs/guides/backup.md, and runs a command with BIZRA_MOUNTS.
+# Starts SeaweedFS, mounts a bucket with the commands of docs/cluster/backup.md, and runs a command with BIZRA_MOUNTS.
 # It installs what is missing into bin/archive. It needs FUSE, Node, Python with venv, curl, and micromamba or conda.
 # usage: test/tools/archive.sh COMMAND…
 set -euo pipefail
@@ -47,5 +47,5 @@ trap finish EXIT
 
 curl --silent --fail --retry 120 --retry-delay 1 --retry-all-errors "$RCLONE_CONFIG_S3_ENDPOINT/status" || { tail "$work/s3/log" >&2; exit 1; }
 rclone mkdir s3:bucket
-grep '^rclone mount ' docs/guides/backup.md | sed "s| /| $work/|" | bash -ex
+grep '^rclone mount ' docs/cluster/backup.md | sed "s| /| $work/|" | bash -ex
 BIZRA_MOUNTS=$work "$@"

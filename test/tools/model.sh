@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the models of locks and states (docs/design/model) with Spin, and prints the result of each case.
+# Checks the models of locks and states (docs/spec/model) with Spin, and prints the result of each case.
 # Fails if a result is not the expected one, or if a search is incomplete.
 # usage: test/tools/model.sh [CASE...]     the default is all cases; a named case also prints its counterexample
 #
@@ -26,7 +26,7 @@ failed=()
 # search DIRECTORY DEFINE...: builds and runs the verifier of $model.
 # Writes log.txt, and trace.txt if it finds a counterexample.
 search() (
-	cp "docs/design/model/$model" "$1"
+	cp "docs/spec/model/$model" "$1"
 	cd "$1"
 	shift
 	touch trace.txt
@@ -183,7 +183,7 @@ check away-and-silent reached SILENT_FROM=3 REACH=REACH_UNPROVEN NO_LOSS
 
 for name in "$@"; do
 	if [[ " ${ran[*]:-} " != *" $name "* ]]; then
-		echo "model: there is no case named $name; docs/design/model/README.md lists the cases" >&2
+		echo "model: there is no case named $name; docs/spec/model/README.md lists the cases" >&2
 		exit 1
 	fi
 done

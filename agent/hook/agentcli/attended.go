@@ -14,7 +14,7 @@ import (
 func (c *CLI) AsksUser() bool { return c.canAsk != nil }
 
 // CanAsk reports whether the CLI asks the user if the hook answers [effect.Ask]. In doubt it returns false, because an
-// unattended CLI treats this answer as a denial, or waits for ever (docs/guides/hooks.md). It also returns false if the
+// unattended CLI treats this answer as a denial, or waits for ever (docs/agents/hooks.md). It also returns false if the
 // user told the CLI not to ask.
 func (e *Event) CanAsk() bool {
 	c := Lookup(e.CLI)

@@ -125,7 +125,7 @@ func TestInstall_UninstallRestoresSettings(t *testing.T) {
 
 // TestInstall_RejectsSettingsThatCLIIgnores: an agent CLI that cannot read its settings runs without any hook. So the
 // hook is not added to such a file, but it can be removed from one. The table shows what the versions in
-// docs/guides/hooks.md do.
+// docs/agents/hooks.md do.
 func TestInstall_RejectsSettingsThatCLIIgnores(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
 	const comment, mark = "{\n  // mine\n}", "\ufeff{}"

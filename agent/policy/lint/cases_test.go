@@ -62,7 +62,7 @@ func TestCases_ShareStateOnlyLikeRealCalls(t *testing.T) {
 
 // Each recipe of the guide must pass its cases without a warning, and must fail them without any one of its rules.
 func TestRecipes(t *testing.T) {
-	guide, err := os.ReadFile("../../../docs/guides/recipes.md")
+	guide, err := os.ReadFile("../../../docs/agents/recipes.md")
 	if err != nil {
 		t.Fatal(err)
 	}

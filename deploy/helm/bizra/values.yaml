@@ -5,7 +5,7 @@ region: eu
 # To join an existing federation instead of creating one, specify a Secret whose `invitation` key holds the code from `bizra invite region`.
 joinSecret: ""
 
-# Number of voter pods. After installation, an operator must approve each change (see docs/guides/kubernetes.md).
+# Number of voter pods. After installation, an operator must approve each change (see docs/cluster/kubernetes.md).
 voters: 3
 
 # Read replicas: non-voting pods that serve reads. If max is greater than count, they autoscale with load, up to 1,000.
@@ -29,7 +29,7 @@ backup:
   folder: ledger # directory on that volume; choose a new one if a recovery lost entries that the backup contains
   storage: {size: 50Gi, className: "", accessMode: ReadWriteOnce}
 
-# How long voters retain entries, such as 90d (see docs/guides/retention.md). Read replicas use the constitution's history_days.
+# How long voters retain entries, such as 90d (see docs/cluster/retention.md). Read replicas use the constitution's history_days.
 keep: all
 # With `backup`, voters delete only entries that are on the backup volume. All voters mount it, so its accessMode must be ReadWriteMany.
 # With `none`, entries are deleted permanently.
@@ -51,7 +51,7 @@ tlsSecret: ""
 # Set this instead of tlsSecret if the cluster encrypts pod-to-pod traffic, for example with a service mesh. Clients then use plain HTTP.
 encryptedNetwork: false
 
-# Secret with authentication files (see docs/guides/access.md), such as `oidc-secret` and `oidc-cookie-secret`, mounted at /etc/bizra/access.
+# Secret with authentication files (see docs/cluster/access.md), such as `oidc-secret` and `oidc-cookie-secret`, mounted at /etc/bizra/access.
 # If it includes `ca.crt`, nodes also trust that CA, for example to connect to a parent federation. Restart the pods after changing it.
 accessSecret: ""
 
@@ -61,7 +61,7 @@ accessSecret: ""
 settings: {}
 
 storage:
-  size: 50Gi # a million proofs use about 2.4 GB; see docs/guides/kubernetes.md to resize later
+  size: 50Gi # a million proofs use about 2.4 GB; see docs/cluster/kubernetes.md to resize later
   className: ""
 
 resources:
@@ -71,7 +71,7 @@ resources:
 nodeSelector: {}
 tolerations: []
 
-# Exports the region's ledger to an Iceberg table (see docs/guides/lake.md). Anyone who can read the lake can read every entry.
+# Exports the region's ledger to an Iceberg table (see docs/cluster/lake.md). Anyone who can read the lake can read every entry.
 lake:
   enabled: false
   # s3://BUCKET/PREFIX or a REST catalog URL. If empty, the lake is stored on a volume.

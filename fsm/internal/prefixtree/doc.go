@@ -2,7 +2,7 @@
 //
 // It is a compressed binary prefix tree over 256-bit keys. Only the set determines the root and the stored nodes. The
 // order of inserts, overwrites and deletes does not matter, nor how they are grouped into batches.
-// docs/reference/state-commitment.md contains the full specification, with an example.
+// docs/spec/state-commitment.md contains the full specification, with an example.
 //
 // # The tree
 //

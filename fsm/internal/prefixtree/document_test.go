@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-const documentPath = "../../../docs/reference/state-commitment.md"
+const documentPath = "../../../docs/spec/state-commitment.md"
 
 // exampleLine is a line "name = hexadecimal" of the example in the document.
 type exampleLine struct {

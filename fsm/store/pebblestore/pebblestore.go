@@ -1,5 +1,5 @@
 // Package pebblestore is the store.Store on disk. It appends the records of series to files, and keeps all others in
-// Pebble. See docs/design/decisions/0023-what-only-grows-is-appended-to-files.md.
+// Pebble. See docs/spec/decisions/0023-what-only-grows-is-appended-to-files.md.
 //
 // A Commit does not fsync. It appends to the files, and then applies one atomic batch to Pebble, which also has the new
 // number of records of each series. Pebble has no write-ahead log. Before it writes a table, the store syncs the files,

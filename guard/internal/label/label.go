@@ -2,7 +2,7 @@
 //
 // Targets are resolved before matching, so equivalent spellings receive the same labels. Matching is case-insensitive,
 // and every matching label applies independently. If a call has too many targets to match, the remainder receive all
-// labels. See docs/guides/constitution.md for the pattern syntax.
+// labels. See docs/agents/constitution.md for the pattern syntax.
 package label
 
 import (

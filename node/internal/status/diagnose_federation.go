@@ -13,7 +13,7 @@ import (
 // in another region takes less.
 const attestationStalled = 3 * wire.AttestationDelayMax
 
-const evidenceRunbook = "docs/guides/backup.md#a-region-signed-conflicting-statements"
+const evidenceRunbook = "docs/cluster/backup.md#a-region-signed-conflicting-statements"
 
 // checkEvidence finds out whether this region is proven to have signed contradicting statements.
 func (d *diagnosis) checkEvidence() {
@@ -97,7 +97,7 @@ func (d *diagnosis) checkAttestation() (named []string) {
 	if age < attestationStalled && couldSign > d.Attestation.Needed {
 		d.add("not-attested", wire.SeverityWarning, "Attestation of region "+d.Region+" is slow", detail, advice)
 	} else {
-		advice += " If regions are permanently lost, see docs/guides/federation.md#too-many-regions-cannot-vote."
+		advice += " If regions are permanently lost, see docs/cluster/federation.md#too-many-regions-cannot-vote."
 		d.add("not-attested", wire.SeverityFault, "New proofs in region "+d.Region+" are not being attested", detail,
 			advice)
 	}

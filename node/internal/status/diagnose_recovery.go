@@ -65,7 +65,7 @@ func (d *diagnosis) checkDocumentQuorum() {
 			"evidence of equivocation.",
 			needed, regions, someOf("region", unable)),
 		"Approving requests will not help, but the remaining regions can restart the federation. "+
-			"See docs/guides/federation.md#too-many-regions-cannot-vote.")
+			"See docs/cluster/federation.md#too-many-regions-cannot-vote.")
 }
 
 func (d *diagnosis) awaitsReadmission() bool { return d.Recovery != nil && d.Recovery.NeedsReadmission }

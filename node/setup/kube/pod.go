@@ -18,7 +18,7 @@ const retryMax = 5 * time.Second
 
 var (
 	errNoLine = errors.New("this pod has no data and no invitation. In a new release, the setup Job sends one. " +
-		"If its volume was lost, see \"Replace a voter\" in docs/guides/kubernetes.md")
+		"If its volume was lost, see \"Replace a voter\" in docs/cluster/kubernetes.md")
 
 	// errFinal marks an error that no retry ends.
 	errFinal = errors.New("setup cannot continue")

@@ -77,20 +77,20 @@ func TestComplete(t *testing.T) {
 // TestPayload_BuildsOnHeadMatchesReference compares Builds with the table of actions. The data of an action that
 // continues a session begins with session.
 func TestPayload_BuildsOnHeadMatchesReference(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/protocol.md")
+	page, err := os.ReadFile("../../../docs/spec/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| (?:agent|operator|agent, operator) \\| (.*)").FindAllStringSubmatch(string(page), -1)
 	if len(rows) < 19 {
-		t.Fatalf("docs/reference/protocol.md has only %d actions", len(rows))
+		t.Fatalf("docs/spec/protocol.md has only %d actions", len(rows))
 	}
 
 	for _, row := range rows {
 		p := client.Payload{Action: row[1]}
 		if want := strings.HasPrefix(row[2], "`session"); p.BuildsOnHead() != want {
-			t.Errorf("Builds of %s is %t, want %t as in docs/reference/protocol.md", p.Action, p.BuildsOnHead(), want)
+			t.Errorf("Builds of %s is %t, want %t as in docs/spec/protocol.md", p.Action, p.BuildsOnHead(), want)
 		}
 	}
 }

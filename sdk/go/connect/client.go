@@ -186,7 +186,7 @@ func (c *Client) Step(
 ) (*outcome.Receipt, error) {
 	state, isState := session.ParseState(to)
 	if !isState {
-		return nil, fmt.Errorf("unknown session state %q: see docs/reference/protocol.md", to)
+		return nil, fmt.Errorf("unknown session state %q: see docs/spec/protocol.md", to)
 	}
 	return c.transition(ctx, parent, state, client.Action{Previous: previous})
 }

@@ -210,7 +210,7 @@ func VotesMissing(was *federation.Document, status *wire.Status) string {
 		return ""
 	}
 	return fmt.Sprintf("It cannot be adopted: it requires votes from %d of %d regions, and %s cannot "+
-		"vote (recovered or equivocating). See docs/guides/federation.md#too-many-regions-cannot-vote.",
+		"vote (recovered or equivocating). See docs/cluster/federation.md#too-many-regions-cannot-vote.",
 		needed, len(was.Regions), format.List(unable))
 }
 

@@ -112,7 +112,7 @@ def test_limit_of_a_text(team: dict[str, Client]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "heading"), [(SDK / "README.md", "Remember and recall"), (SDK / "../../docs/guides/memory.md", "Use it from Python")]
+    ("path", "heading"), [(SDK / "README.md", "Remember and recall"), (SDK / "../../docs/agents/memory.md", "Use it from Python")]
 )
 def test_examples(path: Path, heading: str) -> None:
     script = path.read_text().split(f"## {heading}\n")[1].split("```python\n")[1].split("```")[0]

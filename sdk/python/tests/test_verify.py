@@ -96,7 +96,7 @@ def test_envelopes() -> None:
 
 
 def test_digest_of_a_text_is_that_of_the_guide() -> None:
-    assert canonical(text_digest(bytes(range(32)), "Ada asked for it")) in (ROOT / "docs/reference/envelope.md").read_bytes()
+    assert canonical(text_digest(bytes(range(32)), "Ada asked for it")) in (ROOT / "docs/spec/envelope.md").read_bytes()
 
 
 def test_words_of_effects_are_those_of_the_region() -> None:
@@ -205,7 +205,7 @@ def test_command_prints_the_path_of_the_protocol_page(tmp_path: Path) -> None:
     command += ["--ledger", "test/a > europe > europe/a > acme > acme/a"]
     out = subprocess.check_output(command, input=bundle, text=True, cwd=ROOT / "sdk/python/src")
     path = re.findall(r"(?m)^path: .*\n.*\n", out)
-    assert len(path) == 3 and "".join(path) in (ROOT / "docs/reference/protocol.md").read_text()
+    assert len(path) == 3 and "".join(path) in (ROOT / "docs/spec/protocol.md").read_text()
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-// The child process that judges and records calls; see docs/reference/guard-protocol.md.
+// The child process that judges and records calls; see docs/spec/guard-protocol.md.
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync, writeSync } from "node:fs";

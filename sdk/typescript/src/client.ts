@@ -47,7 +47,7 @@ export interface Receipt {
   [field: string]: unknown;
 }
 
-/** Additional step fields; see docs/reference/protocol.md for the full list. */
+/** Additional step fields; see docs/spec/protocol.md for the full list. */
 export interface StepData {
   /** The result of the previous call. If omitted, it is recorded as not reported. */
   previous?: "done" | "failed";
@@ -120,7 +120,7 @@ export class Client {
     return this.submit(await this.sign(action, data, parent));
   }
 
-  /** Signs any action in docs/reference/protocol.md without submitting it. For a step, pass its `parent`. */
+  /** Signs any action in docs/spec/protocol.md without submitting it. For a step, pass its `parent`. */
   async sign(action: string, data: Record<string, unknown>, parent?: Receipt): Promise<Proof> {
     const policy = await this.#rules();
     const { key } = await this.#connect();

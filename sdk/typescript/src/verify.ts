@@ -1,4 +1,4 @@
-// Verifies bundles offline, in Node and in browsers. It takes the steps of `bizra verify`, which docs/reference/protocol.md defines.
+// Verifies bundles offline, in Node and in browsers. It takes the steps of `bizra verify`, which docs/spec/protocol.md defines.
 // It needs only a federation document that the caller trusts. It does no I/O, and only requireProof reads the clock.
 // It has no guard, so it does not repeat the leader's analysis of a call's input.
 import { checkEntry, checkInclusion, checkRelated, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";

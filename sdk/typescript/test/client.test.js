@@ -44,7 +44,7 @@ test("it signs the envelopes of the shared vectors to the same bytes", () => {
 });
 
 test("it agrees with the examples of envelope.md", () => {
-  const block = (info) => read("docs/reference/envelope.md").split("```" + info + "\n")[1].split("\n```")[0];
+  const block = (info) => read("docs/spec/envelope.md").split("```" + info + "\n")[1].split("\n```")[0];
   assert.equal(signEnvelope(json(block("json wire")), new Key(counting)).submission, block("json signed"));
   assert.deepEqual(textDigest(counting, "Ada asked for it"), JSON.parse(block("json digest")));
 });

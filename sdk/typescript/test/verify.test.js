@@ -83,7 +83,7 @@ test("the entry of a child is never taken for an own one", () => {
 
 test("the path says what the protocol page says", () => {
   const { path } = sdk.verify(...named("three levels"), { ledger: "test/a > europe > europe/a > acme > acme/a" }), text = path.map((l) => `path: ${l.ledger}\n  ${l.proves}\n`).join("");
-  assert.ok(path.length === 3 && readFileSync(new URL("../../../docs/reference/protocol.md", import.meta.url), "utf8").includes(text), text);
+  assert.ok(path.length === 3 && readFileSync(new URL("../../../docs/spec/protocol.md", import.meta.url), "utf8").includes(text), text);
 });
 
 test("a document must have the digest that the caller expects", () => {

@@ -77,7 +77,7 @@ type route struct {
 
 // request returns a conversation of about requestBytes. Its text is that of our guides: prose, commands and JSON.
 func request() ([]byte, error) {
-	files, _ := filepath.Glob("../../docs/guides/*.md") // the pattern is valid
+	files, _ := filepath.Glob("../../docs/cluster/*.md") // the pattern is valid
 	var messages []map[string]string
 	for _, file := range files {
 		text, err := os.ReadFile(file) //nolint:gosec // of this repository

@@ -73,7 +73,7 @@ func failedStep(bundle []byte, trusted *federation.Document) string {
 	return ""
 }
 
-const about = "Genuine and forged histories of a federation: see 'The light client' in docs/reference/protocol.md. " +
+const about = "Genuine and forged histories of a federation: see 'The light client' in docs/spec/protocol.md. " +
 	"In each case, bundle is the text to verify, and trusted is the text of the one document that the verifier trusts. " +
 	"fails is the first step that fails, or empty if the bundle is valid."
 

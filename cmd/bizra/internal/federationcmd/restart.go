@@ -56,7 +56,7 @@ func (opts *federationProposeOptions) restart(
 			strings.Join(next.RegionNames(), ", "))
 	}
 	cli.Note(cmd, "Every login must now run:  %s\n"+
-		"For workstations, containers and backups, see docs/guides/federation.md#accept-a-restart.",
+		"For workstations, containers and backups, see docs/cluster/federation.md#accept-a-restart.",
 		format.Command(fmt.Sprintf("bizra login --pin %x", next.Digest())))
 	return signing.ShowReceipt(cmd, receipt, "version %d of the federation document is active", next.Version)
 }

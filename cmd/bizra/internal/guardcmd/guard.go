@@ -21,7 +21,7 @@ writing responses to standard output. The SDKs start this process for you, and t
 binary is equivalent.
 
 The guard uses the configuration created by "bizra up". In a container, it joins a region with
-$BIZRA_INVITATION. See docs/reference/guard-protocol.md for both setups and the protocol.`,
+$BIZRA_INVITATION. See docs/spec/guard-protocol.md for both setups and the protocol.`,
 		Example: `  echo '{"id":1,"op":"begin","session":"s","call":"c","tool":"Bash","input":{"command":"rm -rf ~"}}' | bizra guard`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if relays {

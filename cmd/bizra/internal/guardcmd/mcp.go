@@ -38,7 +38,7 @@ a command. Either way, the client connects over standard input and output.
 
 Messages are forwarded unchanged, but a tool call runs only if the rules allow it. In rules, tools
 are named mcp__NAME__TOOL. A call that requires approval returns immediately with an ID for
-"bizra approve". See docs/guides/mcp.md for details.`,
+"bizra approve". See docs/agents/mcp.md for details.`,
 		Example: `  bizra mcp --name files -- npx -y @modelcontextprotocol/server-filesystem ~/project
   bizra mcp --name shop --url https://shop.example/mcp --header 'Authorization: Bearer ${SHOP_TOKEN}'`,
 		Args: opts.checkArgs,

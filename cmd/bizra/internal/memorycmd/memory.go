@@ -53,7 +53,7 @@ type memoryOptions struct {
 func NewCmdMemory() *cobra.Command {
 	return cli.Group("memory", "Search, add and erase agent memories",
 		"Manage what your agents remember. Each memory belongs to a project, a person or a team. See "+
-			"docs/guides/memory.md.",
+			"docs/agents/memory.md.",
 		`  bizra memory add "The tests need Postgres: run docker compose up db first."
   bizra memory search testing with postgres
   bizra memory forget 7564d2a1`,

@@ -33,7 +33,7 @@ func newCmdAudit() *cobra.Command {
 		Short: "Verify that a peer's response came from the claimed model",
 		Args:  cli.ExactArgs("a call ID or receipt file"),
 		Long: `Check a provider's receipt using your own llama.cpp server and copy of the model, and record the verdict
-as a proof. ID is the value of the Bizra-Proof response header. See docs/guides/pool.md for what an
+as a proof. ID is the value of the Bizra-Proof response header. See docs/agents/pool.md for what an
 audit cannot detect.
 
 The exit code is 0 if the response matches exactly or within tolerance, 3 if it differs, and 1 if it

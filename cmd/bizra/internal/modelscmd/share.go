@@ -38,7 +38,7 @@ func newCmdShare() *cobra.Command {
 		Args:  cli.ExactArgs("a model"),
 		Long: `Serve one of your models to registered agents whose owner holds an inference license, and sign a receipt
 for each response. The command runs until interrupted. There is no relay, so other machines must be able
-to reach the listen address. See docs/guides/pool.md.`,
+to reach the listen address. See docs/agents/pool.md.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430\n" +
 			"  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430 --pay-to acme --credits-per-million 20,80",
 		RunE: opts.run,
@@ -164,7 +164,7 @@ func newCmdEarnings() *cobra.Command {
 		Short: "Show earnings from your shared models",
 		Args:  cli.ExactArgs(),
 		Long: `List the credits that each owner has prepaid, and how many have been spent on responses. Free responses
-are not counted. See docs/guides/pool.md.`,
+are not counted. See docs/agents/pool.md.`,
 		Example: "  bizra models earnings",
 		RunE:    runModelsEarnings,
 	}

@@ -19,7 +19,7 @@ import (
 // NewCmdKubernetes returns `bizra kubernetes`.
 func NewCmdKubernetes() *cobra.Command {
 	cmd := cli.Group("kubernetes", "Run tasks for the Helm chart",
-		"These commands are used internally by the Helm chart. See docs/guides/kubernetes.md.",
+		"These commands are used internally by the Helm chart. See docs/cluster/kubernetes.md.",
 		"  bizra kubernetes setup acme",
 		newCmdKubernetesPrepare(), newCmdKubernetesSetup(), newCmdKubernetesTest(), newCmdKubernetesPause())
 	cmd.Hidden = true

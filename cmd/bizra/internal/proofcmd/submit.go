@@ -60,7 +60,7 @@ Each object is one of the following:
   - A signed envelope, which is sent unchanged. Resubmitting an envelope is idempotent and returns the
     same receipt.
 
-See docs/reference/protocol.md for the available actions and their data.
+See docs/spec/protocol.md for the available actions and their data.
 
 Because the ledger is permanent and mirrored by other regions, free text (reasons, inputs, directories
 and descriptions) is replaced with a digest and sent as an attachment. The region stores attachments

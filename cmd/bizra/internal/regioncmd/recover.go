@@ -217,7 +217,7 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 		cli.Note(cmd, "Readmission requires votes from %d of the %d regions. "+
 			"A region cannot vote if it was recovered or there is evidence against it. "+
 			"If that applies to another region, or another region has lost its disks, "+
-			"read docs/guides/federation.md#too-many-regions-cannot-vote first: recovery cannot be undone.",
+			"read docs/cluster/federation.md#too-many-regions-cannot-vote first: recovery cannot be undone.",
 			federation.DecisionQuorum(report.Regions), report.Regions)
 	}
 	for _, warning := range opts.warnings(report) {
@@ -301,7 +301,7 @@ func (opts *recoverOptions) warnings(report *recovery.Report) (warnings []string
 	if report.Regions == 2 {
 		warnings = append(warnings, "in a two-region federation, readmission requires both votes, "+
 			"and a recovered region cannot vote. Each region can then only continue alone: "+
-			"read docs/guides/federation.md#too-many-regions-cannot-vote first.")
+			"read docs/cluster/federation.md#too-many-regions-cannot-vote first.")
 	}
 	return warnings
 }

@@ -7,7 +7,7 @@
 {{- fail "archive must be backup or none" }}
 {{- end }}
 {{- if and $archives (not (and .Values.backup.enabled (eq .Values.backup.storage.accessMode "ReadWriteMany"))) }}
-{{- fail "keep requires all voters to read the backup: enable the backup with backup.storage.accessMode=ReadWriteMany, or set archive=none to delete entries permanently (see docs/guides/retention.md)" }}
+{{- fail "keep requires all voters to read the backup: enable the backup with backup.storage.accessMode=ReadWriteMany, or set archive=none to delete entries permanently (see docs/cluster/retention.md)" }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet

@@ -1,5 +1,5 @@
 {{- if and (index .Values.settings "oidc-issuer") (not (index .Values.settings "oidc-cookie-secret")) }}
-{{- fail "logins would only work on one pod: add an oidc-cookie-secret file to accessSecret and set settings.oidc-cookie-secret=/etc/bizra/access/oidc-cookie-secret (see docs/guides/access.md)" }}
+{{- fail "logins would only work on one pod: add an oidc-cookie-secret file to accessSecret and set settings.oidc-cookie-secret=/etc/bizra/access/oidc-cookie-secret (see docs/cluster/access.md)" }}
 {{- end }}
 {{- $settings := dict "http" "0.0.0.0:8420" }}
 {{- if include "bizra.tls" . }}

@@ -1,6 +1,6 @@
 """What a bundle proves about a tool call: its approval, its arguments and its result.
 
-See "A call in a bundle" in docs/reference/protocol.md. The callers have verified that each entry is in the ledger.
+See "A call in a bundle" in docs/spec/protocol.md. The callers have verified that each entry is in the ledger.
 """
 
 from dataclasses import dataclass

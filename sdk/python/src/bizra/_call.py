@@ -16,7 +16,7 @@ from ._plain import plain
 Does = Literal["reads", "changes", "deletes", "pays", "messages", "grants"]
 Kind = Literal["sql", "command", "code", "path", "url", "dry_run"]
 
-# What `Call._ask` adds to a request. See docs/reference/guard-protocol.md.
+# What `Call._ask` adds to a request. See docs/spec/guard-protocol.md.
 Flag = Literal["check", "rejected"]
 
 POLL_SECONDS = 0.5

@@ -1,4 +1,4 @@
-"""Strict JSON, its canonical form, and the digests of what is signed. See docs/reference/envelope.md."""
+"""Strict JSON, its canonical form, and the digests of what is signed. See docs/spec/envelope.md."""
 
 import json
 import math
@@ -76,7 +76,7 @@ def envelope_digest(envelope: Object) -> str:
 
 
 def text_digest(salt: bytes, text: str) -> Object:
-    """Returns the object that replaces a text in a proof. See docs/reference/envelope.md."""
+    """Returns the object that replaces a text in a proof. See docs/spec/envelope.md."""
     counts = Counter(text).values()
     entropy = -sum(n / len(text) * math.log(n / len(text), len(counts)) for n in counts) if len(counts) > 1 else 0
     return {"sha256": sha256(salt + text.encode()).hexdigest(), "length": len(text), "entropy": int(entropy * 100 + 0.5) / 100}

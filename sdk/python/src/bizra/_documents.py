@@ -1,4 +1,4 @@
-"""Federation documents, and how one follows another. See "Documents in a bundle" in docs/reference/protocol.md."""
+"""Federation documents, and how one follows another. See "Documents in a bundle" in docs/spec/protocol.md."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Lists of effects. See docs/reference/governance.md."""
+"""Lists of effects. See docs/spec/governance.md."""
 
 from collections.abc import Iterable
 

@@ -1,4 +1,4 @@
-"""The forms of what a bundle contains. See docs/reference/protocol.md.
+"""The forms of what a bundle contains. See docs/spec/protocol.md.
 
 A form is a pattern for a string, a range for an integer, a function that says whether a value fits, `Many`, `OrNull`, or a
 dict. The keys of a dict have the names of one or more fields. A name that ends with ? may be missing.

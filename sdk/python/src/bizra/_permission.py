@@ -1,4 +1,4 @@
-"""Whether a valid bundle permits a tool to run. See "Require proof" in docs/reference/protocol.md."""
+"""Whether a valid bundle permits a tool to run. See "Require proof" in docs/spec/protocol.md."""
 
 import base64
 import re

@@ -262,7 +262,7 @@ class _Operations(Nodes):
         self._id_looked_up = True
 
     def _sign(self, action: str, data: Object, parent: Receipt | None = None) -> Steps[Proof]:
-        """Signs any action of docs/reference/protocol.md, without submitting it. A step names its `parent`."""
+        """Signs any action of docs/spec/protocol.md, without submitting it. A step names its `parent`."""
         policy, attachments = (yield from self._rules()), list[Object]()
         yield from self._identify()
         if data.get("effects") is not None:

@@ -1,7 +1,7 @@
 """Verifies a bundle offline, using only a trusted federation document.
 
 It performs the same steps as `bizra verify`, except that it doesn't repeat the leader's analysis of a call's input.
-See "Bundle" in docs/reference/protocol.md.
+See "Bundle" in docs/spec/protocol.md.
 """
 
 import argparse
@@ -402,7 +402,7 @@ def _check_attachments(data: Object | None, attachments: list[Object]) -> None:
 
 
 def _tips(state: Object, entry: Object, c: _Checkpoint) -> list[str]:
-    """Verifies that no later entry changed the session, and returns its tips. See docs/reference/state-commitment.md."""
+    """Verifies that no later entry changed the session, and returns its tips. See docs/spec/state-commitment.md."""
     record, chunk, (number, bit) = _base64(state["record"]), _base64(state["chunk"]), divmod(entry["index"], 2048)
     need(sha256(record).hexdigest() == entry["outcome"].get("record"), "the session's record does not match the entry")
     need(chunk[bit // 8] >> bit % 8 & 1, "a later entry has changed the session")

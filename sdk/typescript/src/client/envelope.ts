@@ -1,4 +1,4 @@
-// Signs envelopes, and replaces free text by digests; see docs/reference/envelope.md.
+// Signs envelopes, and replaces free text by digests; see docs/spec/envelope.md.
 import { createHash, randomBytes } from "node:crypto";
 import { digestOf } from "../verify/crypto.js";
 import { canonical, parse, type Json } from "../verify/json.js";

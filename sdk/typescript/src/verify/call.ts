@@ -1,4 +1,4 @@
-// What a bundle proves about a tool call: its approval, its arguments and its result. See "A call in a bundle" in docs/reference/protocol.md.
+// What a bundle proves about a tool call: its approval, its arguments and its result. See "A call in a bundle" in docs/spec/protocol.md.
 // The callers have verified that each entry is in the ledger.
 import { hexToBytes, sha } from "./crypto.js";
 import { textDigest, type readEntry } from "./entry.js";
