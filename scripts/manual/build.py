@@ -22,7 +22,7 @@ CONTENTS = DOCS / "README.md"
 OUTPUT = ROOT / "bin/manual"
 
 # What a match in the search counts, by section. In all other sections it counts 1.
-WEIGHTS = {"Reference": 0.6, "Internals": 0.25}
+WEIGHTS = {"Reference": 0.6, "Specification": 0.25, "Internals": 0.25}
 
 # Code is matched first, so that what looks like a link in it stays as it is.
 CODE_OR_LINK = re.compile(
