@@ -294,7 +294,7 @@ func awaitAcked(t *testing.T, record *workload.Record, count int) {
 	})
 }
 
-// logRecoveryTime logs how long a recovery took. docs/cluster/backup.md shows these lines.
+// logRecoveryTime logs how long a recovery took.
 func logRecoveryTime(t *testing.T, what string, took time.Duration) {
 	t.Helper()
 	t.Logf("recovered: %-74s %6.1f s", what, took.Seconds())
