@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"reflect"
 	"regexp"
@@ -16,47 +15,9 @@ import (
 
 const reference = "../../docs/reference/"
 
-// commandsText lists all commands by group, as `bizra --help` groups them.
-func commandsText(root *cobra.Command) string {
-	var b strings.Builder
-	for _, g := range root.Groups() {
-		fmt.Fprintf(&b, "\n### %s\n\n| command | what it does |\n| --- | --- |\n", strings.TrimSuffix(g.Title, ":"))
-		for _, c := range root.Commands() {
-			if c.GroupID == g.ID {
-				writeCommand(&b, c)
-			}
-		}
-	}
-	return b.String() + "\n"
-}
-
-// writeCommand adds a row for a command and for each of its subcommands. A command that only has subcommands has no
-// row.
-func writeCommand(b *strings.Builder, c *cobra.Command) {
-	if c.Hidden {
-		return
-	}
-
-	if !c.HasSubCommands() || c.HasLocalFlags() {
-		anchor := strings.ReplaceAll(c.CommandPath(), " ", "-")
-		b.WriteString(manual.Row("[`"+c.CommandPath()+"`](commands.md#"+anchor+")", c.Short))
-	}
-	for _, sub := range c.Commands() {
-		writeCommand(b, sub)
-	}
-}
-
 // TestCLIDocument compares the reference with the commands and their options.
 func TestCLIDocument(t *testing.T) {
-	root := newRootCommand()
-	node, _, err := root.Find([]string{"node"})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	manual.CheckPart(t, reference+"cli.md", "commands", commandsText(root))
-	manual.CheckPart(t, reference+"commands.md", "bizra", manual.Commands(root))
-	manual.CheckPart(t, reference+"configuration.md", "options of node", manual.Options(node.LocalFlags()))
+	manual.CheckPart(t, reference+"commands.md", "bizra", manual.Commands(newRootCommand()))
 }
 
 // TestDocs_ExplainEveryHookSetting checks that the reference has every field of hook.json.

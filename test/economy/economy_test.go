@@ -24,7 +24,7 @@ func simulate(t *testing.T, cfg Config) *Report {
 
 var full = flag.Bool("full", false, "simulate 1,000 owners for three days, as docs/reference/market.md does")
 
-// TestAttacks checks the Gini limit after every epoch, and what docs/reference/market.md says about each attack.
+// TestAttacks checks the Gini limit after every epoch, and the outcome of each attack.
 func TestAttacks(t *testing.T) {
 	cfg := Config{Seed: 7, Owners: check.ByTier(100, 200), For: time.Duration(check.ByTier(24, 48)) * time.Hour}
 	if *full {

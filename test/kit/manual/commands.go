@@ -26,7 +26,7 @@ func Commands(c *cobra.Command) string {
 		fmt.Fprintf(&b, "\n```sh%s\n```\n", strings.ReplaceAll("\n"+c.Example, "\n  ", "\n"))
 	}
 	if c.HasAvailableLocalFlags() {
-		b.WriteString("\n" + Options(c.LocalFlags()))
+		b.WriteString("\n" + optionsTable(c.LocalFlags()))
 	}
 
 	for _, sub := range c.Commands() {
@@ -60,8 +60,8 @@ func helpText(help string) string {
 	return strings.Join(blocks, "\n")
 }
 
-// Options returns a table of the options that --help shows.
-func Options(flags *pflag.FlagSet) string {
+// optionsTable returns a table of the options that --help shows.
+func optionsTable(flags *pflag.FlagSet) string {
 	table := Header("option", "meaning")
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
