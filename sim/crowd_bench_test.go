@@ -255,7 +255,7 @@ func (c *crowd) certify(ctx context.Context) error {
 	return nil
 }
 
-// The bounds for the spread of certificates, as in docs/cluster/simulation.md.
+// The bounds for the spread of certificates.
 const (
 	directMargin  = 1.25
 	directFixed   = 10 * time.Millisecond
@@ -358,7 +358,7 @@ func (c *crowd) profile(prefix string, done <-chan struct{}) {
 }
 
 // BenchmarkCrowd measures the cost of a federation's nodes at rest, the cost of a certificate for each node, and how
-// certificates spread with measured latencies. docs/cluster/simulation.md has the bounds.
+// certificates spread with measured latencies.
 // CROWD=regions,voters,replicas,certificates sets another size. CROWD_PROFILE=FILE writes FILE.start, .idle, .spread,
 // .heap and .goroutine.
 func BenchmarkCrowd(b *testing.B) {
