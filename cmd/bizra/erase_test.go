@@ -38,11 +38,11 @@ type agingVoter struct {
 	key     string
 }
 
-func startAgingVoter(t *testing.T, archive string) *agingVoter {
+func startAgingVoter(t *testing.T, daysAgo int, archive string) *agingVoter {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
 
-	options := nodetest.Options{DaysAgo: agedDays, Configure: nodetest.WithRetention(2, archive)}
+	options := nodetest.Options{DaysAgo: daysAgo, Configure: nodetest.WithRetention(2, archive)}
 	voter, err := nodetest.StartWith(t.Context(), options, fsmtest.ShortHistory, fsmtest.Lenient)
 	check.NoError(t, err)
 	t.Cleanup(func() { _ = voter.Stop() })
@@ -143,7 +143,7 @@ func (v *agingVoter) archiveHas(text string) bool {
 }
 
 func TestErase_FindsPrunedCalls(t *testing.T) {
-	v := startAgingVoter(t, filepath.Join(t.TempDir(), "archive"))
+	v := startAgingVoter(t, agedDays, filepath.Join(t.TempDir(), "archive"))
 	inConversation := func(name string) map[string]any {
 		return map[string]any{"conversation": attachment.Attachment{Text: fmt.Sprintf(`{"name":%q}`, name)}}
 	}
@@ -197,7 +197,7 @@ func TestErase_FindsPrunedCalls(t *testing.T) {
 }
 
 func TestErase_ReportsCallsPrunedWithoutArchive(t *testing.T) {
-	v := startAgingVoter(t, retention.NoArchive)
+	v := startAgingVoter(t, agedDays, retention.NoArchive)
 	old := v.refund("tried", "order-a")
 	v.ageAndPrune()
 	v.refund("again", "order-a")
@@ -272,4 +272,21 @@ func TestErase_CoversDecisionDuringPreview(t *testing.T) {
 		t.Fatalf("erase exits with %d, want 0", code)
 	}
 	check.Eventually(t, check.Patience, "the reason is erased", func() bool { return reasons() == 0 })
+}
+
+// An agent can sign any digest as that of its request, without knowing the text.
+func TestErase_SparesAttachmentThatRequestOnlyNames(t *testing.T) {
+	v := startAgingVoter(t, 0, retention.NoArchive)
+	other := v.call("other", "order-kept")
+	borrowed := check.Must(new(inputOf("order-kept", "other")).Digest()).Fields()
+	forged := v.refund("forger", "order-a", "request", borrowed)
+
+	v.mustErase(root.ExitOK, "--session", "forger")
+	hasAttachments := func(receipt *outcome.Receipt) bool {
+		return len(check.Must(v.region.Attachments(t.Context(), receipt.Digest, ""))) > 0
+	}
+	check.Eventually(t, check.Patience, "the session is erased", func() bool { return !hasAttachments(forged) })
+	if !hasAttachments(other) {
+		t.Error("the call of another session has lost its arguments")
+	}
 }

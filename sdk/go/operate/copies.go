@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
@@ -396,9 +397,10 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 		s.requests[call.RequestEntry] = true
 	}
 
-	// Voters drop the reason of a later decision only if an erasure has named the request by its SHA-256.
-	if call.RequestState == outcome.RequestPending && call.Request != "" {
-		s.found[call.Request] = true
+	if call.RequestState == outcome.RequestPending && call.Request != "" && call.Entry != nil {
+		if err := s.addPendingRequest(ctx, call); err != nil {
+			return err
+		}
 	}
 
 	inSession := call.Session != "" && call.Session == s.erasure.Session
@@ -420,6 +422,25 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 		}
 	}
 	return s.addEntries(ctx, entries...)
+}
+
+// addPendingRequest adds the SHA-256 of a call's request. Voters drop the reason of a later decision only if an erasure
+// has named that.
+func (s *copySearch) addPendingRequest(ctx context.Context, call *wire.Call) error {
+	index := strconv.FormatInt(*call.Entry, 10)
+	recorded, err := s.region.Entry(ctx, index, "")
+	if err != nil {
+		return err
+	}
+
+	// The request for a memory is a hash of its fields. In any other, an agent can sign the digest of someone else's
+	// attachment, so it must have sent the text too.
+	attachments, err := s.region.Attachments(ctx, index, "")
+	isRequest := func(attached attachment.Attachment) bool { return fmt.Sprintf("%x", attached.Sum()) == call.Request }
+	if recorded.Action == action.MemoryStore || slices.ContainsFunc(attachments, isRequest) {
+		s.found[call.Request] = true
+	}
+	return err
 }
 
 // addDecisions adds the reasons of the decisions about the noted requests. They belong to no session and to another

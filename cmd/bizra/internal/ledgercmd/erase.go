@@ -427,7 +427,7 @@ func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
 	switch {
 	case count == nil:
 		return nil
-	case len(count.Unknown) > 0 && opts.call == "": // a call may have a request whose text was never sent
+	case len(count.Unknown) > 0 && opts.call == "": // the request for a memory is not an attachment
 		return fmt.Errorf("no attachment with SHA-256 %s found on the voter: check the digest with `bizra log show "+
 			"--with-attachments`",
 			terminal.Escape(format.List(count.Unknown)))
