@@ -5,6 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -289,4 +293,23 @@ func TestErase_SparesAttachmentThatRequestOnlyNames(t *testing.T) {
 	if !hasAttachments(other) {
 		t.Error("the call of another session has lost its arguments")
 	}
+}
+
+// Without a count, the command can't tell a session from a conversation, and erases only the copies.
+func TestErase_FailsIfSessionCannotBeCounted(t *testing.T) {
+	v := startAgingVoter(t, 0, retention.NoArchive)
+	v.refund("tried", "order-a")
+	v.refund("again", "order-a")
+
+	voter := httputil.NewSingleHostReverseProxy(check.Must(url.Parse(v.URL)))
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/attachments/count" {
+			http.Error(w, "the count has failed", http.StatusInternalServerError)
+			return
+		}
+		voter.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+
+	v.mustErase(root.ExitFailure, "--session", "again", "--node", proxy.URL)
 }

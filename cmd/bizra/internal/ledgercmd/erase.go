@@ -144,9 +144,10 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		cli.Note(cmd, "warning: cannot preview the erasure or validate the names on this node: %v", err)
 	}
 
-	// A conversation is not a session of the ledger, so all of its attachments count as copies.
+	// A conversation is not a session of the ledger, so all of its attachments count as copies. If the count has
+	// failed, the name may be a session after all, whose own attachments would remain.
 	if opts.session != "" && !opts.mayRecordSession(count) {
-		return opts.eraseConversation(cmd, region, copies, unsearched)
+		return opts.eraseConversation(cmd, region, copies, errors.Join(unsearched, err))
 	}
 
 	preview := opts.preview(erasure.Attachments, count)
