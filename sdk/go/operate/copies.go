@@ -75,7 +75,9 @@ func (f CopyFinder) AttachmentsOfCall(ctx context.Context, id string) ([]string,
 	}
 
 	call, err := f.Region.Calls("").Get(ctx, id)
-	if errors.Is(err, wire.ErrNotFound) && search.scan != nil {
+
+	// The index takes the number of a pruned entry for the prefix of a digest, which may match another call.
+	if search.scan != nil && (errors.Is(err, wire.ErrNotFound) || search.scan.isPrunedIndex(id)) {
 		call, err = search.scanForCall(ctx, id)
 	}
 	if err != nil {
@@ -169,7 +171,7 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 		decisions: map[int64]int64{},
 	}
 	if status.Ledger.First > 0 {
-		search.scan, err = f.newLedgerScan(ctx, status.Ledger.Size)
+		search.scan, err = f.newLedgerScan(ctx, status.Ledger.First, status.Ledger.Size)
 	}
 	return search, err
 }

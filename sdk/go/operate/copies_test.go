@@ -70,3 +70,16 @@ func TestCopies_ReportsIncompleteIndex(t *testing.T) {
 		wantError(t, err, want)
 	}
 }
+
+// The index lacks a pruned entry, so it responds with a call whose digest begins with the same digits.
+func TestCopies_PrunedIndexIsNoDigestPrefix(t *testing.T) {
+	responses, _ := nodeWithApprovedCall()
+	responses["/v1/status"] = wire.Status{Ledger: wire.LedgerStatus{First: 256_000, Size: 256_100}}
+	responses["/v1/agents"] = wire.Agents{}
+	responses["/v1/calls/123456"] = responses["/v1/calls/c"]
+
+	digests, _ := CopyFinder{Region: dialScriptedNode(responses)}.AttachmentsOfCall(t.Context(), "123456")
+	if len(digests) > 0 {
+		t.Errorf("for entry 123456, the search finds the attachments %q of another call", digests)
+	}
+}

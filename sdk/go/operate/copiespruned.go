@@ -93,10 +93,11 @@ func (s *copySearch) scanForArguments(ctx context.Context) error {
 
 // scanForCall returns the call with an ID, an approval ID, or a prefix of its proof's digest.
 func (s *copySearch) scanForCall(ctx context.Context, id string) (*wire.Call, error) {
+	isPrefix := len(id) >= wire.IDPrefixDigitsMin && !s.scan.isPrunedIndex(id)
 	var found []*wire.Call
 	err := s.scanRows(ctx, func(row *calls.Row) error {
 		isRequest := row.Request != "" && id == wire.RequestName(row.Request, *row.Entry)
-		hasDigest := len(id) >= wire.IDPrefixDigitsMin && strings.HasPrefix(row.Digest, id)
+		hasDigest := isPrefix && strings.HasPrefix(row.Digest, id)
 		if id != row.ID && !isRequest && !hasDigest {
 			return nil
 		}

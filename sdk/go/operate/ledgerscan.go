@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"filippo.io/torchwood"
@@ -25,6 +26,7 @@ import (
 type ledgerScan struct {
 	region   *client.Client
 	progress func(done, total int64) // may be nil
+	first    int64                   // the node has pruned the entries before it
 	size     int64
 	agents   map[string]wire.Agent // by ID
 
@@ -36,11 +38,12 @@ type ledgerScan struct {
 	attachments map[int64][]attachment.Attachment
 }
 
-// newLedgerScan prepares a scan of the first size entries.
-func (f CopyFinder) newLedgerScan(ctx context.Context, size int64) (*ledgerScan, error) {
+// newLedgerScan prepares a scan of size entries, of which those before first are pruned.
+func (f CopyFinder) newLedgerScan(ctx context.Context, first, size int64) (*ledgerScan, error) {
 	scan := &ledgerScan{
 		region:   f.Region,
 		progress: f.Progress,
+		first:    first,
 		size:     size,
 		agents:   map[string]wire.Agent{},
 		erased:   map[string]int64{},
@@ -57,6 +60,12 @@ func (f CopyFinder) newLedgerScan(ctx context.Context, size int64) (*ledgerScan,
 		after = page.Next
 	}
 	return scan, nil
+}
+
+// isPrunedIndex reports whether a call's name is the index of a pruned entry. No index has leading zeros.
+func (l *ledgerScan) isPrunedIndex(name string) bool {
+	index, err := strconv.ParseInt(name, 10, 64)
+	return err == nil && strconv.FormatInt(index, 10) == name && index < l.first
 }
 
 // visitEntries visits each entry that the node serves, with its row if it is a call. It goes backward, so that it has
