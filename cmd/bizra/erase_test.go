@@ -166,6 +166,7 @@ func TestErase_FindsPrunedCalls(t *testing.T) {
 		v.refund("tried-"+name, "order-"+name)
 	}
 	v.refund("again-b", "order-b")
+	v.refund("forger", "order-f", "request", check.Must(new(inputOf("order-b", "again-b")).Digest()).Fields())
 	v.refund("again-c", "order-c")
 	v.call("talk-e", "order-e", "meta", inConversation("order-e"))
 	v.call("talk-kept", "order-kept", "meta", inConversation("other"))

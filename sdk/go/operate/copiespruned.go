@@ -63,7 +63,8 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 	return err
 }
 
-// scanForArguments is [copySearch.addByArguments].
+// scanForArguments is [copySearch.addByArguments]. It adds every call that has signed a digest, because the latest may
+// be that of an agent that has only copied it.
 func (s *copySearch) scanForArguments(ctx context.Context) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Envelope == nil {
@@ -73,7 +74,7 @@ func (s *copySearch) scanForArguments(ctx context.Context) error {
 		isSelected := false
 		for _, signed := range attachment.DigestsIn(recorded.Envelope.Payload.Data) {
 			digest := hex.EncodeToString(signed.SHA256[:])
-			if !s.known[digest] && slices.Contains(s.erasure.Attachments, digest) {
+			if slices.Contains(s.erasure.Attachments, digest) {
 				s.known[digest] = true
 				hasArguments := row != nil && (row.Request == digest || hex.EncodeToString(row.InputSum) == digest)
 				isSelected = isSelected || hasArguments
