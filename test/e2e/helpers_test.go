@@ -68,7 +68,7 @@ func run(m *testing.M) int {
 	}
 
 	// The programs inherit this process's variables, and one of these would keep them from finding `bizra dev`.
-	for _, variable := range []string{"BIZRA_NODE", "BIZRA_CONTEXT", "BIZRA_INVITATION"} {
+	for _, variable := range []string{"BIZRA_NODE", "BIZRA_CONTEXT", "BIZRA_INVITATION", "BIZRA_TOKEN"} {
 		_ = os.Unsetenv(variable) // the name is valid
 	}
 

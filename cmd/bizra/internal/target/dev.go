@@ -50,7 +50,10 @@ func DefaultDevLogin(cmd *cobra.Command) string { return new(Options).findDevLog
 func (opts *Options) findDevLogin(ctx context.Context) string {
 	selected := opts.selectedContext()
 	path := selected
-	if selected == "" {
+
+	// The nodes of `bizra dev` need no token, so a command that has one is meant for another region.
+	hasToken := opts.Token != "" || os.Getenv(TokenEnv) != ""
+	if selected == "" && !hasToken {
 		path = findRunningDev()
 	}
 	if !isDevLogin(path) {

@@ -76,12 +76,11 @@ func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts.Choice = ChoiceOf(cmd)
+		opts.Token, _ = cmd.Flags().GetString(TokenFlag)
 
 		// This is decided once, so that the node and the keys still match if `bizra dev` starts or stops meanwhile.
 		opts.DevLogin = opts.findDevLogin(cmd.Context())
 		openedBy(cmd).devLogin = opts.DevLogin
-
-		opts.Token, _ = cmd.Flags().GetString(TokenFlag)
 		return opts.explained(run(cmd, args))
 	}
 }
