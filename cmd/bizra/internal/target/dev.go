@@ -82,7 +82,9 @@ func findRunningDev() string {
 	if !store.HasCurrent() {
 		return ""
 	}
-	return filepath.Join(string(store), store.Current())
+
+	// Guarded agents may write to this directory, so the name must not lead to one of the user's own logins.
+	return filepath.Join(string(store), filepath.Base(store.Current()))
 }
 
 // hasOtherRegion reports whether this machine is a workstation or a server, or its environment names a region.

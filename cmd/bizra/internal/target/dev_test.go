@@ -38,3 +38,10 @@ func TestFindDevLogin_YieldsToToken(t *testing.T) {
 		t.Errorf("with $%s, got the login %q, want none", TokenEnv, got)
 	}
 }
+
+func TestFindDevLogin_StaysInItsStore(t *testing.T) {
+	store := setCurrentDevLogin(t, "../../.bizra/contexts/work")
+	if got := new(Options).findDevLogin(t.Context()); filepath.Dir(got) != store {
+		t.Errorf("got the login %q, want one in %s", got, store)
+	}
+}
