@@ -85,7 +85,8 @@ func NewPendingCall(request *wire.Request) PendingCall {
 
 	switch err := call.readText(); {
 	case errors.Is(err, wire.ErrNoText):
-		call.Warning = "the region does not have the arguments of this call: approve it on the agent's machine"
+		call.Warning = "this node does not have the arguments of this call: " +
+			"if it is a read replica, use a voter; otherwise approve the call on the agent's machine"
 	case err != nil:
 		call.Warning = err.Error()
 	}

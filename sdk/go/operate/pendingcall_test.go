@@ -116,3 +116,10 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// A read replica lists calls without their arguments.
+func TestPendingCall_WithoutTextPointsToVoter(t *testing.T) {
+	if call := operate.NewPendingCall(requestWith("")); !strings.Contains(call.Warning, "use a voter") {
+		t.Errorf("got the warning %q, want advice to use a voter", call.Warning)
+	}
+}
