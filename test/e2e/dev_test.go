@@ -139,7 +139,10 @@ $ url() { echo http://$(grep -A2 "\"$2\"" $1/ports.json | grep -o '127.0.0.1:[0-
 $ bizra session step s1 --tool refund --args '{"amount":900}' --ask --node $replica
 $ echo $?
 3
-$ bizra approve $(bizra approve | grep -o '^[0-9a-f]*-[0-9]*') --node $replica
+$ call=$(bizra approve | grep -o '^[0-9a-f]*-[0-9]*')
+$ bizra approve $call --node $replica --approver-key ~/.bizra-dev/operators/a.key 2>&1 | grep -c 'use a voter'
+1
+$ bizra approve $call --node $replica
 $ bizra session step s1 --tool refund --args '{"amount":900}' --ask --node $replica --wait attested
 $ bizra bundle --session s1 --out s1.json --node $replica --wait attested
 $ bizra verify s1.json --federation ~/.bizra-dev/federation.json | grep ^what

@@ -50,13 +50,21 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 		return desks, nil
 	}
 
-	opts.UseDevVoters()
+	opts.preferDevVoters()
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)
 	if err != nil {
 		return nil, err
 	}
 	desk, err := opts.regionDesk(cmd, region)
 	return append(desks, desk), err
+}
+
+// preferDevVoters lets the login of `bizra dev` replace the named node, unless the user has a key of their own. Guarded
+// agents may write to that login, so it must not choose who shows calls to any other key.
+func (opts *deskOptions) preferDevVoters() {
+	if opts.keyFile == "" {
+		opts.UseDevVoters()
+	}
 }
 
 func (opts *deskOptions) homeDesk(cmd *cobra.Command, home *homedir.Home) *operate.Approver {

@@ -76,7 +76,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	opts.NoteSource(cmd)
-	opts.UseDevVoters()
+	opts.preferDevVoters()
 	nodes, err := opts.Targets()
 	if err != nil {
 		return err
