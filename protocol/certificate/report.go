@@ -423,8 +423,11 @@ func (v *bundleVerifier) checkAttachments() (string, error) {
 		v.requestText = proofAttachments[requestAt].Text
 		proofAttachments = slices.Delete(proofAttachments, requestAt, requestAt+1)
 	}
-	if err := attachment.Check(recorded.Envelope.Payload.Data, proofAttachments); err != nil {
-		return "", err
+
+	// The error of Check advises a submitter. A region has accepted this proof, so only the bundle can be wrong.
+	if attachment.Check(recorded.Envelope.Payload.Data, proofAttachments) != nil {
+		return "", errors.New("an attachment does not match the digests that the agent signed, " +
+			"so the bundle was modified")
 	}
 
 	if requestAt >= 0 {

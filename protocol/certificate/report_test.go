@@ -333,9 +333,12 @@ func TestVerifyBundle_RejectsUnsignedHeadOrAttachment(t *testing.T) {
 
 	genesis := fx.Bundle(fx.seal, 0, "")
 	genesis.Attachments = []attachment.Attachment{{Text: "unsigned"}}
+	modified := *fx.bundle
+	modified.Attachments = genesis.Attachments
 
 	for want, bundle := range map[string]*certificate.Bundle{
 		"has no proof for the attachments to belong to": genesis,
+		"so the bundle was modified":                    &modified,
 		"is not the digest of its proof": {
 			Certificate: testregion.Certify(t, fx.Fed, point),
 			Entry:       certificate.Included{Index: fx.index, Data: otherHead, Path: tree.Inclusion(fx.index, point.Size)},
