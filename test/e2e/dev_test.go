@@ -153,6 +153,15 @@ $ bizra market pay you 1 --yes --node $(url ~/.bizra-dev b-1)
 …of region b
 ~~~
 
+A proposal comes with a command for the other region's login.
+
+~~~console tour
+$ bizra federation propose --region a --market-supply 1000000 --market-resource gpu=64@2.5 --yes
+$ bizra federation show | grep -o 'bizra federation approve .*' | sh -e && echo done
+…
+done
+~~~
+
 The login signs for no other federation, and is never trusted for verification.
 
 ~~~console tour

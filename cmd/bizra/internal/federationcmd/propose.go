@@ -351,13 +351,14 @@ func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Do
 				"it was removed or replaced in version %d of the federation document.\n",
 			own.Region, ended)
 	}
-	return cli.ShowAdvice(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st, own) })
+	return cli.ShowAdvice(cmd, st, func(w io.Writer) { writeFederationStatus(cmd, w, region, was, st, own) })
 }
 
 func writeFederationStatus(
-	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *wire.FederationStatus,
+	cmd *cobra.Command, w io.Writer, region *client.Client, was *federation.Document, st *wire.FederationStatus,
 	own *wire.Status,
 ) {
+	ctx := cmd.Context()
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w,
@@ -367,13 +368,13 @@ func writeFederationStatus(
 	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {
 		next, _ := operate.DocumentByDigest(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
-		writeProposal(w, &st.Proposals[i], was, next, mirrored, own)
+		writeProposal(cmd, w, &st.Proposals[i], was, next, mirrored, own)
 	}
 }
 
 func writeProposal(
-	w io.Writer, proposal *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
-	own *wire.Status,
+	cmd *cobra.Command, w io.Writer, proposal *wire.Proposal, was, next *federation.Document,
+	mirrored map[string]operate.Mirror, own *wire.Status,
 ) {
 	fmt.Fprintf(w, "\nVersion %d has been proposed, with digest %s.\n", proposal.Version, proposal.Digest)
 	if proposal.RequestedBy != "" && next != nil && next.Readmitted() != nil {
@@ -401,12 +402,18 @@ func writeProposal(
 		fmt.Fprintf(w, "This node's region will not vote for it: %s.\n", proposal.Refused)
 		return
 	}
-	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
-		fmt.Fprintf(w, "%s To approve, an operator there must run:  %s\n",
-			missing, format.Command("bizra federation approve "+proposal.Digest[:8]))
-	} else {
+
+	missing := operate.ApprovalsMissing(was, next, proposal.Approved)
+	if missing == "" {
 		fmt.Fprintln(w, "Enough regions have approved it, and they will adopt it within seconds.")
+		return
 	}
+	if advice := signing.DevApprovals(cmd, was, next, proposal.Approved); advice != "" {
+		fmt.Fprint(w, missing, " ", advice)
+		return
+	}
+	fmt.Fprintf(w, "%s To approve, an operator there must run:  %s\n",
+		missing, format.Command("bizra federation approve "+proposal.Digest[:8]))
 }
 
 func writeRegionVersions(w io.Writer, st *wire.FederationStatus) {

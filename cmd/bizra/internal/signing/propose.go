@@ -55,9 +55,8 @@ func Propose(
 	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
 		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
 		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
-		if chosen := target.ChoiceOf(cmd); chosen.DevLogin != "" {
-			text = missing + " To approve it as the operator of other regions, run:\n\n" +
-				devApprovals(&chosen, was, next, proposal.Approved)
+		if advice := DevApprovals(cmd, was, next, proposal.Approved); advice != "" {
+			text = missing + " " + advice
 		}
 	}
 
@@ -71,8 +70,15 @@ func Propose(
 		proposal.Receipt.Region, next.Version, text)
 }
 
-// devApprovals returns the commands with which the user of `bizra dev` adds the approvals that a document still needs.
-func devApprovals(chosen *target.Choice, was, next *federation.Document, approved []string) (lines string) {
+// DevApprovals tells the user of `bizra dev` how to add the approvals that a document still needs. It returns "" for
+// other users, or if next is nil.
+func DevApprovals(cmd *cobra.Command, was, next *federation.Document, approved []string) string {
+	chosen := target.ChoiceOf(cmd)
+	if chosen.DevLogin == "" || next == nil {
+		return ""
+	}
+
+	lines := "To approve it as the operator of other regions, run:\n\n"
 	for _, region := range slices.Concat(was.ChangedRegions(next), was.RegionNames()) {
 		if slices.Contains(approved, region) || operate.ApprovalsMissing(was, next, approved) == "" {
 			continue
