@@ -60,3 +60,19 @@ func TestList_SendsKeyOnlyToItsBackend(t *testing.T) {
 		t.Errorf("the requests were %s", asked)
 	}
 }
+
+func TestCheck_NamesSettingForAPIAtRoot(t *testing.T) {
+	n := newFakeNetwork()
+	n.setServer(llamaHost, map[string]string{"/models": `{"data":[{"id":"m"}]}`})
+	r := newTestRegistry(t, t.TempDir(), "", n)
+
+	backend := Backend{Tier: Edge, URL: "http://" + llamaHost}
+	if got := r.Check(t.Context(), backend); !strings.Contains(got.Problem, "api_at_root") {
+		t.Errorf("got the problem %q, want advice on api_at_root", got.Problem)
+	}
+
+	backend.APIAtRoot = true
+	if got := r.Check(t.Context(), backend); got.Health != Up || len(got.Models) != 1 {
+		t.Errorf("with api_at_root, got %+v, want one model", got)
+	}
+}

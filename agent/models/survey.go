@@ -182,6 +182,10 @@ func (r *Registry) ask(ctx context.Context, backend Backend) *survey {
 	if len(backend.Models) > 0 {
 		found.err = unlessMissing(found.err)
 	}
+	if errors.Is(found.err, errMissing) && backend.AssumesVersion(backend.surveyAPI()) {
+		found.err = fmt.Errorf("%w; if its API is not under /v1, list it in models.yaml with `api_at_root: true`",
+			found.err)
+	}
 
 	for _, m := range list.Data[:min(len(list.Data), modelsMax)] {
 		if m.OwnedBy == "llamacpp" {
