@@ -169,7 +169,7 @@ func (a *applicant) saveAccepted(response *p2p.AccessResponse) error {
 }
 
 // HasOpenAdmission reports whether the voter that an accepted read replica joins through would accept any other node of
-// this machine too, as those of `bizra dev` do. It returns false if no voter says so.
+// this machine too, as those of `bizra dev` do. It returns false if no voter of the replica's region says so.
 func HasOpenAdmission(ctx context.Context, replica *datadir.DataDir, cfg JoinConfig) bool {
 	h, err := cfg.NewHost(p2p.Config{Key: replica.NodeKey})
 	if err != nil {
@@ -184,5 +184,18 @@ func HasOpenAdmission(ctx context.Context, replica *datadir.DataDir, cfg JoinCon
 
 	a := &applicant{JoinConfig: cfg, host: h}
 	response, err := a.requestFromAll(ctx, targets)
-	return err == nil && response.Open
+	return err == nil && response.Open && isFromOwnRegion(response, replica)
+}
+
+// isFromOwnRegion reports whether a response comes from the region of a read replica. A replica also starts with the
+// address of another federation, such as that of `bizra dev`, which must not decide who reads its ledger.
+func isFromOwnRegion(response *p2p.AccessResponse, replica *datadir.DataDir) bool {
+	shown, err := federation.Parse(response.Document)
+	if err != nil || replica.Document == nil {
+		return false
+	}
+
+	theirs, isShown := shown.Region(response.Region)
+	ours, isKnown := replica.Document.Region(replica.Identity.Region)
+	return isShown && isKnown && theirs.LogKey == ours.LogKey
 }

@@ -28,3 +28,25 @@ func TestApplicant_SavesNoUntrustedDocument(t *testing.T) {
 		}
 	}
 }
+
+func TestIsFromOwnRegion_ComparesKeysNotNames(t *testing.T) {
+	own := fsmtest.New(2, 1).Document
+	replica := &datadir.DataDir{Document: own, Identity: datadir.Identity{Region: "a"}}
+
+	foreign := fsmtest.New(2, 1).Document
+	foreign.Regions[0].LogKey = fsmtest.Key("foreign").Public()
+
+	for name, c := range map[string]struct {
+		response p2p.AccessResponse
+		want     bool
+	}{
+		"its region":         {p2p.AccessResponse{Region: "a", Document: own.Canonical()}, true},
+		"another region":     {p2p.AccessResponse{Region: "b", Document: own.Canonical()}, false},
+		"another federation": {p2p.AccessResponse{Region: "a", Document: foreign.Canonical()}, false},
+		"no document":        {p2p.AccessResponse{Region: "a"}, false},
+	} {
+		if got := isFromOwnRegion(&c.response, replica); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
