@@ -109,6 +109,7 @@ type copySearch struct {
 
 	decisions  map[int64]int64 // the entry of each decision, and that of its request
 	unsearched int64           // calls whose conversation the node cannot read
+	unmatched  int64           // selected calls whose arguments the node cannot read
 
 	// The remaining fields matter only on a pruned node.
 	scan        *ledgerScan     // nil on any other node
@@ -187,6 +188,10 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil && s.unsearched > 0 {
 		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
 			format.Count(s.unsearched, "call", "calls"))
+	}
+	if err == nil && s.unmatched > 0 {
+		err = fmt.Errorf("this node lacks the arguments of %s, so it cannot compare other attempts with them",
+			format.Count(s.unmatched, "call", "calls"))
 	}
 	if err == nil && s.mayMissCopies() {
 		err = fmt.Errorf("%w (those before %d)", ErrNotArchived, s.scan.oldest.Index)
@@ -344,6 +349,11 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	attempts.conversations[call.Conversation] = true
 	if call.ArgumentsState == "" {
 		attempts.commands[commandOf(call)] = true
+	}
+
+	// A scan also finds arguments missing that an erasure of an earlier entry covers, because it reads backward.
+	if call.ArgumentsState == wire.ArgumentsUnavailable && s.scan == nil {
+		s.unmatched++
 	}
 
 	// If the call's own arguments are erased already, its request may still have them.

@@ -71,6 +71,16 @@ func TestCopies_ReportsIncompleteIndex(t *testing.T) {
 	}
 }
 
+func TestCopies_ReportsUnavailableArguments(t *testing.T) {
+	responses, _ := nodeWithApprovedCall()
+	call, _ := responses["/v1/calls/c"].(wire.Call)
+	call.ArgumentsState = wire.ArgumentsUnavailable
+	responses["/v1/calls?session=s"] = wire.CallPage{Calls: []wire.Call{call}}
+
+	_, _, err := CopyFinder{Region: dialScriptedNode(responses)}.Copies(t.Context(), Erasure{Session: "s"})
+	wantError(t, err, "lacks the arguments of 1 call")
+}
+
 // The index lacks a pruned entry, so it responds with a call whose digest begins with the same digits.
 func TestCopies_PrunedIndexIsNoDigestPrefix(t *testing.T) {
 	responses, _ := nodeWithApprovedCall()
