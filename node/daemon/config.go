@@ -40,6 +40,11 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
+	// An unset variable in a script must not start the node in the default directory.
+	if o.dataDir == "" && o.flags.Changed("data-dir") {
+		return cfg, usage.Errorf("--data-dir is empty: specify a directory, or omit the flag")
+	}
+
 	cfg.DataDir = o.dataDir
 	cfg.Listen = multiaddrs(o.listen)
 	cfg.Announce = multiaddrs(o.announce)

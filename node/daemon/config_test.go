@@ -89,3 +89,11 @@ func TestConfig_RejectsInvalidOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestConfig_RejectsEmptyDataDir(t *testing.T) {
+	o := NewOptions()
+	check.NoError(t, o.Flags().Parse([]string{"--data-dir="}))
+	if _, err := o.Config(); err == nil || !strings.Contains(err.Error(), "--data-dir is empty") {
+		t.Errorf("Config = %v, want an error about the empty --data-dir", err)
+	}
+}
