@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// The runs are too short to pack a file, and their calls are too much alike. So the bytes of an entry come from
-// the section on packing in docs/design/performance.md.
+// The runs are too short to pack a file, and their calls are too much alike. So the bytes of an entry are
+// constants, from a separate measurement of varied calls.
 const (
 	packedCallBytes   = 700 // in a store, with its hashes
 	archivedCallBytes = 460 // in the tiles of entries and of hashes

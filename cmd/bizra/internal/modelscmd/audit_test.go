@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/pool/receipt"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -22,6 +23,7 @@ func TestAudit_PrintsNoReceiptWithForgedSignature(t *testing.T) {
 	genuine := check.Must(r.Sign(pci.NewKeyFromSeed([32]byte{1})))
 	r.Signature[40] ^= 1
 
+	ctx, _ := target.WithLogin(t.Context()) // no connection is opened
 	for isGenuine, text := range map[bool][]byte{true: genuine, false: check.Must(json.Marshal(r))} {
 		var out bytes.Buffer
 		cmd := newCmdAudit()
@@ -29,7 +31,7 @@ func TestAudit_PrintsNoReceiptWithForgedSignature(t *testing.T) {
 		cmd.SetIn(bytes.NewReader(text))
 		cmd.SetOut(&out)
 		cmd.SetErr(io.Discard)
-		if err := cmd.ExecuteContext(t.Context()); (err == nil) != isGenuine || bytes.Contains(out.Bytes(), text) != isGenuine {
+		if err := cmd.ExecuteContext(ctx); (err == nil) != isGenuine || bytes.Contains(out.Bytes(), text) != isGenuine {
 			t.Errorf("genuine: %t: got %v and the output %q", isGenuine, err, &out)
 		}
 	}

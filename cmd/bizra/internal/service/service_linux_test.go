@@ -168,6 +168,11 @@ func TestService_SurvivesFullDisk(t *testing.T) {
 	logged := map[string]outcome.Verdict{}
 	for _, c := range page.Calls {
 		logged[c.Command] = c.Verdict
+
+		// Once a call that this machine has stopped is in the ledger, it is only recorded, with the result blocked.
+		if c.Verdict == outcome.Recorded && c.Result == wire.ResultBlocked {
+			logged[c.Command] = outcome.Denied
+		}
 	}
 	for command, answer := range answers {
 		if logged[command] != answer {
