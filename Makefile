@@ -185,7 +185,7 @@ demo: ## Approve, pay and verify a refund; join a node, kill a leader, run a sim
 	@! sed 's/:900,/:90,/' examples/auditor/sample/refund.json | \
 		bin/auditor -federation examples/auditor/sample/federation.json /dev/stdin 2>&1 | cut -d : -f 2
 	@echo "Next, twelve real nodes will produce such a proof."
-	@scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./test/demo
+	@NEWS='Compiling bizra.' scripts/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./test/demo
 	@bin/demo nice $(GO) build $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra-sim
 
 .PHONY: clean

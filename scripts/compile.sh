@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs `go build` with progress output. On its own, Go prints either nothing for minutes or a thousand lines.
-# usage: [MODULE=storage/lake] scripts/compile.sh [BUILD_FLAG…] PACKAGE…
+# usage: [MODULE=storage/lake] [NEWS=FIRST_LINE] scripts/compile.sh [BUILD_FLAG…] PACKAGE…
 set -euo pipefail
 
 news="Compiling. The first build takes a few minutes (about 1,000 packages); later builds take seconds."
@@ -12,7 +12,7 @@ news="Compiling. The first build takes a few minutes (about 1,000 packages); lat
 		if [[ $line == "go: downloading "* ]]; then
 			((modules++ > 0)) || echo "Downloading dependencies."
 		elif [[ $line =~ ^[[:alnum:]./_~-]+$ ]]; then
-			((packages++ > 0)) || echo "$news"
+			((packages++ > 0)) || echo "${NEWS:-$news}"
 			((packages % 100 > 0)) || echo "  $packages packages after $SECONDS s"
 		else
 			echo "$line" >&2

@@ -157,6 +157,10 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 			return usage.Errorf("--join: only one invitation is allowed")
 		}
 		cfg.Invitation, err = connect.ReadInvitation(text)
+		if errors.Is(err, connect.ErrNoInvitation) {
+			return usage.Errorf("--join is empty: run `bizra dev` first if you want to join a development cluster, " +
+				"or specify a voter's multiaddr or an invitation")
+		}
 		if err == nil {
 			err = cfg.Invitation.CheckRole(o.invitedRoles()...)
 		}

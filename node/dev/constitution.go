@@ -45,5 +45,7 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 			return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
 		}
 	}
+
+	f.Adopted = true
 	return nil
 }

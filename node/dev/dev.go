@@ -134,6 +134,7 @@ type Federation struct {
 	Config
 	Nodes    []*node.Node // in the order of the document
 	Children []*Federation
+	Adopted  bool // [Config.Constitution] differed from the active one, and has replaced it
 
 	voters   map[string][]*node.Node   // by region
 	clients  map[string]*client.Client // by region

@@ -72,10 +72,18 @@ func isOfAnotherRegion(ctx context.Context, dir string, cfg JoinConfig) bool {
 	})
 
 	// Only a voter has a use for the address of another region.
-	if err == nil && joined.Region != own.Identity.Region && !own.Votes() {
+	if err == nil && !own.Votes() && !isSameRegion(own, joined) {
 		return true
 	}
 	return isAnotherFederation(own.Document, joined, err)
+}
+
+// isSameRegion reports whether a peer's region has the name and the key of a data directory's region. Every
+// `bizra dev` uses the same names, and shows its document to any local node.
+func isSameRegion(own *datadir.DataDir, joined *p2p.Joined) bool {
+	ours, isListed := own.Document.Region(own.Identity.Region)
+	theirs, _ := joined.Document.Region(joined.Region) // [p2p.Join] has checked that it is listed
+	return isListed && theirs.Name == ours.Name && theirs.LogKey == ours.LogKey
 }
 
 // RunningDataDir returns a data directory of [InDefaultDataDir] with which a node runs, or "".

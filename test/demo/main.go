@@ -165,7 +165,10 @@ func isolateEnvironment(home string) error {
 }
 
 func (d *demo) simulate(ctx context.Context) error {
-	if err := d.awaitBuild(); err != nil {
+	notice := time.AfterFunc(time.Second, func() { d.sayf("Waiting for bizra-sim to compile.") })
+	err := d.awaitBuild()
+	notice.Stop()
+	if err != nil {
 		return err
 	}
 

@@ -147,6 +147,7 @@ $ bizra session step s1 --tool refund --args '{"amount":900}' --ask --node $repl
 $ bizra bundle --session s1 --out s1.json --node $replica --wait attested
 $ bizra verify s1.json --federation ~/.bizra-dev/federation.json | grep ^what
 …refund amount=900…
+$ bizra log show --with-attachments ${call#*-} --node $replica | grep -q amount
 $ bizra log --node $replica --context none
 $ bizra market pay you 1 --yes --node $(url ~/.bizra-dev b-1)
 …
@@ -208,15 +209,70 @@ $ ls ~/.bizra-dev/contexts | wc -l
 ~~~console tour background
 $ bizra dev --constitution policy.yaml
 …
+The regions have adopted policy.yaml as their constitution.
+…
 …Press Ctrl-C to stop.
 ~~~
 
 ~~~console tour
 $ bizra constitution show --context ~/.bizra-dev/contexts/b | grep -c 'limit: LIMIT'
 1
+$ change=$(bizra log | awk '/activated version/ {last = $1} END {print last}')
+$ bizra log show $change | grep -o 'bizra .*' | sed 's/--out/--yes --out/' | sh -e | grep -c ^valid
+1
 $ bizra session show s1
 ~~~
 `
+
+// devNewcomerTour starts a new federation, runs CHANGE, and joins a read replica, whose directory must be REPLICA.
+// The first commands accept that another `bizra dev` of this machine may have the default port.
+const devNewcomerTour = `
+~~~yaml policy.yaml
+version: 4
+extends: default
+rules:
+  - {name: daily-limit, deny: {tool: refund}, above: {sum: amount, limit: 5000, per: day}}
+~~~
+
+~~~console tour
+$ rm -rf ~/.bizra-dev
+$ sendsToDev() { bizra status >/dev/null 2>&1 || "$@" 2>&1 | grep -q 'run .bizra dev. to start'; }
+$ sendsToDev bizra session open s1 && sendsToDev bizra invite agent
+$ bizra node --join "" 2>&1 | head -n 1
+bizra: --join is empty: run …bizra dev…
+~~~
+
+~~~console tour background
+$ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0
+…
+…Press Ctrl-C to stop.
+~~~
+
+~~~console tour
+$ CHANGE
+~~~
+
+~~~console tour background
+$ bizra node --join "$(cat ~/.bizra-dev/multiaddr)"
+…
+…nodes/REPLICA
+…
+Press Ctrl-C to stop.…
+~~~
+`
+
+func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
+	t.Parallel()
+	r := &reader{t, tourConfig{Dir: t.TempDir(), Env: []string{
+		"HOME=" + t.TempDir(), "BIZRA_HOME=",
+		"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
+	}}}
+
+	// Only the first federation gets a second version of its document, and the command has no notes for its user.
+	const apply = "bizra constitution apply policy.yaml 2>notes && ! grep . notes"
+	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", apply, "REPLICA", "local-1").Replace(devNewcomerTour), 5)
+	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", "true", "REPLICA", "local-2").Replace(devNewcomerTour), 5)
+}
 
 func TestDev_LogsInAndAppliesPolicy(t *testing.T) {
 	t.Parallel()

@@ -42,7 +42,9 @@ func Finality(r *outcome.Receipt) string {
 	}
 
 	text := r.Finality + ": " + where
-	if !r.Accepted() {
+	if r.Verdict == outcome.Held {
+		text = fmt.Sprintf("%s: region %s has recorded that the call is held", r.Finality, r.Region)
+	} else if !r.Accepted() {
 		text = fmt.Sprintf("%s: region %s has recorded the denial", r.Finality, r.Region)
 	}
 	if r.Repeated {

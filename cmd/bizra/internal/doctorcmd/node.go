@@ -54,7 +54,8 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 		return nil, fmt.Errorf("permission denied reading %s: run `sudo bizra doctor` to check its node",
 			datadir.PackagedDir)
 	}
-	return nil, fmt.Errorf("%w; to check a node, use --data-dir, --config or --node", noAgents)
+	return nil, fmt.Errorf("found no node to check: run `bizra dev` to start a local cluster, or select a node "+
+		"with --data-dir, --config or --node (%w)", noAgents)
 }
 
 // findServer looks for a data directory in the usual places, and selects it. It selects none on a workstation.

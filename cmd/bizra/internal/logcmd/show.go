@@ -40,7 +40,7 @@ func newCmdShow() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show N|ID",
 		Short: "Show the details of a call",
-		Args:  cli.ExactArgs("a number (1 is the latest call) or an ID"),
+		Args:  cli.ExactArgs("a number or an ID from `bizra log`"),
 		Long: `Show a call's command or arguments, verdict and reason, approver, result, ledger entry and attesting
 regions, along with the commands to verify it. On this machine, N counts back from the latest call. With
 a login or --node, N is the index of the call's ledger entry, or of its result or decision.
@@ -80,6 +80,10 @@ ID can also be the full digest of any proof.`,
 
 // runOnProofs handles --with-attachments and --match.
 func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
+	if opts.withAttachments {
+		opts.UseDevVoters()
+	}
+
 	region, call, err := opts.findCall(cmd, name)
 	if err != nil {
 		return err
@@ -124,6 +128,9 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 	from, call, err := opts.ResolveCall(cmd.Context(), cmd, name)
 	if err != nil {
 		return nil, nil, err
+	}
+	if call.Digest == "" && call.Entry != nil {
+		return nil, nil, fmt.Errorf("entry %d contains no proof, so it has no attachments", *call.Entry)
 	}
 	if call.Digest == "" {
 		return nil, nil, errors.New("the call is not in the ledger: run `bizra status --verbose` to see what is " +
@@ -294,9 +301,10 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 		line("attested", "not yet by other regions")
 	}
 
+	// The archive has no search by digest, and an event such as a policy change has no proof.
 	proof := cmp.Or(s.ResponseDigest, s.Digest)
-	if s.Pruned {
-		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
+	if s.Pruned || proof == "" {
+		proof = strconv.FormatInt(*s.Entry, 10)
 	}
 
 	writeCommand(w, "verify", "bizra bundle "+proof+s.node+" --wait attested --out call.json")
@@ -314,7 +322,7 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 	}
 
 	// Only the agent's machine has the command; the region may have attachments.
-	if s.Command == "" {
+	if s.Command == "" && s.Digest != "" {
 		writeCommand(w, "attached", "bizra log show --with-attachments "+s.ID+s.node)
 	}
 }

@@ -60,7 +60,7 @@ func (opts *tradeOptions) trade(
 ) error {
 	signer, err := opts.Signer()
 	if err == nil && signer.Key == nil {
-		err = opts.RequireKey("specify the key file of one of the owner's agents, such as builder.key")
+		err = opts.RequireKey(cmd, "specify the key file of one of the owner's agents, such as builder.key")
 	}
 	if err != nil {
 		return err

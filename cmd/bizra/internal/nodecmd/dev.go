@@ -156,6 +156,10 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		}
 	}()
 
+	if fed.Adopted && !cli.WantsJSON(cmd) {
+		cli.Note(cmd, "The regions have adopted %s as their constitution.", opts.constitution)
+	}
+
 	nodes, err := announceAll(cmd, fed)
 	switch {
 	case err != nil || cli.WantsJSON(cmd):

@@ -79,7 +79,7 @@ func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 func (opts *findOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, error) {
-	if err := opts.RequireKey("specify the publishing agent's key file"); err != nil && opts.watch {
+	if err := opts.RequireKey(cmd, "specify the publishing agent's key file"); err != nil && opts.watch {
 		return nil, err
 	}
 	signer, err := opts.Signer()

@@ -256,7 +256,7 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if err := opts.RequireKey("specify the agent's key file"); err != nil {
+	if err := opts.RequireKey(cmd, "specify the agent's key file"); err != nil {
 		return err
 	}
 

@@ -150,7 +150,7 @@ func (opts *submissionOptions) signsSteps(
 	return func(cmd *cobra.Command, args []string) error {
 		const keyHelp = "specify the agent's key file, create one with `bizra keygen --out agent.key`, " +
 			"or use the login that `bizra dev` prints"
-		if err := opts.RequireKey(keyHelp); err != nil {
+		if err := opts.RequireKey(cmd, keyHelp); err != nil {
 			return err
 		}
 

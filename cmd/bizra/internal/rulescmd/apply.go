@@ -161,18 +161,25 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 		return nil
 	}
 
+	// `bizra dev` has set its example finder and open registration itself, so its user is not told about them.
+	isDev := opts.DevLogin != ""
+	was := change.document.Constitution
+	if isDev {
+		was.Finders = nil
+	}
+
 	chosen := &next.Constitution
-	lost := rulefile.NoteChanges(cmd, change.path, &change.document.Constitution, chosen)
+	lost := rulefile.NoteChanges(cmd, change.path, &was, chosen)
 	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
 		return cli.Declined(cmd, err)
 	}
-	if chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
+	if !isDev && chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
 		cli.Note(cmd,
 			"Your region keeps limits.open_registration: %v, so its policy hash differs from the hash of %s.",
 			chosen.Limits.OpenRegistration, change.path)
-		change.file.Constitution = chosen
 	}
 
+	change.file.Constitution = chosen
 	change.signer, err = opts.Propose(cmd, change.region, change.document, next)
 	return err
 }

@@ -76,9 +76,14 @@ func (opts *AgentOptions) Signer() (s client.Sender, err error) {
 }
 
 // RequireKey returns a usage error if there is neither --key nor a login. what tells the user what to give.
-func (opts *AgentOptions) RequireKey(what string) error {
-	if opts.ContextName() != "" {
+func (opts *AgentOptions) RequireKey(cmd *cobra.Command, what string) error {
+	if opts.Key != "" || opts.ContextName() != "" {
 		return nil
+	}
+
+	// A key is of no use without a region, and `bizra dev` or a login provides both.
+	if err := opts.CheckAnyRegion(cmd); err != nil {
+		return err
 	}
 	return option.Require("key", opts.Key, what)
 }

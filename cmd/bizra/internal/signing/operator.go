@@ -49,7 +49,8 @@ func (opts *OperatorOptions) AddChangeFlags(cmd *cobra.Command) {
 // Operator returns the operator in --operator-key or of the login, with those in --cosigner.
 func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
-		if a.Revokes() && !cli.WantsJSON(cmd) {
+		isDev := target.ChoiceOf(cmd).DevLogin != ""
+		if a.Revokes() && !isDev && !cli.WantsJSON(cmd) {
 			cli.Note(cmd, "Run `bizra ledger backup --out DIR` as soon as this change takes effect, because "+
 				"restoring an earlier backup would undo it.")
 		}

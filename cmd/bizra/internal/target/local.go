@@ -102,6 +102,14 @@ func HasRunDev() bool {
 	return err == nil && cli.FileExists(filepath.Join(user, homedir.DevDir, datadir.FileDocument))
 }
 
+// CheckAnyRegion says what to start if nothing selects a region, and no node is at the default address.
+func (opts *Options) CheckAnyRegion(cmd *cobra.Command) error {
+	if opts.WantsRegion() || opts.hasOtherRegion() || opts.Responds(cmd) {
+		return nil
+	}
+	return explainNoLocalNode([]string{NodeDefault}, errNoNode)
+}
+
 // explainNoLocalNode says what to start if the user has named no node, and has neither a login nor a server.
 func explainNoLocalNode(nodes []string, cause error) error {
 	home, err := homedir.Find()

@@ -237,6 +237,12 @@ func OpenOperatorKey(cmd *cobra.Command, flagValue string) (pci.Signer, error) {
 			return mine.OperatorKey(OperatorPassphrase)
 		}
 	}
+	if flagValue == "" && UsesNode(cmd) {
+		opts := &Options{Choice: ChoiceOf(cmd)}
+		if err := opts.CheckAnyRegion(cmd); err != nil {
+			return nil, err
+		}
+	}
 	return cli.OpenKey("operator-key", flagValue, operatorKeyHelp)
 }
 
