@@ -218,7 +218,8 @@ The regions have adopted policy.yaml as their constitution.
 $ bizra constitution show --context ~/.bizra-dev/contexts/b | grep -c 'limit: LIMIT'
 1
 $ change=$(bizra log | awk '/activated version/ {last = $1} END {print last}')
-$ bizra log show $change | grep -o 'bizra .*' | sed 's/--out/--yes --out/' | sh -e | grep -c ^valid
+$ bizra log show $change >shown && ! grep 'bizra ' shown
+$ bizra bundle --call $change 2>&1 | grep -c 'contains no proof'
 1
 $ bizra session show s1
 ~~~

@@ -301,10 +301,12 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 		line("attested", "not yet by other regions")
 	}
 
-	// The archive has no search by digest, and an event such as a policy change has no proof.
 	proof := cmp.Or(s.ResponseDigest, s.Digest)
-	if s.Pruned || proof == "" {
-		proof = strconv.FormatInt(*s.Entry, 10)
+	if proof == "" {
+		return // an event such as a policy change has neither a bundle nor attachments
+	}
+	if s.Pruned {
+		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
 	}
 
 	writeCommand(w, "verify", "bizra bundle "+proof+s.node+" --wait attested --out call.json")
@@ -322,7 +324,7 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 	}
 
 	// Only the agent's machine has the command; the region may have attachments.
-	if s.Command == "" && s.Digest != "" {
+	if s.Command == "" {
 		writeCommand(w, "attached", "bizra log show --with-attachments "+s.ID+s.node)
 	}
 }

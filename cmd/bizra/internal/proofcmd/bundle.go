@@ -437,6 +437,9 @@ func (opts *bundleOptions) proofOfCall(
 		if digest := calllog.ProofOf(c); digest != "" {
 			return digest, nil
 		}
+		if c.Entry != nil {
+			return "", fmt.Errorf("entry %d contains no proof, so it has no bundle", *c.Entry)
+		}
 
 		// A number counts from the newest call, so it could name another call in the next round.
 		name = c.ID
