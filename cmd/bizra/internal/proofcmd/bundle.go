@@ -437,7 +437,7 @@ func (opts *bundleOptions) proofOfCall(
 		if digest := calllog.ProofOf(c); digest != "" {
 			return digest, nil
 		}
-		if c.Entry != nil {
+		if c.Digest == "" && c.Entry != nil {
 			return "", fmt.Errorf("entry %d contains no proof, so it has no bundle", *c.Entry)
 		}
 
