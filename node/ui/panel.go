@@ -69,7 +69,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 func (h *Handler) newCallPanel(req *request, call *wire.Call, filters *filter) (_ *panel, err error) {
 	shown := &panel{row: req.callRow(call, filters), Entry: call.Entry}
 	shown.Pieces = piecesOf(describe.Command(call, 0), call.Part)
-	shown.addCallFacts(call, req.now)
+	shown.addCallFacts(call, h.sessionLink(req, call.Session), req.now)
 	if call.Approve != "" && h.cfg.Approvals != nil {
 		shown.Approve = "/approvals#" + call.Approve
 	}
@@ -90,7 +90,7 @@ func (h *Handler) entryPanel(req *request, id string, filters *filter) (*panel, 
 
 	shown := &panel{row: req.entryRow(entry, filters), Entry: &entry.Index}
 	if entry.Call == nil {
-		shown.addEntryFacts(entry)
+		shown.addEntryFacts(entry, h.sessionLink(req, entry.Session))
 	} else if shown, err = h.newCallPanel(req, req.callIn(entry), filters); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (q *request) callIn(entry *wire.Entry) *wire.Call {
 	return entry.Call
 }
 
-func (p *panel) addCallFacts(call *wire.Call, now time.Time) {
+func (p *panel) addCallFacts(call *wire.Call, sessionLink string, now time.Time) {
 	inFront := []string{
 		describe.FactInput, describe.FactAgent, describe.FactFolder, describe.FactRule, describe.FactMessage,
 		describe.FactApproval, describe.FactReason, describe.FactRepeat, describe.FactResult, describe.FactClaim,
@@ -134,7 +134,9 @@ func (p *panel) addCallFacts(call *wire.Call, now time.Time) {
 			rule := cmp.Or(call.Rule, firstOf(call.Trials))
 			shown.Links = []choice{{Text: ruleText(call), Link: "/governance#rule-" + rule}}
 		case describe.FactSession:
-			shown.Links = []choice{{Text: one.Text, Link: sessionPath(call.Session)}}
+			if sessionLink != "" {
+				shown.Links = []choice{{Text: one.Text, Link: sessionLink}}
+			}
 		case describe.FactEntries:
 			for index := range strings.FieldsSeq(one.Text) {
 				shown.Links = append(shown.Links, choice{Text: index, Link: "/ledger/" + index})
@@ -176,7 +178,7 @@ func addFact(list *[]fact, label, text, link string) {
 }
 
 // addEntryFacts adds the facts of an entry that has no row of a call.
-func (p *panel) addEntryFacts(entry *wire.Entry) {
+func (p *panel) addEntryFacts(entry *wire.Entry, sessionLink string) {
 	receipt := entry.Receipt
 	if receipt == nil {
 		addFact(&p.Facts, "source", "The region generated this entry, so it has no proof and passed no gates. "+
@@ -202,10 +204,7 @@ func (p *panel) addEntryFacts(entry *wire.Entry) {
 		addFact(&p.Facts, "paid", number(trade.Paid)+" micro-credits, and "+number(trade.Tax)+" in tax", "/market")
 	}
 
-	// A denied first step has opened no session.
-	if receipt.Accepted() || len(entry.Parents) > 0 {
-		addFact(&p.Details, describe.FactSession, entry.Session, sessionPath(entry.Session))
-	}
+	addFact(&p.Details, describe.FactSession, entry.Session, sessionLink)
 	addFact(&p.Details, "action", entry.Action, "")
 }
 

@@ -2,6 +2,7 @@ package ui
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/ui/theme"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -32,6 +34,29 @@ func sessionPath(id string) string {
 		id = "~" + id
 	}
 	return "/sessions/" + url.PathEscape(id)
+}
+
+// sessionLink returns the address of a session, or "" if it has no page. For example, a first call that was held or
+// denied has not opened its session.
+func (h *Handler) sessionLink(req *request, id string) string {
+	if id == "" || req.state.err != nil {
+		return ""
+	}
+
+	// A missing link is no reason to replace the page while the index catches up.
+	ctx := client.OnIndexLag(req.Context(), func(wire.IndexLag) {})
+	if _, err := h.findSession(ctx, id); err != nil {
+		return ""
+	}
+	return sessionPath(id)
+}
+
+func (h *Handler) findSession(ctx context.Context, id string) (*wire.ActiveSession, error) {
+	found, err := h.cfg.Region.ActiveSessions(ctx, id, 0, 1)
+	if err != nil || len(found.Sessions) == 0 || found.Sessions[0].ID != id {
+		return nil, cmp.Or(err, wire.ErrNotFound)
+	}
+	return &found.Sessions[0], nil
 }
 
 func sessionID(r *http.Request) string { return strings.TrimPrefix(r.PathValue("id"), "~") }
@@ -131,9 +156,9 @@ func (h *Handler) session(req *request) (*content, error) {
 	query.From, _ = strconv.ParseInt(req.FormValue("from"), 10, 64)
 	query.Before, _ = strconv.ParseInt(req.FormValue("before"), 10, 64)
 
-	found, err := region.ActiveSessions(req.Context(), id, 0, 1)
-	if err != nil || len(found.Sessions) == 0 || found.Sessions[0].ID != id {
-		return nil, cmp.Or(err, wire.ErrNotFound)
+	found, err := h.findSession(req.Context(), id)
+	if err != nil {
+		return nil, err
 	}
 
 	list, err := region.Entries(req.Context(), query, req.token)
@@ -147,7 +172,7 @@ func (h *Handler) session(req *request) (*content, error) {
 	}
 
 	page := &sessionPage{
-		sessionRow: req.sessionRow(&found.Sessions[0]),
+		sessionRow: req.sessionRow(found),
 		Every:      req.FormValue("every") != "",
 		Flags:      req.logFlags,
 		First:      entries[0].Index,

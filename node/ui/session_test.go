@@ -13,7 +13,9 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire"
@@ -278,4 +280,28 @@ func TestSessionPage_MarksHeldCall(t *testing.T) {
 		"input": map[string]any{"amount": 900}, "amounts": map[string]any{"amount": 900_000_000},
 	})
 	expectWords(t, s.get("/sessions/s1", http.StatusOK), "requires approval")
+}
+
+func TestCallPanel_DoesNotLinkToUnopenedSession(t *testing.T) {
+	check.E2E(t)
+
+	s := newRulesRig(t)
+	data, err := pci.FromGo(map[string]any{"region": "a", "session": "s1", "tool": "export", "effects": []any{}})
+	s.must(err)
+	proof, err := s.region.Complete(t.Context(), &client.Payload{Action: action.SessionTransition, Data: data}, s.bot)
+	s.must(err)
+	receipt, err := s.region.Submit(t.Context(), proof.Submission())
+	s.must(err)
+	if receipt.Verdict != outcome.Denied || receipt.Index == nil {
+		t.Fatalf("the first call has the receipt %+v, want a denial with an entry", receipt)
+	}
+
+	s.get("/sessions/s1", http.StatusNotFound)
+	for _, list := range []string{"/calls/", "/ledger/"} {
+		text := s.get(fmt.Sprint(list, *receipt.Index), http.StatusOK)
+		expectWords(t, text, "Session s1")
+		if strings.Contains(text, `href="/sessions/s1"`) {
+			t.Errorf("the panel in %s links to a session that has no page", list)
+		}
+	}
 }
