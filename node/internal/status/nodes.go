@@ -74,6 +74,9 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.Node
 		case voter.Silent:
 			node.State = wire.NodeDown
 			node.Entries = 0
+		case !status.Ready && node.State == wire.NodeUp && id != rp.Host.ID():
+			// The leader's last summary counts for two minutes, even if all voters have stopped since.
+			node.State = wire.NodeUnknown
 		}
 
 		// A voter knows its leader from Raft. A read replica has only the word of others.
