@@ -91,6 +91,13 @@ func (s *Server) getMemory(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// noMemoriesFailure is the response of a read replica. Its status sends a client to the next node.
+func noMemoriesFailure() *failure {
+	f := failf(http.StatusServiceUnavailable, "%s", asSentence(memoryindex.ErrNoVoter.Error()))
+	f.Type = wire.TypeNoAttachments
+	return f
+}
+
 // queryMemories authorizes and limits a read of the memory index, and translates the index's errors. It calls read with
 // the ledger's size from a linearizable view, and with the agent from [view.memoryReader].
 func (s *Server) queryMemories(
@@ -102,7 +109,7 @@ func (s *Server) queryMemories(
 			return nil, err
 		}
 		if s.cfg.Memories == nil {
-			return nil, &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
+			return nil, noMemoriesFailure()
 		}
 		release, err := s.memoryReads.acquire(agent, s.cfg.RequestsMax/2)
 		if err != nil {
@@ -121,7 +128,7 @@ func (s *Server) queryMemories(
 		case errors.Is(err, memoryindex.ErrPageGone):
 			err = failf(http.StatusConflict, "There is no next page because %v.", err)
 		case errors.Is(err, memoryindex.ErrNoVoter):
-			err = &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
+			err = noMemoriesFailure()
 		case err != nil:
 			err = &UnavailableError{
 				Reason: "The memory index is still being built or cannot be read; check the node's log",

@@ -437,6 +437,10 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 		shown.status = refusal.Status
 		page.Lead = "This " + one + " is not available on this node."
 		page.Text = reasonOf(err)
+	case refusal.Type == wire.TypeNoAttachments:
+		shown.status = http.StatusNotFound
+		page.Lead = "This page is available only on voters."
+		page.Text = format.Capitalize(reasonOf(err))
 	case errors.Is(err, errNoPage):
 		shown.status = http.StatusNotFound
 		page.Lead = "Page not found."
