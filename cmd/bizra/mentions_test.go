@@ -75,7 +75,7 @@ var (
 	suggestedCommand = regexp.MustCompile("(?i)(run )?(?:`bizra ([a-z][^`]*)`|\"bizra ([a-z][^\"]*)\")")
 	// bareCommand matches a command that a message has after a label or on a line of its own, without quotes.
 	bareCommand = regexp.MustCompile(`(?:  |\w: |\t)bizra [a-z]+`)
-	shellQuoted = regexp.MustCompile(`'[^']*'`)
+	shellQuoted = regexp.MustCompile(`'[^']*'|"[^"]*"`)
 	printVerb   = regexp.MustCompile(`%[-.*\d\[\]]*[a-z]`)
 )
 
@@ -107,6 +107,25 @@ func checkMessages(t *testing.T, tree *cobra.Command, name string, source []byte
 	})
 }
 
+var (
+	pageCommand = regexp.MustCompile(`<code[^>]*>bizra ([a-z][^<&]*)`)
+	// pageFlags matches the action of a template that adds --node or --context.
+	pageFlags = regexp.MustCompile(`{{with \$\.Flags}} {{\.}}{{end}}|{{\.Flags}}`)
+)
+
+// checkPage checks that the commands in a template have their arguments. It skips those that the template computes.
+func checkPage(t *testing.T, tree *cobra.Command, name, text string) {
+	t.Helper()
+	for _, m := range pageCommand.FindAllStringSubmatch(pageFlags.ReplaceAllString(text, ""), -1) {
+		if strings.Contains(m[1], "{{") {
+			continue
+		}
+		if err := checkSuggestion(tree, m[1], true); err != nil {
+			t.Errorf("%s suggests `bizra %s`, but %v", name, m[1], err)
+		}
+	}
+}
+
 // joinLiterals returns the text of a string literal, or of a concatenation with one. Other operands become "1".
 func joinLiterals(node ast.Node) (text string, isText bool) {
 	switch node := node.(type) {
@@ -133,6 +152,9 @@ func checkSuggestion(tree *cobra.Command, line string, mustRun bool) error {
 	}
 	if strings.Contains(line, "\n") {
 		return errors.New("it has a line break")
+	}
+	if strings.HasPrefix(line, "invite approver") && !strings.Contains(line, "--name") {
+		return errors.New("it needs --name")
 	}
 
 	command, rest, _ := tree.Find(strings.Fields(line))
@@ -199,6 +221,9 @@ func TestMentions_NameExistingCommandsAndFlags(t *testing.T) {
 		}
 		if path.Ext(name) == ".go" && !strings.HasPrefix(name, "test/") {
 			checkMessages(t, tree, name, text)
+		}
+		if strings.HasPrefix(name, "node/ui/templates/") {
+			checkPage(t, tree, name, string(text))
 		}
 
 		for _, line := range mentionsIn(name, string(text)) {

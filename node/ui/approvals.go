@@ -213,7 +213,7 @@ func (p *approvalsPage) introduce(waiting badge) {
 
 	if !p.Decides {
 		p.Text += " This page has no signing key. Approvers use `bizra ui` on their own machines. " +
-			"An operator can add an approver with `bizra invite approver`."
+			"An operator can add an approver with `bizra invite approver --name NAME`."
 	}
 }
 

@@ -52,7 +52,8 @@ func TestMemoryPage(t *testing.T) {
 	m := agentMemories{a.region, client.Sender{Key: key, AgentID: "ada.writer", Mask: secret.Mask}}
 	workstation := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, m })
 	node := &site{t: t, url: a.node.URL}
-	expectWords(t, node.get("/memory", http.StatusOK), "No memories yet", "bizra memory add")
+	expectWords(t, workstation.get("/memory", http.StatusOK), "No memories yet", "bizra memory add")
+	expectWords(t, node.get("/memory", http.StatusOK), "No memories yet", "once agents store them")
 	remember := func(n client.Note) string {
 		n.Scope = "project:shop"
 		r, err := a.region.Remember(t.Context(), n, m.me)
@@ -99,4 +100,17 @@ func TestMemoryPage(t *testing.T) {
 		older := regexp.MustCompile(`/memory\?after=\d+`).FindString(s.get("/memory", http.StatusOK))
 		expectWords(t, s.get(older, http.StatusOK), "Showing older memories", "Releases are on Tuesdays")
 	}
+}
+
+type readReplicaMemories struct{ ui.Memories }
+
+func (readReplicaMemories) Search(context.Context, wire.MemoryQuery) ([]wire.Memory, error) {
+	return nil, &wire.Problem{Status: http.StatusServiceUnavailable, Type: wire.TypeNoAttachments}
+}
+
+func TestMemoryPage_SaysThatOnlyVotersHaveIt(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, func(c *ui.Config) { c.Memories = readReplicaMemories{} })
+	expectWords(t, s.get("/memory", http.StatusNotFound), "available only on voters")
 }

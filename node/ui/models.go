@@ -27,6 +27,7 @@ type modelsPage struct {
 	Differ        int            // audits with that verdict
 	Spending      *wire.Spending // nil if the user may not read it
 	Paged         bool           // Spending is not the first page
+	Local         bool           // this machine has a gateway
 	Closed        bool           // the user may not read the answers
 	Fault, Broken string         // why the answers, and why this machine's backends are not known
 }
@@ -49,6 +50,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	page := &modelsPage{
 		request: req,
 		Paged:   req.FormValue("after") != "",
+		Local:   h.cfg.Backends != nil,
 		Tiers: []*tier{
 			{Name: "edge", About: "the agent’s own machine"},
 			{Name: "local", About: "the team’s server"},

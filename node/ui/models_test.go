@@ -46,6 +46,10 @@ func TestModelsPage(t *testing.T) {
 	})
 	expectWords(t, s.get("/models", http.StatusOK), "No model calls have gone through bizra yet", "bizra models list", "llama up No calls yet",
 		"Pool a provider or another node: no backend", "No spending yet", "No responses have been audited")
+	node := &site{t: t, url: a.node.URL}
+	if text := node.get("/models", http.StatusOK); strings.Contains(text, "bizra models") {
+		t.Errorf("a node suggests a command that needs a workstation: %s", visibleText(text))
+	}
 
 	head := a.openSession("chat")
 	for i := 1; i <= 20; i++ {

@@ -280,7 +280,8 @@ func (f *File) CheckNames(agents []wire.Agent) {
 			}
 		}
 		if team := rule.ApproverTeam(); team != "" && !exists(rule.By, true) {
-			lint.warn("by", "%s has no approvers yet: see `bizra invite approver --teams %s`", rule.By, team)
+			lint.warn("by", "%s has no approvers yet: run `bizra invite approver --name NAME --teams %s`",
+				rule.By, team)
 		}
 	}
 }

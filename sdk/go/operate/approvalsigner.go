@@ -22,7 +22,7 @@ const (
 // ErrNoApproverKey means that an [Approver] has no key and can only list calls.
 var ErrNoApproverKey = errors.New(
 	"an approver key for this region is required (a login or token is not enough): " +
-		"ask an operator for a code from `bizra invite approver`, or pass your key with --approver-key")
+		"ask an operator for a code from `bizra invite approver --name NAME`, or pass your key with --approver-key")
 
 // ApprovalSigner is an unlocked key and the ID under which it is registered.
 type ApprovalSigner struct {
@@ -63,7 +63,7 @@ func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner,
 	signer.sender.AgentID, err = registeredID(ctx, signer.region, key.Public())
 	if errors.Is(err, wire.ErrNotFound) {
 		return nil, fmt.Errorf("region %s has not accepted your approver key: "+
-			"ask an operator to accept it, or for a code from `bizra invite approver`", name)
+			"ask an operator to accept it, or for a code from `bizra invite approver --name NAME`", name)
 	}
 	return signer, err
 }

@@ -125,7 +125,7 @@ project. From the project directory, you can pass a rule name instead of an ID. 
 approvals, run "bizra approve --always". Use --end to revoke one. For a call on this machine, --end
 withdraws the call or its approval, and does not require a passphrase.
 
-The default key is ~/.bizra/approver.key, or your login's key from "bizra invite approver". It is
+The default key is ~/.bizra/approver.key, or your login's key if you were invited as an approver. It is
 encrypted because agents run as the same user and could otherwise use it. --approver-key accepts
 another Ed25519 key, or a public key (*.pub) whose private key is in an SSH agent. Add that key
 with "ssh-add -c" so that the SSH agent prompts you on each use.`,

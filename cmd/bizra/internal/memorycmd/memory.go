@@ -128,7 +128,11 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 		Limit:  opts.limit,
 	}
 
+	noneFound := "no memories found"
 	here := func(s *memory.Store) ([]wire.Memory, error) {
+		// These commands work only on a workstation.
+		noneFound += "; use --all to search your other projects, or `bizra memory add TEXT` to add one\n" +
+			"If this project was copied or moved, run `bizra memory link DIR` to restore its memories."
 		if opts.all {
 			return s.Search(ctx, q)
 		}
@@ -146,9 +150,7 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	return cli.Show(cmd, append([]wire.Memory{}, found...), func(w io.Writer) {
 		if len(found) == 0 {
-			fmt.Fprintln(w,
-				"no memories found; use --all to search your other projects, or `bizra memory add TEXT` to add one")
-			fmt.Fprintln(w, "If this project was copied or moved, run `bizra memory link DIR` to restore its memories.")
+			fmt.Fprintln(w, noneFound)
 		}
 		writeMemories(cmd, w, found...)
 	})
