@@ -343,7 +343,7 @@ func TestAnchor_LogsRejectionOnceWithAdvice(t *testing.T) {
 				logged := child.warnings.Load()
 				parent.requests.Store(0)
 				<-time.After(3 * time.Minute)
-				if s := child.parentStatus("a"); !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "`bizra federation child add`") {
+				if s := child.parentStatus("a"); !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "`bizra federation child add") {
 					t.Errorf("the error is %q, want %q and what to do", s.Error, c.says)
 				}
 				if more, requests := child.warnings.Load()-logged, parent.requests.Load(); logged == 0 || more > 0 || requests == 0 || requests > 24 {

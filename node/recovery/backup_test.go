@@ -38,7 +38,7 @@ func TestAudit_RequiresIntactBaseOfPrunedLedger(t *testing.T) {
 	check.NoError(t, os.RemoveAll(string(archive)), voter.Up(t.Context()))
 	source := check.Must(client.New(client.Config{URLs: []string{voter.URL}}))
 	defer source.Close()
-	_, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
+	_, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive, AllowPartial: true})
 	check.NoError(t, err, voter.Down())
 
 	options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}

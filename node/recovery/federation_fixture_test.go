@@ -203,7 +203,7 @@ func (f *prunedFederation) fetch(approver string) (FetchReport, error) {
 func (f *prunedFederation) approveWhenPrompted(region string) func(string, ...any) {
 	approved := false
 	return func(format string, args ...any) {
-		if note := fmt.Sprintf(format, args...); strings.Contains(note, "bizra access accept") && !approved {
+		if note := fmt.Sprintf(format, args...); strings.Contains(note, "Ask an operator of one of those regions") && !approved {
 			f.approve(region, note)
 			approved = true
 		}

@@ -236,7 +236,7 @@ func TestRecovery_SetsAsideReplacedStore(t *testing.T) {
 	approving := f.approveWhenPrompted("b")
 	cfg.Notef = func(format string, args ...any) {
 		approving(format, args...)
-		if strings.Contains(format, "bizra access accept") {
+		if strings.Contains(format, "Ask an operator of one of those regions") {
 			cancel()
 		}
 	}

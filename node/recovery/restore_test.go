@@ -164,7 +164,7 @@ func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
 	check.NoError(t, err)
 	defer source.Close()
 
-	made, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
+	made, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive, AllowPartial: true})
 	check.NoError(t, err, voter.Down())
 	want := mustFsck(t, voter.DataDir())
 

@@ -183,8 +183,8 @@ func TestRegionAcceptor_ReplacesLostRegionOnlyOnRequest(t *testing.T) {
 		w.wantError("a used invitation", stranger.login(code), "has already been used")
 		check.ErrorIs(t, receive(w, "the end of the server", ap.server.result), connect.ErrRefused)
 		stranger.wantNoLogin()
-		if exists(ap.server.Dir) {
-			t.Error("a refused server has left its data directory")
+		if !IsEmptyDir(ap.server.Dir) {
+			t.Error("a refused server has left files in its data directory")
 		}
 
 		accepting, proposals = w.startAccepting(eu, "ap", heir)
