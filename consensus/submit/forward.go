@@ -31,7 +31,8 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, timeout 
 	q.queueForCall(s, to)
 
 	// Extend the timeouts by the size. With a fixed limit, a large submission would never arrive on a slow link.
-	size := totalBytes(s.raw) + len(s.document)
+	// The receipts return over the same link, so allow as many bytes for them as for the proofs.
+	size := 2*totalBytes(s.raw) + len(s.document)
 	progress.Sending(ctx, size)
 	return q.awaitResult(ctx, s, timeout+progress.Allowance(size))
 }
