@@ -53,7 +53,7 @@ type response struct {
 
 // Serve lets other nodes fetch the stored patterns (statements that agents share with all nodes) that gossip has not
 // delivered to them; see [Fetcher]. The same roles may fetch patterns that receive them by gossip.
-func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
+func (s *Store) Serve(local host.Host, access *p2p.Access) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  requestBytesMax,
 		ResponseBytesMax: responseBytesMax,
@@ -85,7 +85,7 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 		}
 		return res, nil
 	}
-	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, handle)
+	return p2p.Serve(local, access, p2p.ProtocolPatterns, limits, handle)
 }
 
 // handleRequest serves a node that fetches missing patterns, the statements that agents share with all nodes. It

@@ -80,6 +80,10 @@ func TestPages_ReportEachFailedRequest(t *testing.T) {
 		"/calls/" + entry + " /v1/entries/DIGEST":  "",
 		"/ledger/" + entry + " /v1/calls/" + entry: "",
 		"/ledger/" + entry + " /v1/certificates":   "",
+
+		// The session is then named without a link.
+		"/calls/" + entry + " /v1/entries/sessions":  "",
+		"/ledger/" + entry + " /v1/entries/sessions": "",
 	}
 
 	digest := regexp.MustCompile(`[0-9a-f]{64}`)

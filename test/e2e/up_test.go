@@ -224,7 +224,7 @@ func TestUp_JoinsTeam(t *testing.T) {
 		return nil
 	})
 	u.mustRun("bundle", own[1], "--wait", "attested")
-	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra up --team`") {
+	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before it joined a team") {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 	if out := u.mustRun("log", "show", "1"); !strings.Contains(out, "checked: matches the signed proof in the ledger") {
