@@ -359,7 +359,7 @@ func (n *Node) Status() (*wire.Status, error) {
 // before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
-// Metrics returns the metrics that /metrics serves, except for those of [status.Scraper].
+// Metrics returns the node's metrics. /metrics also serves the findings and the version; see [status.Scraper].
 func (n *Node) Metrics() prometheus.Collector { return n.registry }
 
 // Name returns the node's name in its federation.

@@ -50,8 +50,8 @@ func gossipLatency(quantile, from string) string {
 		`(rate(bizra_gossip_latency_seconds_bucket{region=~"$region", from="` + from + `"}[5m])))`
 }
 
-// named adds the label node, with the node's name, to a query that has a series for each node.
-func named(expr string) string {
+// withNodeName adds the label node, with the node's name, to a query that has a series for each node.
+func withNodeName(expr string) string {
 	return "(" + expr + `)
   * on (region, instance) group_left (node) group by (region, instance, node) (bizra_node_info)`
 }
@@ -65,7 +65,7 @@ func findings() panel {
 			"up in the runbooks.",
 		unit:    units.Short,
 		columns: []string{"region", "node", "severity", "code"},
-		queries: []query{{expr: named(`bizra_finding{region=~"$region", severity!="ok"}`) + `
+		queries: []query{{expr: withNodeName(`bizra_finding{region=~"$region", severity!="ok"}`) + `
   or on (region) group by (region, severity, code) (bizra_finding{region=~"$region", severity="ok"})
   or on (region) label_replace(group by (region) (up{job="bizra", region=~"$region"}),
     "code", "region-down", "", "")`}},
@@ -177,7 +177,7 @@ func systemHealth() board {
 				unit:     units.Short,
 				queries: []query{
 					{
-						named(
+						withNodeName(
 							`max by (region) (bizra_ledger_entries{region=~"$region"}) - on (region) group_right () bizra_ledger_entries{region=~"$region"}`,
 						),
 						"{{node}}",
@@ -190,14 +190,14 @@ func systemHealth() board {
 					"voters elect a new leader.",
 				unit:    units.Seconds,
 				limits:  above(2),
-				queries: []query{{named(`bizra_raft_last_contact_seconds{region=~"$region"}`), "{{node}}"}},
+				queries: []query{{withNodeName(`bizra_raft_last_contact_seconds{region=~"$region"}`), "{{node}}"}},
 			},
 			{
 				title:    "Free disk space",
 				question: "Free disk space on each node. A node with less than 512 MiB free does not act as leader.",
 				unit:     units.BytesIEC,
 				limits:   below(2 << 30),
-				queries:  []query{{named(`bizra_disk_free_bytes{region=~"$region"}`), "{{node}}"}},
+				queries:  []query{{withNodeName(`bizra_disk_free_bytes{region=~"$region"}`), "{{node}}"}},
 			},
 			{
 				title: "Disk sync latency",
@@ -207,7 +207,7 @@ func systemHealth() board {
 				limits: above(0.25),
 				queries: []query{
 					{
-						named(
+						withNodeName(
 							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_disk_sync_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
 						),
 						"{{node}}",
@@ -219,7 +219,7 @@ func systemHealth() board {
 				question: "Resident memory of each node. Compare it with the memory available on the machine.",
 				unit:     units.BytesIEC,
 				queries: []query{
-					{named(`process_resident_memory_bytes{job="bizra", region=~"$region"}`), "{{node}}"},
+					{withNodeName(`process_resident_memory_bytes{job="bizra", region=~"$region"}`), "{{node}}"},
 				},
 			},
 			{
@@ -370,7 +370,7 @@ func governance() board {
 				question: "Whether all nodes have the same constitution and operators. After a new version is " +
 					"adopted, the lines should converge within a minute.",
 				unit:    units.Short,
-				queries: []query{{named(`bizra_federation_document_version{region=~"$region"}`), "{{node}}"}},
+				queries: []query{{withNodeName(`bizra_federation_document_version{region=~"$region"}`), "{{node}}"}},
 			},
 			{
 				title: "Refusals between regions",
@@ -534,7 +534,7 @@ func performance() board {
 				unit: units.Seconds,
 				queries: []query{
 					{
-						named(
+						withNodeName(
 							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_fsm_apply_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
 						),
 						"{{node}}",
@@ -555,7 +555,7 @@ func performance() board {
 				limits: above(51.2e-6),
 				queries: []query{
 					{
-						named(
+						withNodeName(
 							`histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_fsm_layer_seconds_bucket{region=~"$region", layer="ntu"}[$__rate_interval])))`,
 						),
 						"{{node}}",
@@ -579,7 +579,9 @@ func performance() board {
 				unit:     units.Short,
 				queries: []query{
 					{
-						named(`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`),
+						withNodeName(
+							`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`,
+						),
 						"{{node}}",
 					},
 				},
