@@ -65,6 +65,9 @@ func TestWebUI_RequiresLogin(t *testing.T) {
 		if w := doRequest(s, "GET", "/calls", "", cookie(role)...); w.Code != want {
 			t.Errorf("%v sees the calls: %d, want %d\n%s", role, w.Code, want, w.Body)
 		}
+	}
+
+	for role, want := range map[auth.Role]int{auth.Agent: http.StatusForbidden, auth.Reader: http.StatusNotFound} { // nor has it memories
 		if w := doRequest(s, "POST", "/memory", "text=deploy", cookie(role)...); w.Code != want {
 			t.Errorf("%v searches the memories: %d, want %d\n%s", role, w.Code, want, w.Body)
 		}
