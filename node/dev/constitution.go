@@ -20,12 +20,33 @@ const (
 // applyConstitution activates [Config.Constitution] as the operators of a real federation would: a quorum of the
 // regions approves the next federation document. It returns when all nodes have adopted that.
 func (f *Federation) applyConstitution(ctx context.Context) error {
-	was := f.Nodes[0].Document()
-	next, err := operate.WithConstitution(was, f.Constitution)
-	if err != nil || next == nil {
-		return err
-	}
+	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
+	defer cancel()
 
+	// A proposal that was approved just before the last stop may become the next version instead. Then try again.
+	for {
+		was := f.Nodes[0].Document()
+		next, err := operate.WithConstitution(was, f.Constitution)
+		if err != nil || next == nil {
+			return err
+		}
+
+		hasNextVersion := func(n *node.Node) bool { return n.Document().Version >= next.Version }
+		if err := f.approveByQuorum(ctx, was, next); err != nil && !slices.ContainsFunc(f.Nodes, hasNextVersion) {
+			return err
+		}
+
+		isBehind := func(n *node.Node) bool { return !hasNextVersion(n) }
+		for slices.ContainsFunc(f.Nodes, isBehind) {
+			if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
+				return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
+			}
+		}
+		f.Adopted = true
+	}
+}
+
+func (f *Federation) approveByQuorum(ctx context.Context, was, next *federation.Document) (err error) {
 	for _, region := range was.Regions[:federation.DecisionQuorum(len(was.Regions))] {
 		operator := &operate.Operator{Client: f.clients[region.Name]}
 		if operator.Key, err = f.operatorKey(region.Name); err != nil {
@@ -35,17 +56,5 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 			return fmt.Errorf("approve the constitution in region %s: %w", region.Name, err)
 		}
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
-	defer cancel()
-
-	isBehind := func(n *node.Node) bool { return n.Document().Digest() != next.Digest() }
-	for slices.ContainsFunc(f.Nodes, isBehind) {
-		if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
-			return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
-		}
-	}
-
-	f.Adopted = true
 	return nil
 }
