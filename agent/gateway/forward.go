@@ -288,7 +288,7 @@ func readFailure(response *http.Response, t *models.Target, api dialect.API) *fa
 	status := response.StatusCode
 	body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytesMax)) // the status says enough
 
-	// The request is not tried without /v1, because a 404 does not prove that it has had no effect.
+	// Don't retry without /v1: the backend may have acted on the request despite the 404.
 	lacksPath := status == http.StatusNotFound && !bytes.Contains(body, []byte(`"error"`))
 	if lacksPath && t.Backend.AssumesVersion(string(api)) {
 		const advice = "check the url in models.yaml, or add `api_at_root: true` if the API is not under /v1"

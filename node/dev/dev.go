@@ -250,7 +250,7 @@ func (f *Federation) portOf(region string) string {
 	return port
 }
 
-// Close removes the logins and stops all nodes, also those of the children.
+// Close removes the logins and stops all nodes, including the child federations' nodes.
 func (f *Federation) Close() error {
 	err := f.logOut()
 	for _, child := range f.Children {

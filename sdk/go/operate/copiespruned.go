@@ -64,7 +64,7 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 }
 
 // scanForArguments is [copySearch.addByArguments]. It adds every call that has signed a digest, because the latest may
-// be that of an agent that has only copied it.
+// come from an agent that only copied the digest.
 func (s *copySearch) scanForArguments(ctx context.Context) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Envelope == nil {

@@ -144,7 +144,7 @@ func (c *Choice) selectedContext() string {
 func (c *Choice) UsesLogin() bool { return len(c.NamedNodes()) == 0 && c.ContextName() != "" }
 
 // PinsDocument reports whether `bizra verify` takes its federation document from the command's login. The user has
-// never chosen to trust that of `bizra dev`.
+// never chosen to trust the document of `bizra dev`.
 func (c *Choice) PinsDocument() bool { return c.UsesLogin() && c.DevLogin == "" }
 
 // openLogin is the context of one run of the program. Its parts are opened when they are first needed, so that a
