@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/follow"
@@ -111,6 +112,13 @@ func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				replicas := w.Nodes("a")[3:]
 				liar, victim := replicas[0], replicas[1]
+
+				// Read replicas with different voters learn of each other through address exchanges with random peers,
+				// usually within two minutes. The partition would stop the victim's exchanges.
+				w.waitFor(t, time.Hour, "the read replicas to connect", func() bool {
+					return victim.Host.Network().Connectedness(liar.ID) == network.Connected
+				})
+
 				last := w.mustSubmit(t, "a", 5)
 				w.awaitAttested(t, 20*time.Second, "a", last)
 				w.waitFor(t, 10*time.Second, "the read replicas to have it", func() bool {

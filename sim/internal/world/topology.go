@@ -86,7 +86,7 @@ func (w *World) AddVoters(region string, keys []*pci.PrivateKey) error {
 // AddReadReplicas gives a region that has only its voters a number of stopped read replicas.
 func (w *World) AddReadReplicas(region string, count int) error {
 	for i := range count {
-		key := w.Config.Key(fmt.Sprintf("%s-member-%d", region, i))
+		key := w.Config.Key(fmt.Sprintf("%s-replica-%d", region, i))
 		if err := w.add(region, w.Config.Voters+i, false, key); err != nil {
 			return err
 		}
