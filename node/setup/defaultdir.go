@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // localDirsMax limits the data directories of nodes that have joined a region on their own machine.
@@ -71,19 +72,17 @@ func isOfAnotherRegion(ctx context.Context, dir string, cfg JoinConfig) bool {
 		Logger:    cfg.Log,
 	})
 
-	// Only a voter has a use for the address of another region.
-	if err == nil && !own.Votes() && !isSameRegion(own, joined) {
+	// Only a voter has a use for the address of another region. The document alone does not settle that, because
+	// `bizra dev` shows it to any local node.
+	if err == nil && !own.Votes() && !isOwnRegion(own, joined.Document, joined.Region) {
 		return true
 	}
 	return isAnotherFederation(own.Document, joined, err)
 }
 
-// isSameRegion reports whether a peer's region has the name and the key of a data directory's region. Every
-// `bizra dev` uses the same names, and shows its document to any local node.
-func isSameRegion(own *datadir.DataDir, joined *p2p.Joined) bool {
-	ours, isListed := own.Document.Region(own.Identity.Region)
-	theirs, _ := joined.Document.Region(joined.Region) // [p2p.Join] has checked that it is listed
-	return isListed && theirs.Name == ours.Name && theirs.LogKey == ours.LogKey
+// isOwnRegion reports whether a region in a peer's document has the name and the log key of a data directory's region.
+func isOwnRegion(own *datadir.DataDir, shown *federation.Document, region string) bool {
+	return own.Document != nil && region == own.Identity.Region && own.Document.SameLogKey(shown, region)
 }
 
 // RunningDataDir returns a data directory of [InDefaultDataDir] with which a node runs, or "".

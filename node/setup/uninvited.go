@@ -191,11 +191,5 @@ func HasOpenAdmission(ctx context.Context, replica *datadir.DataDir, cfg JoinCon
 // address of another federation, such as that of `bizra dev`, which must not decide who reads its ledger.
 func isFromOwnRegion(response *p2p.AccessResponse, replica *datadir.DataDir) bool {
 	shown, err := federation.Parse(response.Document)
-	if err != nil || replica.Document == nil {
-		return false
-	}
-
-	theirs, isShown := shown.Region(response.Region)
-	ours, isKnown := replica.Document.Region(replica.Identity.Region)
-	return isShown && isKnown && theirs.LogKey == ours.LogKey
+	return err == nil && isOwnRegion(replica, shown, response.Region)
 }

@@ -167,6 +167,14 @@ func (d *Document) SameLedger(other *Document, region string) bool {
 	return ok1 && ok2 && x.Generation == y.Generation
 }
 
+// SameLogKey reports whether both federation documents list a region with the same log key. Names alone do not identify
+// a region: every `bizra dev` uses the same ones.
+func (d *Document) SameLogKey(other *Document, region string) bool {
+	x, ok1 := d.Region(region)
+	y, ok2 := other.Region(region)
+	return ok1 && ok2 && x.LogKey == y.LogKey
+}
+
 // SameLedgers reports whether both documents list the same regions with the same ledgers.
 func (d *Document) SameLedgers(other *Document) bool {
 	differs := func(r Region) bool { return !d.SameLedger(other, r.Name) }

@@ -139,13 +139,7 @@ func devLoginOfNode(ctx context.Context, store, node string) string {
 		return ""
 	}
 	pinned, err := mine.Document()
-	if err != nil {
-		return ""
-	}
-
-	theirs, isShown := shown.Region(mine.Region)
-	ours, isPinned := pinned.Region(mine.Region)
-	if !isShown || !isPinned || theirs.LogKey != ours.LogKey {
+	if err != nil || !pinned.SameLogKey(shown, mine.Region) {
 		return ""
 	}
 	return filepath.Join(store, name)
