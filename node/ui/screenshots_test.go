@@ -39,7 +39,6 @@ func TestScreenshots(t *testing.T) {
 		"address":  s.url,
 		"pictures": [][3]string{
 			{"calls", "/calls/" + stopped.Calls[0].ID, "light"},
-			{"approvals", "/approvals", "phone"},
 			{"governance", "/governance", "dark"},
 		},
 	})
