@@ -17,6 +17,7 @@ type faultDrill struct {
 	inject      func(l *lab)
 	verdicts    []verdict // in this order
 	serving     string    // the parts that must do their work during the fault
+	stopped     string    // the parts that exit because of the fault
 	isPermanent bool      // there is no repair, after which all would be healthy
 }
 
@@ -169,11 +170,13 @@ var faultDrills = []faultDrill{
 		},
 		verdicts:    []verdict{{"a-1", healthy}},
 		serving:     "a-1",
+		stopped:     "replica",
 		isPermanent: true,
 	},
 	{
+		// A mirror is reported only after it has been behind for a minute.
 		name:     "mirror on a slow link",
-		inject:   func(l *lab) { l.fallBehind("b-1", 2000, "512kbit") },
+		inject:   func(l *lab) { l.fallBehind("b-1", 12_000, "256kbit") },
 		verdicts: []verdict{{"b-1", `warning .* The mirror of region a is .* behind…check the connection`}},
 		serving:  "a-1 b-1",
 	},
@@ -258,7 +261,7 @@ func TestDrill_Faults(t *testing.T) {
 }
 
 func (drill faultDrill) run(t *testing.T) {
-	parts := strings.Fields(drill.serving)
+	parts := strings.Fields(drill.serving + " " + drill.stopped)
 	for _, v := range drill.verdicts {
 		parts = append(parts, strings.Fields(v.on)...)
 	}
