@@ -264,10 +264,7 @@ Press Ctrl-C to stop.…
 
 func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 	t.Parallel()
-	r := &reader{t, tourConfig{Dir: t.TempDir(), Env: []string{
-		"HOME=" + t.TempDir(), "BIZRA_HOME=",
-		"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
-	}}}
+	r := newNewcomer(t)
 
 	// Only the first federation gets a second version of its document, and the command has no notes for its user.
 	const apply = "bizra constitution apply policy.yaml 2>notes && ! grep . notes"
@@ -275,15 +272,52 @@ func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", "true", "REPLICA", "local-2").Replace(devNewcomerTour), 5)
 }
 
+// devInvitationTour pastes the command of an invitation on the machine of the federation. It then makes the mistake of
+// a node in the default directory, which is stopped.
+const devInvitationTour = `
+~~~console tour background
+$ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0
+…
+…Press Ctrl-C to stop.
+~~~
+
+~~~console tour background
+$ bash -c "exec $(bizra invite read-replica --name reports)"
+…
+…this node is serving requests…
+~~~
+
+~~~console tour
+$ bizra session step s1 --tool refund --args '{"amount":900}' --ask 2>&1 | grep -c 'held until'
+1
+$ bizra bundle --session s1 2>&1 | grep -c 'bizra log --session s1'
+1
+$ mkdir -p ~/.bizra/nodes/server && cp ~/.bizra-dev/invited/reports/node.json ~/.bizra/nodes/server
+$ eval "$(bizra status 2>&1 | grep -o 'export BIZRA_CONTEXT=[^ ]*/a')" && bizra session step s2 --command ls
+~~~
+`
+
+func TestDev_InvitedNodeRunsBesideIt(t *testing.T) {
+	t.Parallel()
+	r := newNewcomer(t)
+
+	r.follow(strings.ReplaceAll(devInvitationTour, "~~~", "```"), 6)
+}
+
 func TestDev_LogsInAndAppliesPolicy(t *testing.T) {
 	t.Parallel()
-	r := &reader{t, tourConfig{Dir: t.TempDir(), Env: []string{
-		"HOME=" + t.TempDir(), "BIZRA_HOME=",
-		"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
-	}}}
+	r := newNewcomer(t)
 
 	r.follow(withoutDeadlines(strings.ReplaceAll(devLoginTour, "~~~", "```")), 20)
 	for _, limit := range []string{"5000", "7000"} {
 		r.follow(strings.NewReplacer("~~~", "```", "LIMIT", limit).Replace(devPolicyTour), 5)
 	}
+}
+
+// newNewcomer returns a reader with an empty home directory.
+func newNewcomer(t *testing.T) *reader {
+	return &reader{t, tourConfig{Dir: t.TempDir(), Env: []string{
+		"HOME=" + t.TempDir(), "BIZRA_HOME=",
+		"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
+	}}}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -287,6 +288,15 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 		admits = "any number of " + role + "s"
 	} else if invite.Max == 1 {
 		machines = "the new machine"
+	}
+
+	// Such a node can only run beside `bizra dev`, which has the default ports. With the default data directory, it
+	// would also become this machine's server, which commands prefer to `bizra dev`.
+	isNode := line.Role == grant.ReadReplica || line.Role == grant.Voter
+	if isNode && opts.DevLogin != "" && p2p.OnLoopback(line.Addresses) {
+		dir := filepath.Join(opts.DevDir(), "invited", invite.Name)
+		command += " --data-dir " + format.Path(dir) + " --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0"
+		machines = "this machine"
 	}
 
 	expires := time.Now().Add(opts.valid)

@@ -34,6 +34,9 @@ func (c *Choice) DevLoginFor(region string) string {
 	return filepath.Join(filepath.Dir(c.DevLogin), region)
 }
 
+// DevDir returns the directory of the `bizra dev` of [Choice.DevLogin].
+func (c *Choice) DevDir() string { return filepath.Dir(filepath.Dir(c.DevLogin)) }
+
 // UseDevVoters replaces named nodes of `bizra dev` with the voters of their region. It is for reading a call's
 // arguments, which a read replica does not store.
 func (c *Choice) UseDevVoters() {

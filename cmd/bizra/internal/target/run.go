@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -147,5 +148,6 @@ func IfNotFound(err error, format string, args ...any) error {
 
 // SessionNotFound is [IfNotFound] for a session.
 func SessionNotFound(id string, err error) error {
-	return IfNotFound(err, "session %q not found: run `bizra session list` to see the region's sessions", id)
+	return IfNotFound(err, "session %q not found: run `bizra session list` to see the region's sessions. If its first "+
+		"call was held or denied, `bizra log --session %s` shows that call", id, format.Shell(id))
 }

@@ -163,11 +163,16 @@ func stoppedServer() error {
 
 // NotRunning returns the error for a stopped server with a data directory.
 func NotRunning(dir string) error {
+	advice := "rerun the `bizra node` command you used to start it"
 	if dir == datadir.PackagedDir {
-		return fmt.Errorf("the node in %s is not running: start its service", dir)
+		advice = "start its service"
 	}
-	return fmt.Errorf("the node in %s is not running: rerun the `bizra node` command you used to start it",
-		format.Tilde(dir))
+
+	// A stopped server still outranks `bizra dev`, so that a command for it never reaches a trial by accident.
+	if dev := findRunningDev(); dev != "" {
+		advice += fmt.Sprintf(". To use `bizra dev` instead, run `export %s=%s`", ContextEnv, format.Path(dev))
+	}
+	return fmt.Errorf("the node in %s is not running: %s", format.Tilde(dir), advice)
 }
 
 // Targets returns the nodes that a command uses. For the voters of a login, it returns "context NAME".
