@@ -29,7 +29,7 @@ that price in tax each hour, and must sell to anyone who offers it. Session step
 require a license. Amounts are in credits, such as 2.5. See docs/reference/market.md for the rules.`,
 		`  bizra market show
   bizra market pay acme 500 --operator-key operators/eu.key    # from the treasury
-  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder
+  bizra market buy gpu 4 --price 20
   bizra market licenses --resource gpu
   bizra market buy 7 --price 25 --key builder.key --agent-id builder`,
 		newCmdShow(), newCmdHolders(), newCmdLicenses(), newCmdEpochs(),

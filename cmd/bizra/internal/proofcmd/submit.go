@@ -74,7 +74,7 @@ denied call is discarded. --sign-only assumes that every step is accepted, and i
 submitted within two minutes.
 
 The exit code is 3 if a proof is denied, and 1 if a proof is undecided or is not attested in time.`,
-		Example: `  echo '{"session":"s1","tool":"Bash","input":{"command":"make test"}}' | bizra submit --key agent.key
+		Example: `  echo '{"session":"s1","tool":"Bash","input":{"command":"go test"}}' | bizra submit --key agent.key
   echo '{"session":"s1","previous":"done","to":"terminated"}' | bizra submit --key agent.key
   bizra submit --key agent.key --agent-id builder steps.ndjson
   bizra submit --key agent.key --wait attested steps.ndjson
