@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -230,10 +231,15 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 }
 
-// reportable returns the addresses of a voter for the ledger. Loopback counts only if there is nothing else.
+// reportable returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing else.
+//
+// The name localhost stays, because only --announce adds it, as for a container's port that is published on its host.
 func reportable(own []string) []string {
+	isLoopbackIP := func(address string) bool {
+		return strings.HasPrefix(address, "/ip") && p2p.OnLoopback([]string{address})
+	}
 	if !p2p.OnLoopback(own) {
-		own = slices.DeleteFunc(own, func(address string) bool { return p2p.OnLoopback([]string{address}) })
+		own = slices.DeleteFunc(own, isLoopbackIP)
 	}
 	return own[:min(len(own), federation.AddressesMax)]
 }

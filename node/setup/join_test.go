@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -100,5 +101,23 @@ func TestJoin_OutlastsShortStallOfVoter(t *testing.T) {
 				t.Errorf("after a stall of %v, Join returns %v, want %v", stall, err, want)
 			}
 		})
+	}
+}
+
+func TestReportable_DropsLoopbackIPsButNotAnnouncedNames(t *testing.T) {
+	const (
+		container = "/dns4/eu-1/tcp/4420"
+		published = "/dns4/localhost/tcp/4421"
+		loopback  = "/ip4/127.0.0.1/tcp/4420"
+	)
+
+	for _, c := range []struct{ own, want []string }{
+		{[]string{container, loopback}, []string{container}},
+		{[]string{loopback}, []string{loopback}},
+		{[]string{container, published}, []string{container, published}}, // as in deploy/compose.yaml
+	} {
+		if got := reportable(slices.Clone(c.own)); !slices.Equal(got, c.want) {
+			t.Errorf("reportable(%q) = %q, want %q", c.own, got, c.want)
+		}
 	}
 }

@@ -267,15 +267,12 @@ func (s *server) region(c *claim) *federation.Region {
 	return keys.region(s.Name.Region, s.dataDir.NodeKey.Public(), c.Addresses)
 }
 
-// addresses returns where others reach the server. Loopback counts only if there is nothing else.
+// addresses returns where others reach the server.
 func (s *server) addresses() []string {
 	all := slices.DeleteFunc(p2p.OwnAddresses(s.host), func(address string) bool {
 		return federation.CheckAddresses([]string{address}) != nil
 	})
-	if p2p.OnLoopback(all) {
-		return all
-	}
-	return slices.DeleteFunc(all, func(address string) bool { return p2p.OnLoopback([]string{address}) })
+	return reportable(all)
 }
 
 // awaitLogin offers one line after another, until a login has claimed the server.
