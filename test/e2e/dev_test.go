@@ -293,7 +293,7 @@ $ bizra session step s1 --tool refund --args '{"amount":900}' --ask 2>&1 | grep 
 $ bizra bundle --session s1 2>&1 | grep -c 'bizra log --session s1'
 1
 $ mkdir -p ~/.bizra/nodes/server && cp ~/.bizra-dev/invited/reports/node.json ~/.bizra/nodes/server
-$ eval "$(bizra status 2>&1 | grep -o 'export BIZRA_CONTEXT=[^ ]*/a')" && bizra session step s2 --command ls
+$ eval "bizra session step s2 --command ls $(bizra status 2>&1 | grep -o -e '--context [^ ]*/a')"
 ~~~
 `
 

@@ -290,13 +290,13 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 		machines = "the new machine"
 	}
 
-	// Such a node can only run beside `bizra dev`, which has the default ports. With the default data directory, it
-	// would also become this machine's server, which commands prefer to `bizra dev`.
 	isNode := line.Role == grant.ReadReplica || line.Role == grant.Voter
 	if isNode && opts.DevLogin != "" && p2p.OnLoopback(line.Addresses) {
-		dir := filepath.Join(opts.DevDir(), "invited", invite.Name)
-		command += " --data-dir " + format.Path(dir) + " --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0"
+		command = devNodeCommand(opts.DevDir(), invite.Name, line)
 		machines = "this machine"
+		if invite.Max != 1 {
+			machines += ", with another --data-dir for each node"
+		}
 	}
 
 	expires := time.Now().Add(opts.valid)
@@ -326,4 +326,12 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 	// The line must not be folded to the terminal's width.
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), command)
 	return err
+}
+
+// devNodeCommand returns the command that starts an invited node beside the `bizra dev` in devDir, which uses the
+// default ports. In the default data directory, the node would become this machine's server, which commands prefer to
+// `bizra dev`. The code comes last, where scripts expect it.
+func devNodeCommand(devDir, name string, line *connect.Invitation) string {
+	return fmt.Sprintf("bizra node --data-dir %s --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --join %s",
+		format.Shell(filepath.Join(devDir, "invited", name)), line)
 }

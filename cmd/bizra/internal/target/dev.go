@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -86,8 +87,13 @@ func findRunningDev() string {
 		return ""
 	}
 
-	// Guarded agents may write to this directory, so the name must not lead to one of the user's own logins.
-	return filepath.Join(string(store), filepath.Base(store.Current()))
+	// Guarded agents may write to this directory. So the name must not lead to one of the user's own logins, nor put
+	// text into an error message.
+	name := store.Current()
+	if !federation.IsName(name) || strings.Trim(name, ".") == "" {
+		return ""
+	}
+	return filepath.Join(string(store), name)
 }
 
 // hasOtherRegion reports whether this machine is a workstation or a server, or its environment names a region.

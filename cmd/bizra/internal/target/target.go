@@ -168,9 +168,9 @@ func NotRunning(dir string) error {
 		advice = "start its service"
 	}
 
-	// A stopped server still outranks `bizra dev`, so that a command for it never reaches a trial by accident.
+	// A stopped server still outranks `bizra dev`, so that a command for it never goes there by accident.
 	if dev := findRunningDev(); dev != "" {
-		advice += fmt.Sprintf(". To use `bizra dev` instead, run `export %s=%s`", ContextEnv, format.Path(dev))
+		advice += ". To use `bizra dev` instead, add `--context " + format.Path(dev) + "`"
 	}
 	return fmt.Errorf("the node in %s is not running: %s", format.Tilde(dir), advice)
 }
