@@ -33,6 +33,27 @@ send_proofs() {
 	done
 }
 
+# Reads through the read replicas' Service until the autoscaler adds a pod, and then waits until it removes that pod.
+check_autoscaling() {
+	if [ -z "$inside" ] || ! kubectl get --raw /apis/metrics.k8s.io/v1beta1 >/dev/null; then
+		echo "NOT CHECKED: autoscaling, which needs the metrics API and requests through Services"
+		return 0
+	fi
+
+	local added=pod/acme-read-replicas-1 url='https://acme-read-replicas.agents:8420/v1/sessions/first?consistency=stale'
+	request "$url" >/dev/null
+	while :; do request "$url#[1-1000]" || true; done &>/dev/null & # some requests exceed the rate limit
+	local reader=$!
+
+	kubectl wait --for create $added --timeout 5m
+	kubectl wait --for condition=Ready $added --timeout 5m
+	kubectl get hpa acme-read-replicas
+	kubectl exec $added -- bizra session show first
+
+	kill -- -$reader
+	kubectl wait --for delete $added --timeout 10m
+}
+
 lose_volumes() {
 	kubectl delete pvc "${@/#/home-}" --wait=false
 	kubectl delete pod "$@"
@@ -75,6 +96,7 @@ after() {
 		token=$(secret acme-region agent-token)
 		inside=$(getent hosts acme.agents) || echo "NOT CHECKED: requests through Services, which this machine does not reach"
 		;;
+	"Scale out with read replicas") check_autoscaling ;;
 	Upgrade)
 		[ -n "$inside" ] || return 0
 		touch stop
