@@ -36,6 +36,6 @@ for ticket, calls in TICKETS.items():
             try:
                 print(f"{ticket}: {tool(**arguments)}")
             except bizra.ApprovalRequired as waiting:
-                print(f"{ticket}: {tool.__name__} is pending approval: bizra approve {waiting.approval}")
+                print(f"{ticket}: {tool.__name__} is pending approval {waiting.approval}")
             except bizra.Denied as denied:
                 print(f"{ticket}: denied. {denied.reason}")  # a real agent gives the reason to its model

@@ -116,13 +116,13 @@ use_archive() {
 
 # sdk_quickstart COMMAND… runs the program of an SDK's README: first with nothing but the SDK, and then with an approval.
 sdk_quickstart() {
-	expect 'is shipped.*bizra approve ([0-9a-f-]+)' "$@"
-	local approval=${BASH_REMATCH[1]}
+	expect 'is shipped.*waits for approval' "$@"
 
 	unpack
 	expect running on_terminal bizra up --approver --yes
 	await find_order bizra log
-	expect '' on_terminal bizra approve "$approval"
+	expect 'waits for approval ([0-9a-f-]+)' "$@"
+	expect '' on_terminal bizra approve "${BASH_REMATCH[1]}"
 	expect 'refunded 900' "$@"
 }
 

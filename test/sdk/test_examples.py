@@ -34,7 +34,7 @@ def test_support_agent() -> None:
             governed = agent()
             assert "refunded 20" in governed and "privacy team" in governed, governed
 
-            (approval,) = re.findall(r"bizra approve ([\w-]+)", governed)
+            (approval,) = re.findall(r"pending approval ([\w-]+)", governed)
             with_passphrase("approve", approval)
             assert "refunded 900" in agent()
             assert "refunded 900" not in agent()

@@ -37,7 +37,7 @@ def check_first_example(sdk: str, language: str, interpreter: str | Path, script
 
     for _ in range(2):  # asking again approves nothing
         output = run(script.parent, interpreter, script, env=bare)
-        waiting = re.search(r"bizra approve ([\w-]+)", output)
+        waiting = re.search(r"waits for approval ([\w-]+)", output)
         assert waiting and "is shipped" in output and "refunded" not in output, output
     run(script.parent, "sign-approval", waiting[1])
     assert "refunded 900" in run(script.parent, interpreter, script, env=bare)

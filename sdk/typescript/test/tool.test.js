@@ -148,7 +148,7 @@ for (const ending of ["", "process.exit(0)"]) {
 test("the first example of the README works", async () => {
   writeFileSync("refund.mjs", withPackage(readFileSync(new URL("../README.md", import.meta.url), "utf8").match(/```js\n(.*?)```/s)[1]));
   const first = (await run(process.execPath, ["refund.mjs"])).stdout;
-  await sign(first.match(/^order A1 .*\n.*bizra approve ([\w-]+)\n$/)[1]);
+  await sign(first.match(/^order A1 .*\n.*waits for approval ([\w-]+)\n$/)[1]);
   assert.match((await run(process.execPath, ["refund.mjs"])).stdout, /^order A1 .*\nrefunded 900 /);
 });
 
