@@ -25,8 +25,9 @@ func (b board) file() string { return "dashboards/" + b.name + ".json" }
 
 // render returns the dashboard as Grafana's JSON.
 func (b board) render() ([]byte, error) {
-	d := dashboard.NewDashboardBuilder(b.title) //nolint:staticcheck // Grafana reads the newer format only since version 12
-	d.Uid("bizra-"+b.name).Description(b.about).Tags([]string{"bizra"}).
+	//nolint:staticcheck // Grafana reads the newer format only since version 12
+	builder := dashboard.NewDashboardBuilder(b.title)
+	builder.Uid("bizra-"+b.name).Description(b.about).Tags([]string{"bizra"}).
 		Refresh("30s").Time("now-6h", "now").Timezone(common.TimeZoneBrowser).
 		Tooltip(dashboard.DashboardCursorSyncCrosshair).
 		Link(dashboard.NewDashboardLinkBuilder("bizra").Type(dashboard.DashboardLinkTypeDashboards).
@@ -45,17 +46,17 @@ func (b board) render() ([]byte, error) {
 		id := uint32(i + 1)
 		switch {
 		case p.now:
-			d.WithPanel(p.number(columns / numbers).Id(id))
+			builder.WithPanel(p.number(columns / numbers).Id(id))
 		case p.columns != nil && i == 0:
-			d.WithPanel(p.table(columns).Id(id))
+			builder.WithPanel(p.table(columns).Id(id))
 		case p.columns != nil:
-			d.WithPanel(p.table(columns / 2).Id(id))
+			builder.WithPanel(p.table(columns / 2).Id(id))
 		default:
-			d.WithPanel(p.graph().Id(id))
+			builder.WithPanel(p.graph().Id(id))
 		}
 	}
 
-	built, err := d.Build()
+	built, err := builder.Build()
 	if err != nil {
 		return nil, fmt.Errorf("dashboard %s: %w", b.name, err)
 	}
