@@ -293,6 +293,8 @@ $ bizra session step s1 --tool refund --args '{"amount":900}' --ask 2>&1 | grep 
 $ bizra bundle --session s1 2>&1 | grep -c 'bizra log --session s1'
 1
 $ mkdir -p ~/.bizra/nodes/server && cp ~/.bizra-dev/invited/reports/node.json ~/.bizra/nodes/server
+$ bizra session step s2 --command ls 2>&1 | grep -c 'did not use .bizra dev.'
+1
 $ eval "bizra session step s2 --command ls $(bizra status 2>&1 | grep -o -e '--context [^ ]*/a')"
 ~~~
 `

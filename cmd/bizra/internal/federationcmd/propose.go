@@ -363,7 +363,7 @@ func writeFederationStatus(
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w,
 			"\nThis node has no pending proposals. Proposals from other regions arrive within seconds. "+
-				"To create one, run `bizra federation propose`.")
+				"To create one, see `bizra federation propose --help`.")
 	}
 	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/datadir"
@@ -162,6 +163,21 @@ func isOnThisMachine(node string) bool {
 
 	address, err := url.Parse(node)
 	return err == nil && address.Port() != "" && netutil.IsLocal(address.Host)
+}
+
+// offerDev tells the user of a failed command how to select a running `bizra dev` that the command has not used.
+// `bizra up` and a server outrank it even while they are stopped, so that their commands never go there by accident.
+func (opts *Options) offerDev(err error) error {
+	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
+	if err == nil || hasChosen || errors.Is(err, cli.ErrDenied) {
+		return err
+	}
+
+	path := findRunningDev()
+	if path == "" {
+		return err
+	}
+	return fmt.Errorf("%w\nThis command did not use `bizra dev`. To use it, add `--context %s`", err, format.Path(path))
 }
 
 // explainedToDevLogin says what to do if the `bizra dev` of a login has stopped. It then has removed the login, unless

@@ -81,7 +81,7 @@ func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
 		// This is decided once, so that the node and the keys still match if `bizra dev` starts or stops meanwhile.
 		opts.DevLogin = opts.findDevLogin(cmd.Context())
 		openedBy(cmd).devLogin = opts.DevLogin
-		return opts.explained(run(cmd, args))
+		return opts.offerDev(opts.explained(run(cmd, args)))
 	}
 }
 
@@ -166,11 +166,6 @@ func NotRunning(dir string) error {
 	advice := "rerun the `bizra node` command you used to start it"
 	if dir == datadir.PackagedDir {
 		advice = "start its service"
-	}
-
-	// A stopped server still outranks `bizra dev`, so that a command for it never goes there by accident.
-	if dev := findRunningDev(); dev != "" {
-		advice += ". To use `bizra dev` instead, add `--context " + format.Path(dev) + "`"
 	}
 	return fmt.Errorf("the node in %s is not running: %s", format.Tilde(dir), advice)
 }
