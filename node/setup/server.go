@@ -267,7 +267,7 @@ func (s *server) region(c *claim) *federation.Region {
 	return keys.region(s.Name.Region, s.dataDir.NodeKey.Public(), c.Addresses)
 }
 
-// addresses returns where others reach the server.
+// addresses returns the multiaddrs that the server advertises.
 func (s *server) addresses() []string {
 	all := slices.DeleteFunc(p2p.OwnAddresses(s.host), func(address string) bool {
 		return federation.CheckAddresses([]string{address}) != nil

@@ -272,8 +272,8 @@ func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", "true", "REPLICA", "local-2").Replace(devNewcomerTour), 5)
 }
 
-// devInvitationTour pastes the command of an invitation on the machine of the federation. It then makes the mistake of
-// a node in the default directory, which is stopped.
+// devInvitationTour runs the command of an invitation beside `bizra dev`. It then creates a stopped server, which
+// outranks `bizra dev`, and follows the hint that leads back.
 const devInvitationTour = `
 ~~~console tour background
 $ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0
