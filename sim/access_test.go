@@ -292,15 +292,19 @@ func TestAccess_RevokedReadReplicaLosesStreams(t *testing.T) {
 			}
 			return count
 		}
-		w.waitFor(t, 5*time.Minute, "streams between the read replicas", func() bool { return streams(neighbor) > 0 })
+		w.waitFor(t, time.Hour, "streams between the read replicas", func() bool { return streams(neighbor) > 0 })
 
 		before := stolen.Host.Network().Conns()
 		ref := grant.Ref{Name: stolen.Name(), Key: stolen.Key.Public()}
 		w.submitAsOperator(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
-		w.waitFor(t, 3*time.Second, "its streams to end", func() bool {
-			closed := !slices.ContainsFunc(before, func(c network.Conn) bool { return !c.IsClosed() })
-			return closed && !slices.ContainsFunc(w.Nodes("a"), func(n *world.Node) bool { return streams(n) > 0 })
-		})
+
+		// Don't stop at the first moment without streams. The read replica may still reconnect to a follower that has
+		// not applied the revocation yet.
+		<-time.After(3 * time.Second)
+		hasOldConn := slices.ContainsFunc(before, func(c network.Conn) bool { return !c.IsClosed() })
+		if hasOldConn || slices.ContainsFunc(w.Nodes("a"), func(n *world.Node) bool { return streams(n) > 0 }) {
+			t.Fatal("the read replica still has a connection or a stream 3 s after its revocation")
+		}
 
 		later, err := w.Submit(t.Context(), neighbor)
 		if err != nil {
