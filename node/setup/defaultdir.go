@@ -80,7 +80,8 @@ func isOfAnotherRegion(ctx context.Context, dir string, cfg JoinConfig) bool {
 	return isAnotherFederation(own.Document, joined, err)
 }
 
-// isOwnRegion reports whether a region in a peer's document has the name and the log key of a data directory's region.
+// isOwnRegion reports whether a peer is in the same region as own. It compares the region's name, and its log key in
+// the document that the peer has shown.
 func isOwnRegion(own *datadir.DataDir, shown *federation.Document, region string) bool {
 	return own.Document != nil && region == own.Identity.Region && own.Document.SameLogKey(shown, region)
 }

@@ -272,8 +272,8 @@ func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", "true", "REPLICA", "local-2").Replace(devNewcomerTour), 5)
 }
 
-// devInvitationTour runs the command of an invitation beside `bizra dev`. It then creates a stopped server, which
-// outranks `bizra dev`, and follows the hint that leads back.
+// devInvitationTour runs the command of an invitation beside `bizra dev`. It then creates a server's data directory,
+// which takes precedence, and selects `bizra dev` again with the --context that the error suggests.
 const devInvitationTour = `
 ~~~console tour background
 $ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0

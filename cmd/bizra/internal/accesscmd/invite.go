@@ -330,7 +330,7 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 
 // devNodeCommand returns the command that starts an invited node beside the `bizra dev` in devDir, which uses the
 // default ports. In the default data directory, the node would become this machine's server, which commands prefer to
-// `bizra dev`. The code comes last, where scripts expect it.
+// `bizra dev`. The invitation code comes last, because scripts take the last word.
 func devNodeCommand(devDir, name string, line *connect.Invitation) string {
 	return fmt.Sprintf("bizra node --data-dir %s --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --join %s",
 		format.Shell(filepath.Join(devDir, "invited", name)), line)

@@ -165,8 +165,8 @@ func isOnThisMachine(node string) bool {
 	return err == nil && address.Port() != "" && netutil.IsLocal(address.Host)
 }
 
-// offerDev tells the user of a failed command how to select a running `bizra dev` that the command has not used.
-// `bizra up` and a server outrank it even while they are stopped, so that their commands never go there by accident.
+// offerDev adds the --context of a running `bizra dev` to err, if the command used another region by default. That
+// happens on a machine with `bizra up` or a server, which take precedence even while they are stopped.
 func (opts *Options) offerDev(err error) error {
 	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
 	if err == nil || hasChosen || errors.Is(err, cli.ErrDenied) {
