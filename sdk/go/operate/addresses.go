@@ -58,12 +58,15 @@ func withSeen(recorded, seen []string) []string {
 }
 
 // bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
-// Loopback addresses are the last resort.
+// Loopback addresses are the last resort. An announced localhost, such as a container's published port, comes last and
+// replaces nothing, because other machines cannot use it.
 func bestAddresses(all []string) []string {
-	var names, routed, local []string
+	var names, routed, local, published []string
 	for _, address := range all {
 		address, _, _ = strings.Cut(address, "/p2p/")
 		switch {
+		case strings.Contains(address, "/localhost/"):
+			published = append(published, address)
 		case strings.HasPrefix(address, "/dns"):
 			names = append(names, address)
 		case strings.HasPrefix(address, "/ip4/127."), strings.HasPrefix(address, "/ip6/::1/"):
@@ -73,14 +76,19 @@ func bestAddresses(all []string) []string {
 		}
 	}
 
-	for _, best := range [][]string{names, routed, local} {
-		// TCP comes first, because firewalls drop UDP more often.
-		slices.SortStableFunc(best, func(a, b string) int {
-			return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
-		})
-		if len(best) > 0 {
-			return best[:min(len(best), addressesPerVoterMax)]
-		}
+	best := names
+	if len(best) == 0 {
+		best = routed
 	}
-	return nil
+	if len(best) == 0 {
+		best = local
+	}
+
+	// TCP comes first, because firewalls drop UDP more often.
+	slices.SortStableFunc(best, func(a, b string) int {
+		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
+	})
+
+	best = append(best, published...)
+	return best[:min(len(best), addressesPerVoterMax)]
 }
