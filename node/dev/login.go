@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
@@ -38,8 +37,7 @@ func (f *Federation) logIn(ctx context.Context) error {
 		return err
 	}
 
-	// The login that is created last becomes the current one.
-	for _, region := range slices.Backward(f.Document.Regions) {
+	for _, region := range f.Document.Regions {
 		if err := f.createLogin(region.Name); err != nil {
 			return fmt.Errorf("log in to region %s: %w", region.Name, err)
 		}

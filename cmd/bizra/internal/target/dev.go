@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -27,6 +26,12 @@ import (
 
 // While `bizra dev` runs, its directory has a login for each of its regions. These are not in the user's store, and are
 // named by their absolute path, so that they cannot be mistaken for one of the user's logins.
+
+// The names that `bizra dev` gives to its federation and its first region.
+const (
+	devFederation  = "dev"
+	devFirstRegion = "a"
+)
 
 // isDevLogin reports whether the name of a context is the path of a login of `bizra dev`.
 func isDevLogin(name string) bool { return filepath.IsAbs(name) }
@@ -56,9 +61,7 @@ func (opts *Options) findDevLogin(ctx context.Context) string {
 	selected := opts.selectedContext()
 	path := selected
 
-	// The nodes of `bizra dev` need no token, so a command that has one is meant for another region.
-	hasToken := opts.Token != "" || os.Getenv(TokenEnv) != ""
-	if selected == "" && !hasToken {
+	if selected == "" && !opts.hasToken() {
 		path = findRunningDev()
 	}
 	if !isDevLogin(path) {
@@ -76,6 +79,10 @@ func (opts *Options) findDevLogin(ctx context.Context) string {
 	return path
 }
 
+// hasToken reports whether the command has a token. It is then meant for another region, because the nodes of
+// `bizra dev` need none.
+func (opts *Options) hasToken() bool { return opts.Token != "" || os.Getenv(TokenEnv) != "" }
+
 // findRunningDev returns the login for the first region of the `bizra dev` in its default directory, or "".
 func findRunningDev() string {
 	user, err := os.UserHomeDir()
@@ -84,17 +91,18 @@ func findRunningDev() string {
 	}
 
 	store := login.Store(filepath.Join(user, homedir.DevDir, login.DirName))
-	if !store.HasCurrent() {
+	mine, err := store.Open(devFirstRegion)
+	if err != nil {
 		return ""
 	}
 
-	// Guarded agents may write to this directory. So the name must not lead to one of the user's own logins, nor put
-	// text into an error message.
-	name := store.Current()
-	if !federation.IsName(name) || strings.Trim(name, ".") == "" {
+	// Guarded agents may write to this directory. A link to one of the user's own logins must not become the default,
+	// because the user would then sign in a real region.
+	pinned, err := mine.Document()
+	if err != nil || pinned.Name != devFederation || !mine.IsOperator() {
 		return ""
 	}
-	return filepath.Join(string(store), name)
+	return filepath.Join(string(store), devFirstRegion)
 }
 
 // hasOtherRegion reports whether this machine is a workstation or a server, or its environment names a region.
@@ -169,7 +177,7 @@ func isOnThisMachine(node string) bool {
 // happens on a machine with `bizra up` or a server, which take precedence even while they are stopped.
 func (opts *Options) offerDev(err error) error {
 	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
-	if err == nil || hasChosen || errors.Is(err, cli.ErrDenied) {
+	if err == nil || hasChosen || opts.hasToken() || errors.Is(err, cli.ErrDenied) {
 		return err
 	}
 
