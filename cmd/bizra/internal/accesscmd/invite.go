@@ -290,7 +290,7 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 		machines = "the new machine"
 	}
 
-	isNode := line.Role == grant.ReadReplica || line.Role == grant.Voter
+	isNode := line.Role == grant.ReadReplica || line.Role == grant.Voter || line.Role == grant.Region
 	if isNode && opts.DevLogin != "" && p2p.OnLoopback(line.Addresses) {
 		command = devNodeCommand(opts.DevDir(), invite.Name, line)
 		machines = "this machine"
@@ -332,6 +332,8 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 // default ports. In the default data directory, the node would become this machine's server, which commands prefer to
 // `bizra dev`. The invitation code comes last, because scripts take the last word.
 func devNodeCommand(devDir, name string, line *connect.Invitation) string {
-	return fmt.Sprintf("bizra node --data-dir %s --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --join %s",
-		format.Shell(filepath.Join(devDir, "invited", name)), line)
+	dataDir := format.Shell(filepath.Join(devDir, "invited", name))
+	joinFlags := strings.TrimPrefix(line.Command(), "bizra node ")
+	return fmt.Sprintf("bizra node --data-dir %s --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 %s %s",
+		dataDir, joinFlags, line)
 }
