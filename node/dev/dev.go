@@ -165,7 +165,7 @@ func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*F
 
 	err := f.startNodes(ctx, plan, parent)
 	if err == nil {
-		err = node.AwaitReady(ctx, f.Nodes...)
+		err = f.awaitReady(ctx)
 	}
 	if err == nil && cfg.Constitution != nil {
 		err = f.applyConstitution(ctx)
@@ -241,6 +241,23 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 	}
 	return errors.Join(plan.save(),
 		durable.Replace(filepath.Join(f.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
+}
+
+// slowStart is how long the nodes may take to become ready before the user is told why they are not.
+const slowStart = 15 * time.Second
+
+// awaitReady waits until all nodes can serve. They may need an invited voter, which the user must start separately.
+func (f *Federation) awaitReady(ctx context.Context) error {
+	soon, cancel := context.WithTimeout(ctx, slowStart)
+	defer cancel()
+
+	err := node.AwaitReady(soon, f.Nodes...)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+
+	f.Log.Error("still waiting; if you invited a voter, start it too", "error", err)
+	return node.AwaitReady(ctx, f.Nodes...)
 }
 
 // portOf returns the HTTP port of a region, or "" until it has started.
