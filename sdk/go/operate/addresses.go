@@ -50,7 +50,7 @@ func withSeen(recorded, seen []string) []string {
 	switch {
 	case len(recorded) == 0:
 		return seen
-	case len(seen) == 0 || strings.HasPrefix(recorded[0], "/dns") || slices.Contains(recorded, seen[0]):
+	case len(seen) == 0 || isName(recorded[0]) || slices.Contains(recorded, seen[0]):
 		return recorded
 	default:
 		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], seen[0])
@@ -65,9 +65,9 @@ func bestAddresses(all []string) []string {
 	for _, address := range all {
 		address, _, _ = strings.Cut(address, "/p2p/")
 		switch {
-		case strings.Contains(address, "/localhost/"):
+		case isLocalhost(address):
 			published = append(published, address)
-		case strings.HasPrefix(address, "/dns"):
+		case isName(address):
 			names = append(names, address)
 		case strings.HasPrefix(address, "/ip4/127."), strings.HasPrefix(address, "/ip6/::1/"):
 			local = append(local, address)
@@ -89,6 +89,12 @@ func bestAddresses(all []string) []string {
 		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
 	})
 
-	best = append(best, published...)
-	return best[:min(len(best), addressesPerVoterMax)]
+	published = published[:min(len(published), 1)]
+	best = best[:min(len(best), addressesPerVoterMax-len(published))]
+	return append(best, published...)
 }
+
+// isName reports whether a multiaddr has a DNS name that other machines can resolve.
+func isName(address string) bool { return strings.HasPrefix(address, "/dns") && !isLocalhost(address) }
+
+func isLocalhost(address string) bool { return strings.Contains(address, "/localhost/") }

@@ -40,10 +40,18 @@ func TestBestAddresses_LocalhostReplacesNothing(t *testing.T) {
 	for _, c := range []struct{ all, want []string }{
 		{[]string{published, routed}, []string{routed, published}},
 		{[]string{published, routed, name}, []string{name, published}},
+		{[]string{published, routed, routed, routed}, []string{routed, routed, published}},
 		{[]string{published}, []string{published}},
 	} {
 		if got := bestAddresses(c.all); !slices.Equal(got, c.want) {
 			t.Errorf("bestAddresses(%q) = %q, want %q", c.all, got, c.want)
 		}
+	}
+}
+
+func TestWithSeen_AddsToLocalhost(t *testing.T) {
+	want := []string{"/dns4/localhost/tcp/4420", "/ip4/10.0.0.5/tcp/4420"}
+	if got := withSeen([]string{want[0]}, []string{want[1]}); !slices.Equal(got, want) {
+		t.Errorf("withSeen returns %q, want %q", got, want)
 	}
 }
