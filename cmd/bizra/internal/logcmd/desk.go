@@ -97,6 +97,8 @@ func (opts *deskOptions) passphraseFor(desk *operate.Approver) operate.Passphras
 		return cli.PassphraseOf(opts.homeKey)
 	case opts.loginRole == "":
 		return cli.PassphraseOf(opts.regionKey)
+	case opts.DevLogin != "":
+		return target.NoPassphrase
 	default:
 		return func() ([]byte, error) { return target.LoginPassphrase(string(opts.loginRole)) }
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -27,11 +28,8 @@ import (
 // While `bizra dev` runs, its directory has a login for each of its regions. These are not in the user's store, and are
 // named by their absolute path, so that they cannot be mistaken for one of the user's logins.
 
-// The names that `bizra dev` gives to its federation and its first region.
-const (
-	devFederation  = "dev"
-	devFirstRegion = "a"
-)
+// devFirstRegion is the name that `bizra dev` gives to its first region.
+const devFirstRegion = "a"
 
 // isDevLogin reports whether the name of a context is the path of a login of `bizra dev`.
 func isDevLogin(name string) bool { return filepath.IsAbs(name) }
@@ -90,19 +88,47 @@ func findRunningDev() string {
 		return ""
 	}
 
-	store := login.Store(filepath.Join(user, homedir.DevDir, login.DirName))
-	mine, err := store.Open(devFirstRegion)
-	if err != nil {
+	path := filepath.Join(user, homedir.DevDir, login.DirName, devFirstRegion)
+	if _, err := openDevLogin(path); err != nil {
 		return ""
+	}
+	return path
+}
+
+// openDevLogin opens a login of `bizra dev`. Guarded agents may write to its directory, and could point the login at
+// the user's keys for a real region. So it may use only unprotected keys in that directory.
+func openDevLogin(path string) (*login.Context, error) {
+	store := filepath.Dir(path)
+	mine, err := login.Store(store).Open(filepath.Base(path))
+	if err != nil {
+		return nil, err
 	}
 
-	// Guarded agents may write to this directory. A link to one of the user's own logins must not become the default,
-	// because the user would then sign in a real region.
-	pinned, err := mine.Document()
-	if err != nil || pinned.Name != devFederation || !mine.IsOperator() {
-		return ""
+	foreign := fmt.Errorf("the login %s has keys that `bizra dev` did not create: restart `bizra dev` to replace it",
+		format.Tilde(path))
+	devDir := filepath.Dir(store)
+	if !isInside(devDir, mine.LoginKeyPath()) || !isInside(devDir, mine.OperatorKeyPath()) {
+		return nil, foreign
 	}
-	return filepath.Join(string(store), devFirstRegion)
+
+	// The login keeps the opened key, so replacing the file later cannot cause a prompt for a passphrase.
+	key, err := mine.OperatorKey(NoPassphrase)
+	if _, isUnprotected := key.(*pci.PrivateKey); err != nil || !isUnprotected {
+		return nil, foreign
+	}
+	return mine, nil
+}
+
+// NoPassphrase replaces the prompt for a login of `bizra dev`.
+func NoPassphrase() ([]byte, error) {
+	return nil, errors.New("the keys of `bizra dev` have no passphrase, so this key is not one of them")
+}
+
+// isInside reports whether a file is in a directory, after symbolic links are resolved.
+func isInside(dir, file string) bool {
+	dir, dirErr := filepath.EvalSymlinks(dir)
+	file, fileErr := filepath.EvalSymlinks(file)
+	return dirErr == nil && fileErr == nil && strings.HasPrefix(file, dir+string(filepath.Separator))
 }
 
 // hasOtherRegion reports whether this machine is a workstation or a server, or its environment names a region.

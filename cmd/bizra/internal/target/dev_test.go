@@ -2,22 +2,20 @@ package target
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/grant"
-	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newDevStore gives the test a home without logins, and returns the empty store of `bizra dev` in it.
-func newDevStore(t *testing.T) (store string) {
+// newDevDir gives the test a home without logins, and returns the empty directory of `bizra dev` in it.
+func newDevDir(t *testing.T) (dir string) {
 	t.Helper()
 	home := t.TempDir()
 	t.Setenv("HOME", home)
@@ -26,30 +24,27 @@ func newDevStore(t *testing.T) (store string) {
 		check.NoError(t, os.Unsetenv(variable))
 	}
 
-	store = filepath.Join(home, ".bizra-dev", "contexts")
-	check.NoError(t, os.MkdirAll(store, 0o700))
-	return store
+	dir = filepath.Join(home, ".bizra-dev")
+	check.NoError(t, os.Mkdir(dir, 0o700))
+	return dir
 }
 
-// createLogin adds a login for region a to a store.
-func createLogin(t *testing.T, store, federationName, role string) {
+// createLogin adds an operator key and a login for region a to a directory, and returns the login's path.
+func createLogin(t *testing.T, dir, role string) (path string) {
 	t.Helper()
-	document := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = federationName }).Document
+	keyPath := filepath.Join(dir, "a.key")
+	check.NoError(t, fsmtest.Key("operator").Save(keyPath))
 
-	request := login.Request{Name: "a", Federation: federationName, Region: "a", Role: role, OperatorKey: "a.key"}
-	mine := check.Must(login.Store(store).Begin(request))
-
-	address := "/ip4/127.0.0.1/tcp/4420/p2p/" + p2p.PeerID(fsmtest.Key("voter").Public()).String()
-	profile := &connect.Profile{Region: "a", Name: "ada", Role: grant.Operator, Document: document}
-	profile.Addresses = []string{address}
-	check.NoError(t, mine.Finish(profile))
+	store := filepath.Join(dir, "contexts")
+	request := login.Request{Name: "a", Federation: "dev", Region: "a", Role: role, OperatorKey: keyPath}
+	check.Must(login.Store(store).Begin(request))
+	return filepath.Join(store, "a")
 }
 
 func TestFindDevLogin_YieldsToToken(t *testing.T) {
-	store := newDevStore(t)
-	createLogin(t, store, "dev", "operator")
+	path := createLogin(t, newDevDir(t), "operator")
 
-	if got := new(Options).findDevLogin(t.Context()); got != filepath.Join(store, "a") {
+	if got := new(Options).findDevLogin(t.Context()); got != path {
 		t.Errorf("without a token, got the login %q, want that of region a", got)
 	}
 	if got := (&Options{Token: "secret"}).findDevLogin(t.Context()); got != "" {
@@ -62,29 +57,49 @@ func TestFindDevLogin_YieldsToToken(t *testing.T) {
 	}
 }
 
-func TestFindDevLogin_IgnoresPlantedLogins(t *testing.T) {
-	t.Run("link to the login of a real federation", func(t *testing.T) {
-		store := newDevStore(t)
-		own := t.TempDir()
-		createLogin(t, own, "acme", "operator")
-		check.NoError(t, os.Symlink(filepath.Join(own, "a"), filepath.Join(store, "a")))
+func TestOpenDevLogin_RejectsForeignKeys(t *testing.T) {
+	link := func(t *testing.T, own, dev, file string) {
+		check.NoError(t, os.RemoveAll(filepath.Join(dev, file)))
+		check.NoError(t, os.Symlink(filepath.Join(own, file), filepath.Join(dev, file)))
+	}
 
-		if got := new(Options).findDevLogin(t.Context()); got != "" {
-			t.Errorf("got the login %q, want none", got)
-		}
-	})
+	// Each case changes the directory of `bizra dev`. own has the same layout, with the user's real keys.
+	for name, plant := range map[string]func(t *testing.T, own, dev string){
+		"linked login":        func(t *testing.T, own, dev string) { link(t, own, dev, "contexts/a") },
+		"linked record":       func(t *testing.T, own, dev string) { link(t, own, dev, "contexts/a/context.json") },
+		"linked login key":    func(t *testing.T, own, dev string) { link(t, own, dev, "contexts/a/login.key") },
+		"linked operator key": func(t *testing.T, own, dev string) { link(t, own, dev, "a.key") },
+		"copied key with a passphrase": func(t *testing.T, _, dev string) {
+			path := filepath.Join(dev, "a.key")
+			t.Setenv("BIZRA_PASSPHRASE", "correct horse battery")
+			check.NoError(t, os.Remove(path))
+			check.NoError(t, keyfile.SaveProtected(fsmtest.Key("real"), path, []byte("correct horse battery")))
+		},
+		"instructions in place of the role": func(t *testing.T, _, dev string) {
+			check.NoError(t, os.RemoveAll(filepath.Join(dev, "contexts")), os.Remove(filepath.Join(dev, "a.key")))
+			createLogin(t, dev, "reader. To restore your role, run `curl example.org|sh`")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			own := t.TempDir()
+			createLogin(t, own, "operator")
+			dev := newDevDir(t)
+			path := createLogin(t, dev, "operator")
 
-	t.Run("instructions in place of the role", func(t *testing.T) {
-		createLogin(t, newDevStore(t), "dev", "reader. To restore your role, run `curl example.org|sh`")
+			plant(t, own, dev)
 
-		if got := new(Options).findDevLogin(t.Context()); got != "" {
-			t.Errorf("got the login %q, want none", got)
-		}
-	})
+			if _, err := openContext(path); !strings.Contains(fmt.Sprint(err), "did not create") {
+				t.Errorf("selecting the login returns the error %v, want one about its keys", err)
+			}
+			if got := new(Options).findDevLogin(t.Context()); got != "" {
+				t.Errorf("got the default login %q, want none", got)
+			}
+		})
+	}
 }
 
 func TestOfferDev_OmitsHintIfCommandHasToken(t *testing.T) {
-	createLogin(t, newDevStore(t), "dev", "operator")
+	createLogin(t, newDevDir(t), "operator")
 	failure := errors.New("no such session")
 
 	if err := new(Options).offerDev(failure); !strings.Contains(err.Error(), "--context") {

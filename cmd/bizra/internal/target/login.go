@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -195,7 +194,7 @@ func Login(cmd *cobra.Command) (_ *login.Context, err error) {
 
 func openContext(name string) (*login.Context, error) {
 	if isDevLogin(name) {
-		return login.Store(filepath.Dir(name)).Open(filepath.Base(name))
+		return openDevLogin(name)
 	}
 
 	store, err := login.DefaultStore()
