@@ -11,9 +11,9 @@ import (
 // Model says what no run measures.
 const Model = "CPU, disk and bandwidth are unlimited. Latency is estimated from geography."
 
-// RateSustained is the most proofs per second that real nodes have sustained with the default settings, on two cores;
+// RateSustained is the throughput of real nodes with the default settings, in proofs per second. For the benchmark,
 // see docs/design/performance.md. It applies to a whole federation, because each voter replays every region.
-const RateSustained = 2500
+const RateSustained = 920
 
 // Ran says how many nodes ran, how many of them voted, and for how long.
 func (r *Report) Ran() string {

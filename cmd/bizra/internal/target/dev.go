@@ -77,8 +77,8 @@ func (opts *Options) findDevLogin(ctx context.Context) string {
 	return path
 }
 
-// hasToken reports whether the command has a token. It is then meant for another region, because the nodes of
-// `bizra dev` need none.
+// hasToken reports whether the command has a token. The nodes of `bizra dev` need none, so such a command is meant for
+// another region.
 func (opts *Options) hasToken() bool { return opts.Token != "" || os.Getenv(TokenEnv) != "" }
 
 // findRunningDev returns the login for the first region of the `bizra dev` in its default directory, or "".
@@ -96,7 +96,7 @@ func findRunningDev() string {
 }
 
 // openDevLogin opens a login of `bizra dev`. Guarded agents may write to its directory, and could point the login at
-// the user's keys for a real region. So it may use only unprotected keys in that directory.
+// the user's keys for a real region. So the keys must be in that directory, and have no passphrase.
 func openDevLogin(path string) (*login.Context, error) {
 	store := filepath.Dir(path)
 	mine, err := login.Store(store).Open(filepath.Base(path))
