@@ -273,7 +273,7 @@ func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 }
 
 // devInvitationTour runs the command of an invitation beside `bizra dev`. It then creates a server's data directory,
-// which takes precedence, and selects `bizra dev` again with the --context that the error suggests.
+// so that commands prefer that server and fail. The --context that their error suggests must select `bizra dev` again.
 const devInvitationTour = `
 ~~~console tour background
 $ bizra dev --regions 1 --voters 1 --http 127.0.0.1:0

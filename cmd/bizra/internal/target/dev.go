@@ -200,7 +200,7 @@ func isOnThisMachine(node string) bool {
 }
 
 // offerDev adds the --context of a running `bizra dev` to err, if the command used another region by default. That
-// happens on a machine with `bizra up` or a server, which take precedence even while they are stopped.
+// happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
 func (opts *Options) offerDev(err error) error {
 	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
 	if err == nil || hasChosen || opts.hasToken() || errors.Is(err, cli.ErrDenied) {

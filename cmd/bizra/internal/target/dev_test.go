@@ -63,7 +63,7 @@ func TestOpenDevLogin_RejectsForeignKeys(t *testing.T) {
 		check.NoError(t, os.Symlink(filepath.Join(own, file), filepath.Join(dev, file)))
 	}
 
-	// Each case changes the directory of `bizra dev`. own has the same layout, with the user's real keys.
+	// Each case tampers with dev, the directory of `bizra dev`. The directory own holds the user's real login.
 	for name, plant := range map[string]func(t *testing.T, own, dev string){
 		"linked login":        func(t *testing.T, own, dev string) { link(t, own, dev, "contexts/a") },
 		"linked record":       func(t *testing.T, own, dev string) { link(t, own, dev, "contexts/a/context.json") },
