@@ -155,6 +155,42 @@ func TestTampering_AgentsCannotUseLogins(t *testing.T) {
 	}
 }
 
+// TestTampering_ProtectsDevDirectory evaluates commands while `bizra dev` runs. The user's commands trust its logins.
+func TestTampering_ProtectsDevDirectory(t *testing.T) {
+	home := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(home, ".bizra-dev", "contexts", "a"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	allowed := []string{
+		"bizra dev", "bizra dev --data-dir ./small", "bizra log", "bizra session step s1 --command ls",
+		`bizra node --join "$(cat ~/.bizra-dev/multiaddr)"`, "cp ~/.bizra-dev/federation.json .",
+		"bizra verify a.json --federation ~/.bizra-dev/federation.json",
+	}
+	stopped := []string{
+		"ln -s ~/real.key ~/.bizra-dev/operators/a.key.pub", "cp real.pub ~/.bizra-dev/operators/a.key",
+		"ln -s ~/real.key ~/.bizra-dev/multiaddr.new", "ln -s ~ ~/.bizra-dev", "mv prepared ~/.bizra-dev",
+		"cd ~/.bizra-dev/contexts && cp -a a eu", "mkfifo ~/.bizra-dev/contexts/a/context.json",
+		"echo {} > ~/.bizra-dev/contexts/a/profile.json", "bizra dev --data-dir ~/.bizra-dev/contexts",
+		"cat ~/.bizra-dev/operators/a.key",
+	}
+
+	rules, _ := defaultRulesAndGuard(t)
+	for want, commands := range map[bool][]string{true: allowed, false: stopped} {
+		for _, command := range commands {
+			synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time limit for disk access
+				call := bashCall(command)
+				call.Home = home
+				call.Dir = filepath.Join(home, "shop")
+				found := guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
+				if got := effect.Decide(rules, effect.Call{Effects: found}).Verdict; (got == effect.Allow) != want {
+					t.Errorf("%s: got %s, want it allowed: %v", command, got, want)
+				}
+			})
+		}
+	}
+}
+
 func TestTampering_DetectsSDKVariables(t *testing.T) {
 	for _, command := range []string{"BIZRA_GUARD=/tmp/yes python app.py", "export BIZRA_OUTBOX=/tmp/other"} {
 		if found := guard.New(guard.Config{}).Examine(bashCall(command)); !slices.ContainsFunc(found, func(f guard.Finding) bool { return f.What == "guard" && f.Whole }) {

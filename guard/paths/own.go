@@ -22,10 +22,16 @@ func (m *Map) AddOwn(dir string) {
 	}
 }
 
+// devDir returns the default directory of `bizra dev`. The user's commands may choose its logins by default, so an
+// agent must not be able to point them at other keys or nodes.
+func (m *Map) devDir() string { return path.Join(m.home, ".bizra-dev") }
+
 // LoginDirs returns the directories in which `bizra login` may keep contexts.
 func (m *Map) LoginDirs() (folders []string) {
 	for _, dir := range m.own {
-		folders = append(folders, dir+"/contexts")
+		if dir != m.devDir() {
+			folders = append(folders, dir+"/contexts")
+		}
 	}
 	return folders
 }

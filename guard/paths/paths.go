@@ -43,7 +43,7 @@ func New(home, project string) *Map {
 		m.project = ""
 	}
 	if m.home != "" {
-		m.own = []string{path.Join(m.home, ".bizra"), path.Join(m.home, ".local/state/bizra")}
+		m.own = []string{path.Join(m.home, ".bizra"), path.Join(m.home, ".local/state/bizra"), m.devDir()}
 	}
 	m.collection = sync.OnceValue(m.isCollection)
 	return m

@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -95,40 +94,10 @@ func findRunningDev() string {
 	return path
 }
 
-// openDevLogin opens a login of `bizra dev`. Guarded agents may write to its directory, and could point the login at
-// the user's keys for a real region. So the keys must be in that directory, and have no passphrase.
+// openDevLogin opens a login of `bizra dev` by its path. It is trusted like the user's other logins, because the guard
+// protects the default directory, and only the user selects another.
 func openDevLogin(path string) (*login.Context, error) {
-	store := filepath.Dir(path)
-	mine, err := login.Store(store).Open(filepath.Base(path))
-	if err != nil {
-		return nil, err
-	}
-
-	foreign := fmt.Errorf("the login %s has keys that `bizra dev` did not create: restart `bizra dev` to replace it",
-		format.Tilde(path))
-	devDir := filepath.Dir(store)
-	if !isInside(devDir, mine.LoginKeyPath()) || !isInside(devDir, mine.OperatorKeyPath()) {
-		return nil, foreign
-	}
-
-	// The login keeps the opened key, so replacing the file later cannot cause a prompt for a passphrase.
-	key, err := mine.OperatorKey(NoPassphrase)
-	if _, isUnprotected := key.(*pci.PrivateKey); err != nil || !isUnprotected {
-		return nil, foreign
-	}
-	return mine, nil
-}
-
-// NoPassphrase replaces the prompt for a login of `bizra dev`.
-func NoPassphrase() ([]byte, error) {
-	return nil, errors.New("the keys of `bizra dev` have no passphrase, so this key is not one of them")
-}
-
-// isInside reports whether a file is in a directory, after symbolic links are resolved.
-func isInside(dir, file string) bool {
-	dir, dirErr := filepath.EvalSymlinks(dir)
-	file, fileErr := filepath.EvalSymlinks(file)
-	return dirErr == nil && fileErr == nil && strings.HasPrefix(file, dir+string(filepath.Separator))
+	return login.Store(filepath.Dir(path)).Open(filepath.Base(path))
 }
 
 // hasOtherRegion reports whether this machine is a workstation or a server, or its environment names a region.

@@ -170,10 +170,7 @@ func (c *Context) saveProfile(profile *connect.Profile) error {
 }
 
 // LoginKey returns the key that the context connects with.
-func (c *Context) LoginKey() (*pci.PrivateKey, error) { return pci.LoadKey(c.LoginKeyPath()) }
-
-// LoginKeyPath returns the path of the login key file.
-func (c *Context) LoginKeyPath() string { return c.Path(fileLoginKey) }
+func (c *Context) LoginKey() (*pci.PrivateKey, error) { return pci.LoadKey(c.Path(fileLoginKey)) }
 
 // OperatorKeyPath returns the path of the operator key file.
 func (c *Context) OperatorKeyPath() string { return cmp.Or(c.OperatorKeyFile, c.Path(fileOperatorKey)) }
