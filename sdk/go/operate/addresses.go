@@ -58,9 +58,14 @@ func withSeen(recorded, seen []string) []string {
 }
 
 // bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
-// Loopback addresses are the last resort. An announced localhost, such as a container's published port, comes last and
-// replaces nothing, because other machines cannot use it.
+// Loopback addresses are the last resort. An announced localhost, such as a container's published port, takes only the
+// last place, because other machines cannot use it.
 func bestAddresses(all []string) []string {
+	// TCP comes first, because firewalls drop UDP more often.
+	all = slices.SortedStableFunc(slices.Values(all), func(a, b string) int {
+		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
+	})
+
 	var names, routed, local, published []string
 	for _, address := range all {
 		address, _, _ = strings.Cut(address, "/p2p/")
@@ -83,11 +88,6 @@ func bestAddresses(all []string) []string {
 	if len(best) == 0 {
 		best = local
 	}
-
-	// TCP comes first, because firewalls drop UDP more often.
-	slices.SortStableFunc(best, func(a, b string) int {
-		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
-	})
 
 	published = published[:min(len(published), 1)]
 	best = best[:min(len(best), addressesPerVoterMax-len(published))]

@@ -30,7 +30,7 @@ func TestContactAddresses(t *testing.T) {
 	}
 }
 
-func TestBestAddresses_LocalhostReplacesNothing(t *testing.T) {
+func TestBestAddresses_LocalhostComesLast(t *testing.T) {
 	const (
 		name      = "/dns4/eu-1/tcp/4420"
 		routed    = "/ip4/10.0.0.5/tcp/4420"
@@ -42,6 +42,7 @@ func TestBestAddresses_LocalhostReplacesNothing(t *testing.T) {
 		{[]string{published, routed, name}, []string{name, published}},
 		{[]string{published, routed, routed, routed}, []string{routed, routed, published}},
 		{[]string{published}, []string{published}},
+		{[]string{"/dns4/localhost/udp/4421/quic-v1", published}, []string{published}},
 	} {
 		if got := bestAddresses(c.all); !slices.Equal(got, c.want) {
 			t.Errorf("bestAddresses(%q) = %q, want %q", c.all, got, c.want)

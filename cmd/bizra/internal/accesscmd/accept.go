@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -283,9 +284,13 @@ func (opts *acceptOptions) confirm(cmd *cobra.Command, question, declined string
 	return err
 }
 
-// claimedHost returns where a newcomer says that it is, as ", at HOST", or "".
+// claimedHost returns where a newcomer says that it is, as ", at HOST", or "". A remote node may also announce
+// localhost, so loopback addresses are the last resort.
 func claimedHost(g *wire.Grant) string {
-	for _, address := range g.Addresses {
+	isLoopback := func(address string) bool { return p2p.OnLoopback([]string{address}) }
+	remote := slices.DeleteFunc(slices.Clone(g.Addresses), isLoopback)
+
+	for _, address := range slices.Concat(remote, g.Addresses) {
 		if parts := strings.Split(address, "/"); len(parts) > 2 {
 			return ", at " + parts[2]
 		}
