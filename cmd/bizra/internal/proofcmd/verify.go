@@ -72,7 +72,7 @@ Exit codes:
   1  the bundle could not be checked
   3  the bundle is not valid, for example because it was modified
   7  the bundle is valid, but its call was held, denied or only recorded
-  8  the bundle is valid, but the leader's analysis differs from this binary's (NOT CONFIRMED)
+  8  the bundle is valid, but repeating the leader's analysis gives a different result (NOT CONFIRMED)
   9  the bundle is signed with keys that have been replaced, and --allow-earlier is not set`,
 		Example: `  bizra verify bundle.json --federation federation.json
   bizra verify bundle.json --federation federation.json --json
@@ -146,7 +146,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 // Errors of `bizra verify` for a bundle that has not been found invalid. Each has an exit code of its own.
 var (
 	ErrNotAllowed   = errors.New("the call was not allowed")
-	ErrNotConfirmed = errors.New("NOT CONFIRMED: the leader's analysis of the input differs from this binary's")
+	ErrNotConfirmed = errors.New("NOT CONFIRMED: repeating the leader's analysis gave a different result")
 	ErrEarlierKeys  = errors.New("the regions or their keys have changed since the bundle was created")
 )
 
