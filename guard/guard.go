@@ -300,6 +300,12 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 		places.AddOwn(target)
 	}
 
+	dev := home + "/.bizra-dev"
+	places.AddDev(dev)
+	if target, ok := d.Resolve(dev + "/."); ok {
+		places.AddDev(target)
+	}
+
 	s := shell.New(places, dir, programs.Run, d)
 	s.Cautious = cautious
 	s.OnWindows = paths.HasDrive(call.Project)

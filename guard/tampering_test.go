@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestTampering_DeniesWeakeningCommands checks that an agent may query bizra and develop with it, but not weaken it.
@@ -158,21 +159,30 @@ func TestTampering_AgentsCannotUseLogins(t *testing.T) {
 // TestTampering_ProtectsDevDirectory evaluates commands while `bizra dev` runs. The user's commands trust its logins.
 func TestTampering_ProtectsDevDirectory(t *testing.T) {
 	home := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(home, ".bizra-dev", "contexts", "a"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	check.NoError(t, os.MkdirAll(filepath.Join(home, ".bizra-dev", "contexts", "a"), 0o700))
 
+	linkedHome := t.TempDir()
+	check.NoError(t, os.MkdirAll(filepath.Join(linkedHome, "disk", "contexts", "a"), 0o700))
+	check.NoError(t, os.Symlink("disk", filepath.Join(linkedHome, ".bizra-dev")))
+
+	t.Run("directory", func(t *testing.T) { checkDevDirectory(t, home) })
+	t.Run("link", func(t *testing.T) { checkDevDirectory(t, linkedHome) })
+}
+
+func checkDevDirectory(t *testing.T, home string) {
 	allowed := []string{
 		"bizra dev", "bizra dev --data-dir ./small", "bizra log", "bizra session step s1 --command ls",
 		`bizra node --join "$(cat ~/.bizra-dev/multiaddr)"`, "cp ~/.bizra-dev/federation.json .",
 		"bizra verify a.json --federation ~/.bizra-dev/federation.json",
+		"bizra ledger audit --federation ~/.bizra-dev/federation.json", "./auditor ~/.bizra-dev/federation.json",
 	}
 	stopped := []string{
 		"ln -s ~/real.key ~/.bizra-dev/operators/a.key.pub", "cp real.pub ~/.bizra-dev/operators/a.key",
 		"ln -s ~/real.key ~/.bizra-dev/multiaddr.new", "ln -s ~ ~/.bizra-dev", "mv prepared ~/.bizra-dev",
 		"cd ~/.bizra-dev/contexts && cp -a a eu", "mkfifo ~/.bizra-dev/contexts/a/context.json",
 		"echo {} > ~/.bizra-dev/contexts/a/profile.json", "bizra dev --data-dir ~/.bizra-dev/contexts",
-		"cat ~/.bizra-dev/operators/a.key",
+		"cat ~/.bizra-dev/operators/a.key", "cp a.json ~/.bizra-dev/federation.json",
+		"cp real.pub /home/$(ls /home)/.bizra-dev/operators/a.key.pub",
 	}
 
 	rules, _ := defaultRulesAndGuard(t)

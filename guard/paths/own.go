@@ -22,14 +22,27 @@ func (m *Map) AddOwn(dir string) {
 	}
 }
 
-// devDir returns the default directory of `bizra dev`. The user's commands may choose its logins by default, so an
+// AddDev is [Map.AddOwn] for the directory of `bizra dev`. The user's commands may choose its logins by default, so an
 // agent must not be able to point them at other keys or nodes.
-func (m *Map) devDir() string { return path.Join(m.home, ".bizra-dev") }
+func (m *Map) AddDev(dir string) {
+	if slices.Contains(m.own, Unix(dir)) {
+		return
+	}
 
-// LoginDirs returns the directories in which `bizra login` may keep contexts.
+	m.AddOwn(dir)
+	m.dev = append(m.dev, Unix(dir))
+}
+
+// IsDevDocument reports whether an absolute path is the federation document of `bizra dev`.
+func (m *Map) IsDevDocument(abs string) bool {
+	return path.Base(abs) == "federation.json" && slices.Contains(m.dev, path.Dir(abs))
+}
+
+// LoginDirs returns the directories in which `bizra login` may keep contexts. It omits those of `bizra dev`, whose
+// logins agents may use.
 func (m *Map) LoginDirs() (folders []string) {
 	for _, dir := range m.own {
-		if dir != m.devDir() {
+		if !slices.Contains(m.dev, dir) {
 			folders = append(folders, dir+"/contexts")
 		}
 	}

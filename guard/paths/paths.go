@@ -33,6 +33,7 @@ type Place struct {
 type Map struct {
 	home, project string
 	own           []string    // directories with the files of bizra
+	dev           []string    // the subset of own that belongs to `bizra dev`
 	collection    func() bool // classifying a path is slow
 }
 
@@ -43,7 +44,7 @@ func New(home, project string) *Map {
 		m.project = ""
 	}
 	if m.home != "" {
-		m.own = []string{path.Join(m.home, ".bizra"), path.Join(m.home, ".local/state/bizra"), m.devDir()}
+		m.own = []string{path.Join(m.home, ".bizra"), path.Join(m.home, ".local/state/bizra")}
 	}
 	m.collection = sync.OnceValue(m.isCollection)
 	return m

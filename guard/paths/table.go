@@ -21,7 +21,7 @@ history  ./.git ./.git/objects/ ./.git/refs/ ./.git/logs/ ./.git/packed-refs ./.
 history  ./.hg/store/ ./.svn ./.jj ./.jj/repo/ ./.sl
 secret   .bizra/*key* .bizra/keys/ .bizra/contexts/
 guard    ~/.bizra/ .bizra/ bizra-hook bizra-hook.exe bizra-guard ~/.local/bin/bizra ~/go/bin/bizra ~/bin/bizra
-guard    /usr/local/bin/bizra /usr/bin/bizra
+guard    /usr/local/bin/bizra /usr/bin/bizra .bizra-dev/
 guard    ~/.cursor/hooks.json ~/.cursor/permissions.json ~/.cursor/cli-config.json
 guard    .cursor/hooks.json .cursor/cli.json
 guard    AGENT_SETTINGS

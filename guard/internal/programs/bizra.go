@@ -208,8 +208,9 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 }
 
 // ofBizra reports whether a path is in a directory of bizra. A longer text that only begins with such a path does not
-// count.
+// count. Neither does the federation document of `bizra dev`, which developers pass to their own programs.
 func ofBizra(sh *shell.Shell, name string) bool {
-	rest, own := sh.Own(sh.Abs(name, sh.Dir))
-	return own && !strings.ContainsAny(rest, " \n")
+	abs := sh.Abs(name, sh.Dir)
+	rest, own := sh.Own(abs)
+	return own && !strings.ContainsAny(rest, " \n") && !sh.IsDevDocument(abs)
 }

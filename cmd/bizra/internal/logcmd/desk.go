@@ -59,8 +59,8 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 	return append(desks, desk), err
 }
 
-// preferDevVoters lets the login of `bizra dev` replace the named node, unless the user has a key of their own. A guarded
-// agent may have started `bizra dev`, so its login must not choose who shows calls to any other key.
+// preferDevVoters lets the login of `bizra dev` replace the named node, unless the user has a key of their own. A
+// guarded agent may have started `bizra dev`, so its login must not choose who shows calls to any other key.
 func (opts *deskOptions) preferDevVoters() {
 	if opts.keyFile == "" {
 		opts.UseDevVoters()
