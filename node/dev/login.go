@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/bizra/bizra/node/setup"
@@ -55,13 +56,19 @@ func (f *Federation) createLogin(region string) error {
 		return err
 	}
 
+	// If the directory was reached through a link, changing that link must not change the login's key.
+	operatorPath, err := filepath.EvalSymlinks(f.operatorKeyPath(region))
+	if err != nil {
+		return err
+	}
+
 	mine, err := f.logins().Begin(login.Request{
 		Name:        region,
 		Federation:  f.Document.Name,
 		Region:      region,
 		Role:        string(grant.Operator),
 		LoginKey:    key,
-		OperatorKey: f.operatorKeyPath(region),
+		OperatorKey: operatorPath,
 	})
 	if err != nil {
 		return err
@@ -77,6 +84,12 @@ func (f *Federation) createLogin(region string) error {
 
 // logOut removes the logins, so that commands no longer choose this federation. Their keys remain in the directory.
 func (f *Federation) logOut() error {
+	// Logins elsewhere must never be removed, or replaced by logIn, which calls this first.
+	if _, err := os.Readlink(string(f.logins())); err == nil {
+		return fmt.Errorf("%s is a symbolic link, and `bizra dev` never changes logins elsewhere: remove the link",
+			f.logins())
+	}
+
 	for _, region := range f.Document.Regions {
 		if err := f.logins().Remove(region.Name); err != nil && !errors.Is(err, login.ErrNotFound) {
 			return fmt.Errorf("log out of region %s: %w", region.Name, err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -100,9 +99,7 @@ func failedScores(t *testing.T, c *client.Client, agent string) (reasons []strin
 // startFederation starts one region with one voter.
 func startFederation(t *testing.T) *Federation {
 	t.Helper()
-	dir := t.TempDir()
-	cfg := Config{Dir: dir, Document: check.Must(Open(dir, 1, 1)), HTTP: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler)}
-	f, err := Start(t.Context(), cfg)
+	f, err := Start(t.Context(), smallConfig(t.TempDir()))
 	check.NoError(t, err)
 	t.Cleanup(func() { check.NoError(t, f.Close()) })
 	return f
