@@ -135,8 +135,19 @@ func (p *peering) refresh() time.Duration {
 // recheckReadReplicas applies the ledger's current grants to the connected read replicas. If the state cannot be read,
 // it passes version 0, which means that there is no ledger.
 func (p *peering) recheckReadReplicas() {
-	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil })
+	version := p.accessVersion()
 	p.manager.RecheckReadReplicas(version)
+
+	// The lookups fail if the store is replaced meanwhile, as when this node becomes a voter. The new store may reach
+	// the same version before the next refresh, which would then not repeat them.
+	if latest := p.accessVersion(); latest != version {
+		p.manager.RecheckReadReplicas(latest)
+	}
+}
+
+func (p *peering) accessVersion() int64 {
+	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil })
+	return version
 }
 
 // expectVoters tells the keeper which voters a region's ledger lists.
