@@ -138,8 +138,8 @@ func (p *peering) recheckReadReplicas() {
 	version := p.accessVersion()
 	p.manager.RecheckReadReplicas(version)
 
-	// The lookups fail if the store is replaced meanwhile, as when this node becomes a voter. The new store may reach
-	// the same version before the next refresh, which would then not repeat them.
+	// The lookups fail if the store is replaced during them, as when this node becomes a voter. Record that change now,
+	// because the new store may be back at the same version by the next refresh.
 	if latest := p.accessVersion(); latest != version {
 		p.manager.RecheckReadReplicas(latest)
 	}

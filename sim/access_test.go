@@ -285,7 +285,9 @@ func TestAccess_RevokedReadReplicaLosesStreams(t *testing.T) {
 		streams := func(n *world.Node) (count int) {
 			for _, conn := range n.Host.Network().ConnsToPeer(stolen.ID) {
 				for _, s := range conn.GetStreams() {
-					if s.Stat().Direction == network.DirInbound && (s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries) {
+					// The simulated network lists a stream while it is still in transit, before its handler can refuse it.
+					isAccepted := s.Stat().Direction == network.DirInbound && time.Since(s.Stat().Opened) > 100*time.Millisecond
+					if isAccepted && (s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries) {
 						count++
 					}
 				}
