@@ -138,8 +138,8 @@ func (p *peering) recheckReadReplicas() {
 	version := p.accessVersion()
 	p.manager.RecheckReadReplicas(version)
 
-	// The lookups fail if the store is replaced during them, as when this node becomes a voter. Record that change now,
-	// because the new store may be back at the same version by the next refresh.
+	// When this node becomes a voter, its store is replaced, and concurrent lookups fail. The next refresh repeats them
+	// only if the version has changed, but the new store may have caught up by then. So report the change now.
 	if latest := p.accessVersion(); latest != version {
 		p.manager.RecheckReadReplicas(latest)
 	}

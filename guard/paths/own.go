@@ -38,8 +38,8 @@ func (m *Map) IsDevDocument(abs string) bool {
 	return path.Base(abs) == "federation.json" && slices.Contains(m.dev, path.Dir(abs))
 }
 
-// LoginDirs returns the directories in which `bizra login` may keep contexts. It omits those of `bizra dev`, whose
-// logins agents may use.
+// LoginDirs returns the directories in which `bizra login` may store contexts. It omits the directory of `bizra dev`,
+// because agents may use its logins.
 func (m *Map) LoginDirs() (folders []string) {
 	for _, dir := range m.own {
 		if !slices.Contains(m.dev, dir) {
