@@ -130,6 +130,12 @@ func toAPIError(err error) error {
 		errors.Is(err, fsm.ErrNoState), errors.Is(err, readindex.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
 		errors.Is(err, readindex.ErrLedgerDiffers):
 		return &api.UnavailableError{Reason: err.Error(), Err: err}
+	case errors.Is(err, attachmentstore.ErrDamaged):
+		return &api.UnavailableError{
+			Reason:     "this voter cannot read the attachments, because a file on its disk is damaged",
+			ReadAdvice: "Query another voter, and run `bizra status` to see how to repair this one.",
+			Err:        err,
+		}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
 	default:

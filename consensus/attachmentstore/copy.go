@@ -1,9 +1,11 @@
 package attachmentstore
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,12 +14,17 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// copyPrefix is the prefix of the attachment files in a copy of the state. A voter that receives a Raft snapshot
-// therefore also receives the attachments.
-const copyPrefix = "attachments-"
+const (
+	// copyPrefix is the prefix of the attachment files in a copy of the state. A voter that receives a Raft snapshot
+	// therefore also receives the attachments.
+	copyPrefix = "attachments-"
+	// omittedSuffix ends the name of the empty file that a copy has in place of a damaged segment.
+	omittedSuffix = ".damaged"
+)
 
 // LinkTo adds the store's segment files to the copy of the state in dir, which is sent as a Raft snapshot. It uses hard
-// links, so erasing an attachment also erases it in the copy.
+// links, so erasing an attachment also erases it in the copy. Read them with [Store.OpenCopied]. Segments that are
+// known to be damaged are omitted, in a way that [CheckReceived] notices.
 func (s *Store) LinkTo(dir string) error {
 	s.pruneMu.RLock()
 	defer s.pruneMu.RUnlock()
@@ -30,12 +37,72 @@ func (s *Store) LinkTo(dir string) error {
 	}
 
 	for _, seg := range s.segments {
-		if err := os.Link(s.path(seg), filepath.Join(dir, copyPrefix+seg.name())); err != nil {
+		if err := s.linkSegment(seg, filepath.Join(dir, copyPrefix+seg.name())); err != nil {
 			return fmt.Errorf("copy attachments: %w", err)
 		}
 	}
 
 	return nil
+}
+
+// linkSegment links a segment's file to a path, or records there that it is omitted. The caller must hold mu.
+func (s *Store) linkSegment(seg *segment, path string) error {
+	info, err := os.Stat(s.path(seg))
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() != seg.size) {
+		s.setDamage(seg, newDamageError(s.dir, seg.name()))
+	}
+
+	if seg.damage != nil {
+		return os.WriteFile(path+omittedSuffix, nil, fileMode)
+	}
+	return os.Link(s.path(seg), path)
+}
+
+// OpenCopied opens a file in a copy of the state that is being sent. If [Store.LinkTo] has added the file, it returns
+// only verified content, or [ErrDamaged]. The receiver cannot verify it alone, because attachments may have been erased
+// after the state was copied.
+func (s *Store) OpenCopied(path string) (io.ReadCloser, error) {
+	name, isAttachments := strings.CutPrefix(filepath.Base(path), copyPrefix)
+	copied, isSegment := parseSegmentName(name)
+	if !isAttachments || !isSegment {
+		return os.Open(path) //nolint:gosec // in the node's data directory
+	}
+
+	// The link keeps the segment from being pruned.
+	s.mu.Lock()
+	seg := s.findSegment(copied.number)
+	s.mu.Unlock()
+	if seg == nil {
+		return nil, fmt.Errorf("copy attachments: %s is not in the store", name)
+	}
+
+	content := make([]byte, 0, seg.size)
+	err := s.scanSegment(seg, func(_ int64, rec *parsedRecord) (isDamaged bool) {
+		if !rec.isIntact() {
+			isDamaged = !s.isErased(rec)
+			clear(rec.body) // an erasure may be half done
+		}
+		content = append(content, rec.encoded...)
+		return isDamaged
+	})
+	if err != nil {
+		return nil, err
+	}
+	return io.NopCloser(bytes.NewReader(content)), nil
+}
+
+// CheckReceived returns an error if the sender of the snapshot in dir has omitted damaged attachments that this voter
+// lacks. entries is the size of this voter's ledger, whose attachments it must have stored durably.
+func CheckReceived(dir string, entries int64) error {
+	paths, err := listCopiedFiles(dir)
+	for _, path := range paths {
+		name, isOmitted := strings.CutSuffix(strings.TrimPrefix(filepath.Base(path), copyPrefix), omittedSuffix)
+		if seg, _ := parseSegmentName(name); isOmitted && seg.last >= entries {
+			return fmt.Errorf("the sender's attachments of entries %d to %d are damaged, and this voter needs them: "+
+				"run `bizra status` on the sender", seg.first, seg.last)
+		}
+	}
+	return err
 }
 
 // listCopiedFiles returns the paths of the attachment files in a copy of the state.
@@ -51,7 +118,8 @@ func listCopiedFiles(dir string) (paths []string, err error) {
 
 // MoveFrom moves the attachments that came with a Raft snapshot, whose files are in dir, into this store, except those
 // that the store already has and those that were erased. Call [Store.Forbid] first, to tell the store which those are.
-// After a crash, the next call moves the remaining attachments.
+// After a crash, the next call moves the remaining attachments. It returns [ErrDamaged] if a file has changed since it
+// was received.
 func (s *Store) MoveFrom(dir string) error {
 	paths, err := listCopiedFiles(dir)
 	if err != nil {
@@ -71,11 +139,23 @@ func (s *Store) MoveFrom(dir string) error {
 	return nil
 }
 
-// addFile imports the records in a file, as [Store.Add] does.
+// addFile imports the records in a file of a received snapshot, as [Store.Add] does.
 func (s *Store) addFile(path string) error {
+	if strings.HasSuffix(path, tombstoneSuffix) {
+		return nil // imported before a crash
+	}
+
 	b, err := os.ReadFile(path) //nolint:gosec // the caller names the directory
 	if err != nil {
 		return err
+	}
+
+	isDamaged := false
+	end := forEachRecord(b, func(_ int, rec *parsedRecord) {
+		isDamaged = isDamaged || (!rec.isZeroed() && !rec.isIntact())
+	})
+	if isDamaged || end < len(b) {
+		return newDamageError(filepath.Split(path))
 	}
 	return s.Add(b)
 }
@@ -129,12 +209,12 @@ type InspectedRecord struct {
 // Inspect returns a function that lists the records in a segment file, up to the first one with a damaged header, and
 // says whether one of the ledger's erasures covers each. It changes nothing, and serves to check backups.
 func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, error) {
-	erased := newErasureSet(erasures)
+	erased := entry.NewErasureSet(erasures)
 	return func(path string) (found []InspectedRecord, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
 		forEachRecord(b, func(_ int, rec *parsedRecord) {
 			found = append(found, InspectedRecord{
-				Entry: rec.entry, Sum: rec.digest, Intact: rec.isIntact(), Erased: erased.covers(rec),
+				Entry: rec.entry, Sum: rec.digest, Intact: rec.isIntact(), Erased: rec.isCoveredBy(erased),
 			})
 		})
 		return found, err
@@ -165,26 +245,29 @@ func Discard(storeDir, copyDir string) error {
 // discardFile removes an attachment file from a copy of the state, after overwriting it if it was received from another
 // voter. storeDir is the directory of this node's own store.
 func discardFile(storeDir, path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // in the node's data directory
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	isLinked, err := isLinkedFrom(storeDir, info)
 	if err != nil {
 		return err
 	}
 
-	info, err := f.Stat()
-	isLinked := true
-	if err == nil {
-		isLinked, err = isLinkedFrom(storeDir, info)
-	}
-
 	// A file system keeps the bytes of a removed file until it reuses the space, so zero them. But a copy that was made
 	// here is a hard link, and zeroing it would destroy the store's own attachments.
-	if !isLinked {
-		_, err = f.WriteAt(make([]byte, info.Size()), 0)
+	if isLinked {
+		return os.Remove(path)
 	}
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+
+	tombstone := strings.TrimSuffix(path, tombstoneSuffix) + tombstoneSuffix
+	if err := os.Rename(path, tombstone); err != nil {
 		return err
 	}
-	return os.Remove(path)
+	if err := zeroTombstone(tombstone); err != nil {
+		return err
+	}
+	return os.Remove(tombstone)
 }
 
 // isLinkedFrom reports whether the store in dir has a hard link to file. If it cannot tell, it returns true, so that no

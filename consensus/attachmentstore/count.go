@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 
 	"github.com/bizra/bizra/protocol/attachment"
@@ -24,25 +23,32 @@ type Count struct {
 
 // Count previews an erasure, an order to overwrite certain attachments: it returns what the erasure would cover if it
 // were the next ledger entry. It reads the whole store, as the erasure would. It does not block pruning, so it may miss
-// an attachment that is being moved to another segment.
+// an attachment that is being moved to another segment. It returns [ErrDamaged] if damage may hide one.
 func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
 	// An erasure of a session or an agent covers only the entries before its own index.
 	erasure.Index = math.MaxInt64
-	erased := newErasureSet([]entry.Erasure{erasure})
+	erased := entry.NewErasureSet([]entry.Erasure{erasure})
 
 	var count Count
 	found := map[[sha256.Size]byte]bool{}
 	seen := map[attachmentKey]bool{} // a snapshot can bring a second copy of a record
-	visit := func(_ int, rec *parsedRecord) {
-		if !erased.covers(rec) || seen[rec.key()] {
-			return
+	visit := func(_ int64, rec *parsedRecord) (isDamaged bool) {
+		if !rec.isCoveredBy(erased) || seen[rec.key()] {
+			return false
 		}
 
 		seen[rec.key()] = true
 		if len(erasure.Attachments) > 0 {
 			found[rec.digest] = true
 		}
-		count.add(rec)
+
+		// A damaged text still needs this erasure, because most of it is readable.
+		if !rec.isIntact() && s.isErased(rec) {
+			count.Erased++
+		} else {
+			count.add(rec)
+		}
+		return false
 	}
 
 	for _, seg := range s.listSegments() {
@@ -50,12 +56,7 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 			return Count{}, err
 		}
 
-		err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
-			records, err := readAt(file, 0, size)
-			forEachRecord(records, visit)
-			return err
-		})
-		if err != nil {
+		if err := s.scanSegment(&seg, visit); err != nil {
 			return Count{}, fmt.Errorf("count attachments: %w", err)
 		}
 	}
@@ -65,14 +66,8 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 	return count, nil
 }
 
-// add counts a record that an erasure would cover. If its text no longer matches its digest, it counts as already
-// erased.
+// add counts a record that an erasure would overwrite.
 func (c *Count) add(rec *parsedRecord) {
-	if !rec.isIntact() {
-		c.Erased++
-		return
-	}
-
 	if c.Attachments == 0 || rec.entry < c.First {
 		c.First = rec.entry
 	}

@@ -229,6 +229,11 @@ func TestLog_ReportsUnreadableStagedSegment(t *testing.T) {
 
 	repair := makeUnreadable(t, check.Must(filepath.Glob(filepath.Join(dir, "staged", "*")))[0])
 	check.ErrorIs(t, log.Restore(nil, 1), syscall.ELOOP)
+	repair()
+
+	// The second release must find the tombstone that the first has left.
+	tombstone := filepath.Join(dir, "staged", "00000000.removed")
+	repair = makeUnreadable(t, tombstone)
 	check.ErrorIs(t, log.Release(1), syscall.ELOOP)
 	repair()
 

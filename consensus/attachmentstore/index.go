@@ -2,10 +2,7 @@ package attachmentstore
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
-	"math"
 	"os"
 	"slices"
 	"sync"
@@ -24,10 +21,8 @@ const (
 type index struct {
 	mu           sync.Mutex       // taken before Store.mu
 	spans        map[int64][]span // by group
-	indexedBytes map[uint32]int64 // by segment: the bytes that are indexed, or wholeSegment
+	indexedBytes map[uint32]int64 // by segment: the bytes that are indexed
 }
-
-const wholeSegment = math.MaxInt64
 
 // span is a run of records in a segment whose entries are in one group. A span for each record would take too much
 // memory, because most attachments are short.
@@ -74,29 +69,29 @@ func (x *index) locationsOf(entry int64) (locations []Location) {
 }
 
 // indexEntries reads the parts of segments that are not indexed yet and may have records of the ledger entries from
-// first to last, and adds them to the in-memory index, which is built lazily in this way.
-func (s *Store) indexEntries(first, last int64) error {
+// first to last, and adds them to the in-memory index, which is built lazily in this way. If a segment is damaged, it
+// indexes the others, and returns [ErrDamaged].
+func (s *Store) indexEntries(first, last int64) (damage error) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 
 	for number, end := range s.unindexedSegments(first, last) {
 		start := s.index.indexedBytes[number]
-		err := s.withSegmentFile(number, func(file *os.File, size int64) error {
-			rest, err := readAt(file, start, max(0, min(end, size)-start))
-			forEachRecord(rest, func(at int, rec *parsedRecord) {
+		err := s.withSegmentFile(number, os.O_RDONLY, func(file *os.File) error {
+			// The index ends at a damaged header, so every lookup in this segment fails again.
+			return scanRecords(file, start, end, func(offset int64, rec *parsedRecord) (isDamaged bool) {
 				//nolint:gosec // a segment is far below 4 GiB
-				offset, length := uint32(start)+uint32(at), uint32(rec.size)
-				s.index.add(rec.entry, Location{Segment: number, Offset: offset, Length: length})
+				s.index.add(rec.entry, Location{Segment: number, Offset: uint32(offset), Length: uint32(rec.size)})
+				s.index.indexedBytes[number] = offset + int64(rec.size)
+				return false
 			})
-			return err
 		})
-		if err != nil {
+		if ignoreDamage(err) != nil {
 			return fmt.Errorf("index attachments: %w", err)
 		}
-
-		s.index.indexedBytes[number] = end
+		damage = cmp.Or(damage, err)
 	}
-	return nil
+	return damage
 }
 
 // unindexedSegments returns the segments that may have entries from first to last, and are not fully indexed. It maps
@@ -107,22 +102,17 @@ func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 
 	ends := map[uint32]int64{}
 	for _, seg := range s.segments {
-		end := int64(wholeSegment)
-		if !seg.sealed {
-			end = s.activeSize // beyond that, the file may soon have a partly written block
-		}
-
 		overlaps := seg.first <= last && seg.last >= first
-		if overlaps && s.index.indexedBytes[seg.number] < end {
-			ends[seg.number] = end
+		if overlaps && s.index.indexedBytes[seg.number] < seg.size {
+			ends[seg.number] = seg.size // beyond that, the active file may soon have a partly written block
 		}
 	}
 	return ends
 }
 
 // forEachRecordAt calls visit once for each record at the given locations, in the order in which they were written. It
-// reorders locations.
-func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedRecord)) error {
+// reorders locations. It continues after a damaged record, and then returns [ErrDamaged].
+func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedRecord) (isDamaged bool)) (damage error) {
 	// The index extends a location when an adjacent record is appended, so two lookups may return it with different
 	// lengths. Keep only the longest at each offset.
 	slices.SortFunc(locations, func(a, b Location) int {
@@ -136,31 +126,27 @@ func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedReco
 	// Open each segment once, for all of its locations.
 	for len(locations) > 0 {
 		number := locations[0].Segment
-		err := s.withSegmentFile(number, func(file *os.File, _ int64) error {
-			for len(locations) > 0 && locations[0].Segment == number {
-				records, err := readAt(file, int64(locations[0].Offset), int64(locations[0].Length))
-				if err != nil {
-					return err
-				}
+		count := 1
+		for count < len(locations) && locations[count].Segment == number {
+			count++
+		}
 
-				forEachRecord(records, func(_ int, rec *parsedRecord) { visit(rec) })
-				locations = locations[1:]
+		err := s.withSegmentFile(number, os.O_RDONLY, func(file *os.File) (err error) {
+			for _, at := range locations[:count] {
+				start := int64(at.Offset)
+				found := scanRecords(file, start, start+int64(at.Length), func(_ int64, rec *parsedRecord) bool {
+					return visit(rec)
+				})
+				err = cmp.Or(err, found)
 			}
-			return nil
+			return err
 		})
-		if err != nil {
+		if ignoreDamage(err) != nil {
 			return fmt.Errorf("read attachments: %w", err)
 		}
-	}
-	return nil
-}
 
-// readAt reads length bytes of a file at offset. It returns fewer if the file ends earlier.
-func readAt(file *os.File, offset, length int64) ([]byte, error) {
-	part := make([]byte, length)
-	n, err := file.ReadAt(part, offset)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+		damage = cmp.Or(damage, err)
+		locations = locations[count:]
 	}
-	return part[:n], nil
+	return damage
 }

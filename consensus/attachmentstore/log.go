@@ -4,7 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -18,12 +20,9 @@ const (
 	locationBytes = 12       // of a [Location] in a Raft entry
 )
 
-// ErrReleased means that a Raft entry's staged attachments were released, and this process does not know which ledger
-// entries they belong to. A voter that lacks the entry needs a snapshot.
+// ErrReleased means that a Raft entry's staged attachments were released, and this process cannot find them in
+// the permanent store. A voter that lacks the entry needs a snapshot.
 var ErrReleased = errors.New("the attachments of the Raft entry were released")
-
-// ErrDamaged means that the staged attachments of a Raft entry are lost.
-var ErrDamaged = errors.New("is missing or damaged")
 
 // Log is a Raft log store whose entries carry attachments in their extensions. It keeps them out of the underlying log,
 // where they could not be erased (docs/spec/decisions/0024). An attachment goes through three steps:
@@ -36,6 +35,7 @@ var ErrDamaged = errors.New("is missing or damaged")
 type Log struct {
 	raft.LogStore
 	Attachments *Store // the attachments of ledger entries
+	dir         string // of Attachments
 
 	stagingMu     sync.RWMutex // read-locked while a staged location is in use; guards releasedIndex
 	staged        *Store
@@ -52,25 +52,51 @@ type entryRange struct{ first, last int64 }
 
 // OpenLog opens the attachments in dir, and wraps a Raft log store so that the attachments of its entries go to
 // separate, erasable files. They are first staged in a subdirectory, and copied to the permanent store once applied.
-// snapshot is the index of the latest Raft snapshot, or 0. Entries up to it have no staged copy.
-func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
-	attachments, err := Open(dir)
+// snapshot is the index of the latest Raft snapshot, or 0. Entries up to it have no staged copy. See [Open] for the
+// damage that it finds.
+func OpenLog(backing raft.LogStore, dir string, snapshot uint64) (*Log, error) {
+	log, err := LoadLog(backing, dir, snapshot)
 	if err != nil {
 		return nil, err
 	}
 
-	staged, err := Open(filepath.Join(dir, stagedName))
-	if err != nil {
+	// Staged segments need no repair after a crash. The Raft log has the location of each record that matters, and
+	// [Log.Release] overwrites all other bytes.
+	if err := errors.Join(log.checkStoreExists(), log.staged.removeTombstones()); err != nil {
+		return nil, fmt.Errorf("open attachments: %w", err)
+	}
+
+	if log.Attachments, err = Open(dir); err != nil {
 		return nil, err
+	}
+	return log, nil
+}
+
+// LoadLog is [OpenLog] for a stopped voter whose attachments may be damaged. It checks and changes nothing. Use the
+// result only for [Log.Verify] and [Log.RestoreTo]. It need not be closed.
+func LoadLog(backing raft.LogStore, dir string, snapshot uint64) (*Log, error) {
+	staged, err := load(filepath.Join(dir, stagedName))
+	if err != nil {
+		return nil, fmt.Errorf("open attachments: %w", err)
 	}
 
 	return &Log{
-		LogStore:      log,
-		Attachments:   attachments,
+		LogStore:      backing,
+		dir:           dir,
 		staged:        staged,
 		releasedIndex: snapshot,
 		entryRanges:   map[uint64]entryRange{},
 	}, nil
+}
+
+// checkStoreExists returns [ErrDamaged] if the permanent store was deleted as a whole, which would otherwise look like
+// a new one. Before the first snapshot, that loses nothing, because all attachments are still staged.
+func (l *Log) checkStoreExists() error {
+	_, err := os.Stat(filepath.Join(l.dir, manifestName))
+	if l.releasedIndex > 0 && errors.Is(err, fs.ErrNotExist) {
+		return newDamageError(l.dir, manifestName)
+	}
+	return nil
 }
 
 // Close syncs and closes the attachments, but not the underlying log.
@@ -149,7 +175,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 func (l *Log) readStaged(location Location) ([]byte, error) {
 	block, err := l.staged.Read(location)
 	if err == nil && len(block) != int(location.Length) {
-		return nil, fmt.Errorf("file %08d in %s %w", location.Segment, l.staged.dir, ErrDamaged)
+		return nil, newDamageError(l.staged.dir, segmentPattern(location.Segment))
 	}
 	return block, err
 }
@@ -168,6 +194,13 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 	}
 
 	records, _, err := l.Attachments.ReadRange(entries.first, entries.last, math.MaxInt64)
+
+	// Damage to the permanent store must neither stop this voter nor spread. The receiver of a snapshot can tell whether
+	// it needs what is lost.
+	if errors.Is(err, ErrDamaged) {
+		return nil, ErrReleased
+	}
+
 	for i := range records {
 		block = AppendRecord(block, &records[i])
 	}

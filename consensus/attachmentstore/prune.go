@@ -94,32 +94,42 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 
 	// Another hard link means that a copy of the state uses the file, such as a Raft snapshot that is being sent.
 	// Removal would zero that copy too.
-	info, err := os.Stat(s.path(seg))
-	if err != nil || hasOtherLinks(info) {
-		return err
+	if info, err := os.Stat(s.path(seg)); err == nil && hasOtherLinks(info) {
+		return nil
 	}
-	records, err := os.ReadFile(s.path(seg))
+
+	// A damaged segment stays, because its removal could hide the loss of an attachment that must be kept.
+	var kept []byte
+	err := s.scanSegment(seg, func(_ int64, rec *parsedRecord) (isDamaged bool) {
+		if !keep[rec.entry] {
+			return false
+		}
+		if !rec.isIntact() {
+			return !s.isErased(rec)
+		}
+
+		kept = append(kept, rec.encoded...)
+		return false
+	})
 	if err != nil {
 		return err
 	}
 
-	var kept []byte
-	forEachRecord(records, func(offset int, rec *parsedRecord) {
-		if keep[rec.entry] && rec.isIntact() {
-			kept = append(kept, records[offset:offset+rec.size]...)
-		}
-	})
-
 	// If every record is kept, moving them frees nothing. Skip the segment until the boundary advances.
-	if nothingToGain := len(kept) > 0 && len(kept) == len(records); nothingToGain {
+	if nothingToGain := len(kept) > 0 && int64(len(kept)) == seg.size; nothingToGain {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		seg.skippedAt = first
 		return nil
 	}
+	return s.replaceSegment(seg, kept)
+}
 
+// replaceSegment appends the records to keep of a segment to the active one, and removes that segment. No erasure
+// and no read may run meanwhile.
+func (s *Store) replaceSegment(seg *segment, kept []byte) error {
 	// Copy only what no other segment has. A crash may have interrupted an earlier attempt after it had copied them.
-	kept, err = s.missingExcept(seg.number, kept)
+	kept, err := s.missingExcept(seg.number, kept)
 	if err != nil {
 		return err
 	}
@@ -133,27 +143,6 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 func hasOtherLinks(file fs.FileInfo) bool {
 	stat, ok := file.Sys().(*syscall.Stat_t)
 	return ok && stat.Nlink > 1
-}
-
-// removeSegment deletes a sealed segment. It zeroes the file first, because no later erasure can reach its bytes.
-func (s *Store) removeSegment(seg *segment) error {
-	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
-		return errors.Join(zeroRange(file, 0, size), file.Sync())
-	})
-	// A file system that needs free space to overwrite does not write in place, so zeroing is pointless there.
-	if err != nil && !errors.Is(err, syscall.ENOSPC) {
-		return err
-	}
-
-	s.index.dropSegment(seg)
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := os.Remove(s.path(seg)); err != nil {
-		return err
-	}
-	s.segments = slices.DeleteFunc(s.segments, func(other *segment) bool { return other == seg })
-	return nil
 }
 
 // dropSegment removes a deleted segment's spans, its runs of adjacent records, from the index. They are listed by group

@@ -79,14 +79,19 @@ func TestPrune_MovesMemoryOnceAndKeepsItErasable(t *testing.T) {
 	whole, err := os.ReadFile(path)
 	check.NoError(t, err)
 	mustPrune(t, log, 3)
+	check.NoError(t, log.Attachments.Close())
 
-	// A crash can leave the old segment whole, partly overwritten, or overwritten.
+	// A crash can leave the old segment's tombstone whole, partly overwritten, or overwritten.
 	for _, zeros := range []int{0, len(whole) / 3, len(whole)} {
-		check.NoError(t, os.WriteFile(path, append(make([]byte, zeros), whole[zeros:]...), 0o600))
+		tombstone := filepath.Join(dir, "00000001.removed")
+		check.NoError(t, os.WriteFile(tombstone, append(make([]byte, zeros), whole[zeros:]...), 0o600))
 		log.Attachments = openStore(t, dir)
 		mustPrune(t, log, 3)
 
 		checkTexts(t, log.Attachments, memoryEntry, "a memory")
+		if dirContains(t, dir, "a step") {
+			t.Errorf("after a crash at %d zeros a pruned attachment is still on the disk", zeros)
+		}
 		files, err := attachmentstore.Files(dir)
 		if err != nil || !slices.Equal(files, []string{"00000002-1-1"}) {
 			t.Errorf("after a crash at %d zeros the files are %q (%v), want only the first copy", zeros, files, err)
@@ -120,5 +125,15 @@ func TestPrune_NeverHidesMemoryFromReaders(t *testing.T) {
 		mustAppend(t, log.Attachments, newRecord(entry, "s", "a", fmt.Sprint("step ", entry)))
 		mustPrune(t, log, entry+1)
 		checkTexts(t, log.Attachments, entry)
+	}
+}
+
+func TestPrune_CrashBeforeManifestIsNoDamage(t *testing.T) {
+	log, dir := newLogWithMemoryAndStep(t)
+	check.NoError(t, log.Close())
+	check.NoError(t, os.Rename(filepath.Join(dir, "00000001-1-2"), filepath.Join(dir, "00000001.removed")))
+
+	for range 2 { // the second start has no tombstone
+		check.NoError(t, openStore(t, dir).Damage())
 	}
 }

@@ -12,11 +12,12 @@ import (
 )
 
 // Reader reads the sealed segments of a store that another process writes, such as that of an archive. Unlike [Open],
-// it changes nothing.
+// it changes nothing. It skips damaged records, because a backup is audited for those, and its
+// repair adds a second copy.
 type Reader struct {
 	dir      string
 	segments []*segment // by first entry
-	erased   *erasureSet
+	erased   *entry.ErasureSet
 }
 
 // NewReader returns a Reader for the attachments in dir, where another process may be writing. It reads only the
@@ -28,7 +29,7 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 
-	reader := &Reader{dir: dir, erased: newErasureSet(erasures)}
+	reader := &Reader{dir: dir, erased: entry.NewErasureSet(erasures)}
 	for _, file := range files {
 		if seg, ok := parseSegmentName(file.Name()); ok && seg.sealed {
 			reader.segments = append(reader.segments, seg)
@@ -76,7 +77,7 @@ func (r *Reader) ReadRange(first, last, bytesMax int64) (records []Record, next 
 		}
 
 		forEachRecord(content, func(_ int, rec *parsedRecord) {
-			if rec.entry >= first && rec.entry < next && !r.erased.covers(rec) && rec.isIntact() {
+			if rec.entry >= first && rec.entry < next && !rec.isCoveredBy(r.erased) && rec.isIntact() {
 				records = append(records, rec.toRecord())
 			}
 		})

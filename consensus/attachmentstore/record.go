@@ -1,12 +1,14 @@
 package attachmentstore
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/crc32"
 
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Format of a record on disk and in messages from the leader to the other voters. Numbers are big-endian.
@@ -65,6 +67,7 @@ type parsedRecord struct {
 	session, agent    []byte
 	headerBytes, size int // size includes the header
 	body              []byte
+	encoded           []byte // the header and the body
 }
 
 // parseRecord parses the attachment record at the start of data. ok is false if the record is incomplete or its header
@@ -95,22 +98,25 @@ func parseRecord(data []byte) (rec parsedRecord, ok bool) {
 	rec.session = data[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
 	rec.agent = data[fixedHeaderBytes+sessionLen : rec.headerBytes]
 	rec.body = data[rec.headerBytes:rec.size]
+	rec.encoded = data[:rec.size]
 	return rec, rec.entry >= 0
 }
 
-// forEachRecord calls visit for each record in b, with its offset. It stops at the first record that cannot be parsed.
-// The record is valid only during the call.
-func forEachRecord(b []byte, visit func(offset int, rec *parsedRecord)) {
+// forEachRecord calls visit for each record in b, with its offset. The record is valid only during the call. It stops
+// at the first record that cannot be parsed, and returns the offset that it has reached. If b comes from a disk, an
+// offset before its end means damage.
+func forEachRecord(b []byte, visit func(offset int, rec *parsedRecord)) (offset int) {
 	var rec parsedRecord // one for all records, because it escapes to the heap
-	for offset := 0; offset < len(b); {
+	for offset < len(b) {
 		var ok bool
 		rec, ok = parseRecord(b[offset:])
 		if !ok {
-			return
+			break
 		}
 		visit(offset, &rec)
 		offset += rec.size
 	}
+	return offset
 }
 
 // attachmentKey identifies an attachment of an entry.
@@ -123,6 +129,14 @@ func (rec *parsedRecord) key() attachmentKey { return attachmentKey{rec.entry, r
 
 // isIntact reports whether the body matches its digest, which means that it is neither erased nor damaged.
 func (rec *parsedRecord) isIntact() bool { return sha256.Sum256(rec.body) == rec.digest }
+
+// isZeroed reports whether the body is all zeros. An erasure does that, but so can a disk.
+func (rec *parsedRecord) isZeroed() bool { return len(bytes.TrimLeft(rec.body, "\x00")) == 0 }
+
+// isCoveredBy reports whether one of the erasures applies to the record.
+func (rec *parsedRecord) isCoveredBy(erased *entry.ErasureSet) bool {
+	return erased.Covers(rec.entry, string(rec.session), string(rec.agent), rec.digest)
+}
 
 // toRecord returns a copy that does not refer to the encoded bytes. The body is a random salt, followed by the text.
 func (rec *parsedRecord) toRecord() Record {

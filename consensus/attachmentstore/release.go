@@ -12,7 +12,11 @@ import (
 )
 
 // HasStaged reports whether any staged attachments, the copies that are written with Raft entries, are still on disk.
-func (l *Log) HasStaged() bool { return len(l.staged.listSegments()) > 0 }
+func (l *Log) HasStaged() bool {
+	// The list of segments omits one whose removal is incomplete.
+	files, err := readDir(l.staged.dir)
+	return err != nil || len(files) > 0
+}
 
 // Release durably overwrites the staged attachments, the copies that are written with Raft entries, unless an entry
 // after the snapshot index refers to them. That includes the attachments of rejected proofs, of entries that another
@@ -25,7 +29,7 @@ func (l *Log) Release(snapshot uint64) error {
 	if err != nil {
 		return err
 	}
-	if err := l.forgetTruncated(); err != nil || len(segments) == 0 {
+	if err := errors.Join(l.forgetTruncated(), l.staged.removeTombstones()); err != nil || len(segments) == 0 {
 		return err
 	}
 
@@ -119,7 +123,7 @@ func (s *Store) zeroExcept(seg *segment, locations []Location) error {
 		return s.removeSegment(seg)
 	}
 
-	return s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
+	return s.withSegmentFile(seg.number, os.O_RDWR, func(file *os.File) error {
 		var from int64
 		for _, location := range locations {
 			if err := zeroRange(file, from, int64(location.Offset)); err != nil {
@@ -128,15 +132,6 @@ func (s *Store) zeroExcept(seg *segment, locations []Location) error {
 			from = int64(location.Offset) + int64(location.Length)
 		}
 
-		if err := zeroRange(file, from, size); err != nil {
-			return err
-		}
-		return file.Sync()
+		return zeroFrom(file, from)
 	})
-}
-
-// zeroRange overwrites the bytes [from, to) of a file with zeros. It does not sync.
-func zeroRange(file *os.File, from, to int64) error {
-	_, err := file.WriteAt(make([]byte, max(0, to-from)), from)
-	return err
 }

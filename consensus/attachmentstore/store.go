@@ -5,6 +5,9 @@
 // in separate files, and erases them by overwriting. This includes the attachments that Raft replicates: [Log] keeps
 // them out of Raft's files.
 //
+// A store never omits a damaged attachment silently. A read that needs one fails with [ErrDamaged], and
+// [Store.Damage] reports that from then on. Appends continue.
+//
 // An erased attachment can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies
 // of the files, such as backups.
 package attachmentstore
@@ -23,6 +26,7 @@ import (
 
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const (
@@ -33,21 +37,27 @@ const (
 
 // Store stores attachments as records in a directory of append-only segment files. It is safe for concurrent use.
 type Store struct {
-	dir    string
-	index  index
-	erased atomic.Pointer[erasureSet]
+	// OnDamage is called when a segment is first found to be damaged. It must not use the store. Set it before any
+	// other use.
+	OnDamage func(error)
+
+	dir         string
+	hasManifest bool // false for staged attachments, which the Raft log lists, and for backups
+	index       index
+	erased      atomic.Pointer[entry.ErasureSet]
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	eraseMu sync.Mutex   // held during an erasure
 	pruneMu sync.RWMutex // read-locked by a caller that must not miss an attachment that pruning moves
 
-	mu            sync.Mutex // guards the fields below
-	segments      []*segment // by number; the last one may be active
-	active        *os.File   // the last segment, open for appending; nil if the next append creates one
-	activeSize    int64
-	failure       error // of a sync, after which the content of the disk is unknown
-	lowestArrived int64 // see TakeLowestArrived
-	pruneBoundary int64 // the highest first entry that was passed to [Log.PruneBefore]
+	mu              sync.Mutex // guards the fields below
+	segments        []*segment // by number; the last one may be active
+	lastNumber      uint32     // of the latest segment, which may have been removed
+	active          *os.File   // the last segment, open for appending; nil if the next append creates one
+	isManifestStale bool       // the next sync must write the manifest
+	failure         error      // of a sync, after which the content of the disk is unknown
+	lowestArrived   int64      // see TakeLowestArrived
+	pruneBoundary   int64      // the highest first entry that was passed to [Log.PruneBefore]
 }
 
 // segment is a file of records. When it is sealed, the range of its ledger entries is added to its name.
@@ -55,6 +65,9 @@ type segment struct {
 	number      uint32
 	first, last int64 // ledger entries
 	sealed      bool
+	size        int64 // of its records, in bytes
+	syncedSize  int64
+	damage      error // nil unless a check has failed; matches ErrDamaged
 	skippedAt   int64 // the last pruning boundary at which all its attachments had to be kept
 	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions, which may be memories.
 	// It is nil until an erasure has read the sealed segment.
@@ -78,72 +91,6 @@ func parseSegmentName(name string) (s *segment, ok bool) {
 	return s, s.name() == name
 }
 
-// Open opens the store in a directory, and seals a segment that a crash has left open. If the directory does not exist,
-// the first append creates it.
-func Open(dir string) (*Store, error) {
-	store := &Store{dir: dir}
-	store.Forbid(nil) // no erasures are known yet
-	store.index.spans = map[int64][]span{}
-	store.index.indexedBytes = map[uint32]int64{}
-
-	files, err := readDir(dir)
-	if err != nil {
-		return nil, fmt.Errorf("open attachments: %w", err)
-	}
-	for _, f := range files {
-		if seg, ok := parseSegmentName(f.Name()); ok {
-			store.segments = append(store.segments, seg)
-		}
-	}
-	slices.SortFunc(store.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
-
-	for _, seg := range store.segments {
-		if seg.sealed {
-			continue
-		}
-
-		if err := store.sealAfterCrash(seg); err != nil {
-			return nil, fmt.Errorf("open attachments: %w", err)
-		}
-	}
-	return store, nil
-}
-
-// sealAfterCrash seals a segment that the previous process left open: it zeroes an unreadable tail, and adds the range
-// of ledger entries to the file name.
-func (s *Store) sealAfterCrash(seg *segment) error {
-	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
-		content, err := readAt(file, 0, size)
-		if err != nil {
-			return err
-		}
-
-		readable := 0
-		forEachRecord(content, func(offset int, rec *parsedRecord) { readable = offset + rec.size })
-		seg.first, seg.last = entryRangeOf(content)
-
-		// A power failure can leave a gap in the unsynced tail. No erasure would find the records behind that gap, so
-		// zero them.
-		if err := zeroRange(file, int64(readable), size); err != nil {
-			return err
-		}
-		return file.Sync()
-	})
-	if err != nil {
-		return err
-	}
-	return s.sealSegment(seg)
-}
-
-// readDir lists a directory. One that does not exist is empty.
-func readDir(dir string) ([]fs.DirEntry, error) {
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return files, err
-}
-
 func (s *Store) path(seg *segment) string { return filepath.Join(s.dir, seg.name()) }
 
 // entryRangeOf returns the lowest and the highest ledger entry in a block of records. If it is empty, first > last.
@@ -156,12 +103,20 @@ func entryRangeOf(block []byte) (first, last int64) {
 	return first, last
 }
 
-// sealSegment durably renames a segment's file to its sealed name, which includes its range of ledger entries. Nothing
-// is appended to it afterward. The caller must hold mu, unless the store is still being opened.
+// sealSegment durably renames a segment's file to its sealed name, which includes its range of ledger entries. The
+// manifest must have its size. Nothing is appended to it afterward. The caller must hold mu, unless the store is still
+// being opened.
 func (s *Store) sealSegment(seg *segment) error {
 	oldPath := s.path(seg)
 	seg.sealed = true
-	if err := os.Rename(oldPath, s.path(seg)); err != nil {
+
+	// A deleted file is damage. It must not stop the appends to other files.
+	err := os.Rename(oldPath, s.path(seg))
+	if errors.Is(err, fs.ErrNotExist) {
+		s.setDamage(seg, newDamageError(s.dir, seg.name()))
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	return durable.SyncDirs(s.dir)
@@ -188,11 +143,34 @@ func (s *Store) Append(block []byte) (Location, error) {
 func (s *Store) Sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.syncLocked()
+}
 
+// syncLocked implements [Store.Sync]. The caller must hold mu.
+func (s *Store) syncLocked() error {
 	if s.failure == nil && s.active != nil {
 		s.failure = s.active.Sync()
 	}
-	return s.failure
+	if s.failure != nil {
+		return s.failure
+	}
+
+	if seg := s.activeSegment(); seg != nil && seg.syncedSize < seg.size {
+		seg.syncedSize = seg.size
+		s.isManifestStale = true
+	}
+	if !s.isManifestStale {
+		return nil
+	}
+	return s.writeManifest()
+}
+
+// activeSegment returns the segment that is open for appending, or nil. The caller must hold mu.
+func (s *Store) activeSegment() *segment {
+	if s.active == nil {
+		return nil
+	}
+	return s.segments[len(s.segments)-1]
 }
 
 // appendUnsynced appends a block of encoded records, except those that were erased, and does not sync. It returns the
@@ -215,14 +193,15 @@ func (s *Store) appendUnsynced(block []byte) (Location, error) {
 	return location, err
 }
 
-// writeBlock appends a block of encoded records to the active segment, or to a new one if that is full. It does not
-// sync the block. The caller must hold mu.
+// writeBlock appends a block of encoded records to the active segment, or to a new one if that is full or damaged. It
+// does not sync the block. The caller must hold mu.
 func (s *Store) writeBlock(block []byte) (Location, error) {
 	if s.failure != nil {
 		return Location{}, s.failure
 	}
 
-	if s.active != nil && s.activeSize+int64(len(block)) > segmentBytesMax {
+	// Records behind a damaged header could not be read.
+	if seg := s.activeSegment(); seg != nil && (seg.size+int64(len(block)) > segmentBytesMax || seg.damage != nil) {
 		if err := s.sealActiveSegment(); err != nil {
 			return Location{}, err
 		}
@@ -234,17 +213,17 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 		}
 	}
 
-	if _, err := s.active.WriteAt(block, s.activeSize); err != nil {
+	seg := s.activeSegment()
+	if _, err := s.active.WriteAt(block, seg.size); err != nil {
 		return Location{}, err
 	}
 
-	seg := s.segments[len(s.segments)-1]
 	first, last := entryRangeOf(block)
 	seg.first = min(seg.first, first)
 	seg.last = max(seg.last, last)
 	s.lowestArrived = min(s.lowestArrived, first)
-	location := Location{Segment: seg.number, Offset: uint32(s.activeSize), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
-	s.activeSize += int64(len(block))
+	location := Location{Segment: seg.number, Offset: uint32(seg.size), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
+	seg.size += int64(len(block))
 	return location, nil
 }
 
@@ -265,11 +244,7 @@ func (s *Store) createSegment() error {
 		return err
 	}
 
-	seg := &segment{number: 1, first: math.MaxInt64}
-	if n := len(s.segments); n > 0 {
-		seg.number = s.segments[n-1].number + 1
-	}
-
+	seg := &segment{number: s.lastNumber + 1, first: math.MaxInt64}
 	f, err := os.OpenFile(s.path(seg), os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return err
@@ -279,23 +254,27 @@ func (s *Store) createSegment() error {
 	}
 
 	s.segments = append(s.segments, seg)
+	s.lastNumber = seg.number
 	s.active = f
-	s.activeSize = 0
 	return nil
 }
 
 // sealActiveSegment syncs, closes and seals the active segment, if there is one. The caller must hold mu.
 func (s *Store) sealActiveSegment() error {
-	if s.active == nil {
+	seg := s.activeSegment()
+	if seg == nil {
 		return s.failure
 	}
 
-	s.failure = errors.Join(s.failure, s.active.Sync(), s.active.Close())
-	s.active = nil
-
 	// After a failure, leave the segment unsealed, so that the next start checks its tail.
+	if err := s.syncLocked(); err != nil {
+		return err
+	}
+
+	s.failure = s.active.Close()
+	s.active = nil
 	if s.failure == nil {
-		s.failure = s.sealSegment(s.segments[len(s.segments)-1])
+		s.failure = s.sealSegment(seg)
 	}
 	return s.failure
 }
@@ -304,7 +283,13 @@ func (s *Store) sealActiveSegment() error {
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.sealActiveSegment()
+
+	err := s.sealActiveSegment()
+	if s.active != nil { // it could not be synced
+		err = errors.Join(err, s.active.Close())
+		s.active = nil
+	}
+	return err
 }
 
 // Read returns the encoded records at a location, except those that are erased or damaged.
@@ -314,7 +299,7 @@ func (s *Store) Read(location Location) ([]byte, error) {
 	}
 
 	b := make([]byte, location.Length)
-	err := s.withSegmentFile(location.Segment, func(f *os.File, _ int64) error {
+	err := s.withSegmentFile(location.Segment, os.O_RDONLY, func(f *os.File) error {
 		_, err := f.ReadAt(b, int64(location.Offset))
 		return err
 	})
@@ -333,7 +318,8 @@ func (s *Store) Read(location Location) ([]byte, error) {
 }
 
 // ReadRange returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
-// bytesMax, it stops at the end of an entry. next is the first entry that it has not returned.
+// bytesMax, it stops at the end of an entry. next is the first entry that it has not returned. It omits erased
+// attachments, and returns [ErrDamaged] if any other one may be lost.
 func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	s.pruneMu.RLock()
 	defer s.pruneMu.RUnlock()
@@ -351,11 +337,17 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 			locations = append(locations, s.index.locationsOf(entry)...)
 		}
 
-		err := s.forEachRecordAt(locations, func(rec *parsedRecord) {
-			if rec.entry >= from && rec.entry < next && rec.isIntact() {
-				records = append(records, rec.toRecord())
-				bytes += int64(len(rec.body) - attachment.SaltBytes)
+		err := s.forEachRecordAt(locations, func(rec *parsedRecord) (isDamaged bool) {
+			if rec.entry < from || rec.entry >= next {
+				return false
 			}
+			if !rec.isIntact() {
+				return !s.isErased(rec)
+			}
+
+			records = append(records, rec.toRecord())
+			bytes += int64(len(rec.body) - attachment.SaltBytes)
+			return false
 		})
 		if err != nil {
 			return nil, 0, err
@@ -380,7 +372,8 @@ func (s *Store) Missing(block []byte) ([]byte, error) {
 // erased or damaged ones. It treats ignoredSegment as absent, because pruning is about to delete it; 0 ignores none.
 // The caller must hold pruneMu.
 func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
-	if err := s.indexEntries(entryRangeOf(block)); err != nil {
+	// What a damaged file hides counts as missing, so that damage does not stop appends.
+	if err := s.indexEntries(entryRangeOf(block)); ignoreDamage(err) != nil {
 		return nil, err
 	}
 
@@ -389,7 +382,7 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	wanted := map[attachmentKey]bool{}
 	var locations []Location
 	forEachRecord(block, func(_ int, rec *parsedRecord) {
-		if wanted[rec.key()] || erased.covers(rec) {
+		if wanted[rec.key()] || rec.isCoveredBy(erased) {
 			return
 		}
 		wanted[rec.key()] = true
@@ -405,12 +398,13 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	})
 
 	// A stored record counts only if it is intact.
-	err := s.forEachRecordAt(locations, func(rec *parsedRecord) {
+	err := s.forEachRecordAt(locations, func(rec *parsedRecord) (isDamaged bool) {
 		if wanted[rec.key()] && rec.isIntact() {
 			delete(wanted, rec.key())
 		}
+		return false
 	})
-	if err != nil {
+	if ignoreDamage(err) != nil {
 		return nil, err
 	}
 
@@ -435,29 +429,34 @@ func (s *Store) listSegments() []segment {
 	return list
 }
 
-// withSegmentFile opens a segment's file, and calls fn with it and its current size. If the segment no longer exists,
-// it returns nil without calling fn. The caller must not hold mu.
-func (s *Store) withSegmentFile(number uint32, fn func(f *os.File, size int64) error) (err error) {
-	s.mu.Lock()
+// findSegment returns the segment with a number, or nil if it no longer exists. The caller must hold mu.
+func (s *Store) findSegment(number uint32) *segment {
 	i := slices.IndexFunc(s.segments, func(seg *segment) bool { return seg.number == number })
 	if i < 0 {
+		return nil
+	}
+	return s.segments[i]
+}
+
+// withSegmentFile opens a segment's file with a flag of [os.OpenFile], and calls fn with it. If the segment no longer
+// exists, it returns nil without calling fn. The caller must not hold mu.
+//
+// It marks the segment as damaged if the file is deleted or has a bad sector, or if fn returns errBadRecord. The error
+// then matches [ErrDamaged].
+func (s *Store) withSegmentFile(number uint32, flag int, fn func(file *os.File) error) error {
+	s.mu.Lock()
+	seg := s.findSegment(number)
+	if seg == nil {
 		s.mu.Unlock()
 		return nil
 	}
 
 	// Open the file under mu, because sealing renames it.
-	path := s.path(s.segments[i])
-	f, err := os.OpenFile(path, os.O_RDWR, fileMode) //nolint:gosec // a file of this store
+	file, err := os.OpenFile(s.path(seg), flag, fileMode)
 	s.mu.Unlock()
 
-	if err != nil {
-		return err
+	if err == nil {
+		err = errors.Join(fn(file), file.Close())
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	return fn(f, info.Size())
+	return s.noteDamage(number, err)
 }

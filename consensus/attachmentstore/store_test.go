@@ -25,7 +25,7 @@ func TestStore_RollsOverSegments(t *testing.T) {
 		mustAppend(t, s, newRecord(i, "s", "a", fmt.Sprint(i)+long[10:]))
 	}
 
-	files, err := os.ReadDir(dir)
+	files, err := attachmentstore.Files(dir)
 	if err != nil || len(files) != 3 {
 		t.Fatalf("%d files, %v", len(files), err)
 	}
@@ -122,6 +122,7 @@ func TestOpen_ZeroesRecordsBehindGap(t *testing.T) {
 	content := attachmentstore.AppendRecord(append(first, lostPage...), newRecord(3, "s", "a", "behind the gap"))
 
 	dir := t.TempDir()
+	check.NoError(t, openStore(t, dir).Close())
 	check.NoError(t, os.WriteFile(filepath.Join(dir, "00000001"), content, 0o600))
 
 	checkTexts(t, openStore(t, dir), 1, "synced")

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -24,7 +25,13 @@ func loseUnsyncedAttachments(t *testing.T, n *realNode) {
 	if err != nil || len(files) != 1 {
 		t.Fatalf("the attachments are in %v (%v), want one file", files, err)
 	}
-	check.NoError(t, os.Truncate(files[0], 10))
+
+	// Stopping the voter has synced and sealed the file, so return to the store as it was created.
+	dir := filepath.Dir(files[0])
+	torn := check.Must(os.ReadFile(files[0]))[:10]
+	check.NoError(t, os.Remove(files[0]), os.Remove(filepath.Join(dir, "manifest")))
+	check.NoError(t, check.Must(attachmentstore.Open(dir)).Close())
+	check.NoError(t, os.WriteFile(filepath.Join(dir, "00000001"), torn, 0o600))
 }
 
 func TestAttachments_SurvivePowerFailure(t *testing.T) {

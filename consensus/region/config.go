@@ -99,6 +99,8 @@ type Peer struct {
 	ClockMillis int64         // Unix time
 	DiskLow     bool          // it has too little disk space to lead
 	WriteTime   time.Duration // see [ReplicaStatus]
+
+	AttachmentsDamaged bool // it has found that it has lost attachments
 }
 
 // Hooks are called for events that metrics count. They must not block.

@@ -66,8 +66,8 @@ func (r *Region) startLeaderLoop() (stop func()) {
 }
 
 // runLeaderLoop does the leader's work until ctx ends. While its clock agrees with the other voters', it accepts proofs
-// and commits seals, the commands that record the ledger's size and root for other regions to certify. A full or slow
-// disk makes it hand over. With a skewed clock, it keeps trying to transfer leadership.
+// and commits seals, the commands that record the ledger's size and root for other regions to certify. A full, slow or
+// damaged disk makes it hand over. With a skewed clock, it keeps trying to transfer leadership.
 func (r *Region) runLeaderLoop(ctx context.Context) {
 	defer r.proposalGate.reject(ErrNotLeader)
 
@@ -109,6 +109,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 			sealGapEnd = r.sealIfDue(ctx)
 			r.transferIfDiskLow(ctx)
 			r.transferIfDiskSlow(ctx)
+			r.transferIfAttachmentsDamaged(ctx)
 		}
 
 		// A single voter with nothing to seal waits for the next command instead of the ticker. A ticker that nobody

@@ -17,6 +17,9 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/metadb"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const (
@@ -213,27 +216,38 @@ func checksum(parts ...[]byte) (sum uint32) {
 	return sum
 }
 
-// CheckLog returns an error if the Raft store of a stopped voter is damaged. Opening a store can change it, so CheckLog
-// works on a copy, which it leaves in the directory scratch.
-func CheckLog(dataDir, scratch string) error {
+// CheckLog returns an error if the Raft store or the attachments of a stopped voter are damaged. erasures must list
+// every erasure in its ledger. Opening a store can change it, so CheckLog works on a copy, which it leaves in the
+// directory scratch. It also returns the digests of the staged attachments; see [attachmentstore.Log.Verify].
+func CheckLog(dataDir, scratch string, erasures []entry.Erasure) (staged map[[32]byte]bool, err error) {
 	original := filepath.Join(dataDir, raftName)
 	copied := filepath.Join(scratch, raftName)
 	if err := os.CopyFS(copied, os.DirFS(original)); err != nil {
-		return fmt.Errorf("copy the Raft log in %s: %w", original, err)
+		return nil, fmt.Errorf("copy the Raft log in %s: %w", original, err)
 	}
 
 	snapshot, err := readPointer(filepath.Join(dataDir, snapshotsName, pointerName))
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	log, err := openLog(&disk{}, copied, slog.New(slog.DiscardHandler))
-	if err == nil {
-		_, err = readLogState(log, snapshot)
-		err = errors.Join(err, log.Close())
-	}
 	if err != nil {
-		return fmt.Errorf("check a copy of %s: %w", original, err)
+		return nil, fmt.Errorf("check a copy of %s: %w", original, err)
 	}
-	return nil
+	defer func() { err = errors.Join(err, log.Close()) }()
+
+	if _, err := readLogState(log, snapshot); err != nil {
+		return nil, fmt.Errorf("check a copy of %s: %w", original, err)
+	}
+
+	var snapshotIndex uint64
+	if snapshot != nil {
+		snapshotIndex = snapshot.Index
+	}
+	attachments, err := attachmentstore.LoadLog(log, AttachmentDir(dataDir), snapshotIndex)
+	if err != nil {
+		return nil, err
+	}
+	return attachments.Verify(erasures)
 }

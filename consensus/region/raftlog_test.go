@@ -365,13 +365,19 @@ func FuzzMarks(f *testing.F) {
 }
 
 func TestCheckLog_ReportsMissingEntriesAndFiles(t *testing.T) {
-	check.ErrorIs(t, CheckLog(t.TempDir(), t.TempDir()), fs.ErrNotExist)
+	check.ErrorIs(t, checkStoppedVoter(t, t.TempDir()), fs.ErrNotExist)
 
 	dataDir := newSurvivorDataDir(t)
 	log := check.Must(openLog(&disk{}, filepath.Join(dataDir, raftName), slog.New(slog.DiscardHandler)))
 	check.NoError(t, log.DeleteRange(1, 2), log.Close())
-	wantErrorText(t, CheckLog(dataDir, t.TempDir()), "the Raft log begins at entry 3")
+	wantErrorText(t, checkStoppedVoter(t, dataDir), "the Raft log begins at entry 3")
 
 	plantFiles(t, dataDir, map[string]string{"snapshots/pointer": "cut"})
-	wantErrorText(t, CheckLog(dataDir, t.TempDir()), "invalid snapshot pointer")
+	wantErrorText(t, checkStoppedVoter(t, dataDir), "invalid snapshot pointer")
+}
+
+func checkStoppedVoter(t *testing.T, dataDir string) error {
+	t.Helper()
+	_, err := CheckLog(dataDir, t.TempDir(), nil)
+	return err
 }

@@ -20,7 +20,7 @@ import (
 // snapshot from another voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
 
 // Recovery turns the data directory of a stopped voter or read replica into that of its region's only voter. The caller
-// builds the new state in Dir, and then calls Install and Close.
+// builds the new state in Dir, and then calls PrepareAttachments, Install and Close.
 type Recovery struct {
 	id         raft.ServerID
 	snapshots  *snapshotStore
@@ -38,6 +38,8 @@ type Recovery struct {
 	Damage error
 	// Unread is the number of Raft entries that are known to be lost to that damage. [Recovery.Replay] sets it.
 	Unread uint64
+	// AttachmentDamage says which attachment file is damaged, or is nil. [Recovery.Replay] sets it.
+	AttachmentDamage error
 }
 
 // OpenRecovery begins to turn a stopped voter into the only voter of a region that has lost its majority. It opens the
@@ -224,11 +226,29 @@ func (r *Recovery) Replay(state StateMachine) error {
 
 	// The snapshot that Install creates lets the Raft log's copies of the attachments be overwritten, so copy them into
 	// the new state.
-	log, err := attachmentstore.OpenLog(r.log, r.attachmentsDir(), r.snapshots.latestIndex())
+	log, err := attachmentstore.LoadLog(r.log, r.attachmentsDir(), r.snapshots.latestIndex())
 	if err != nil {
 		return err
 	}
-	return errors.Join(log.RestoreTo(r.Dir, state, replayed), log.Close())
+	if err := log.RestoreTo(r.Dir, state, replayed); err != nil {
+		return err
+	}
+	return r.verifyAttachments(log, state)
+}
+
+// verifyAttachments reads all attachments, and sets r.AttachmentDamage if any is lost.
+func (r *Recovery) verifyAttachments(log *attachmentstore.Log, state StateMachine) error {
+	erasures, err := state.Erasures(0)
+	if err != nil {
+		return err
+	}
+
+	_, err = log.Verify(erasures)
+	if errors.Is(err, attachmentstore.ErrDamaged) {
+		r.AttachmentDamage = err
+		return nil
+	}
+	return err
 }
 
 // applyEntries applies the commands in the log after an index, and returns the last index that it has reached. It
@@ -261,16 +281,30 @@ func (r *Recovery) attachmentsDir() string {
 	return filepath.Join(filepath.Dir(r.snapshots.dir), attachmentsName)
 }
 
-// CopyAttachments copies the attachments (erasable texts) of a backup into the data directory, except the erased ones.
+// PrepareAttachments gives the data directory an attachment store with which a voter can start. It gives up the
+// damaged attachments (erasable texts), and copies those of a backup, except the erased ones. backup may be "".
+//
 // erasures must list every erasure in the ledger. kept is the number of ledger entries that the recovery keeps. Only
 // their attachments are copied, because later indexes will be reused for other entries.
-func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
+func (r *Recovery) PrepareAttachments(
+	backup string, kept int64, erasures []entry.Erasure, isSigned attachmentstore.SignedFunc,
+) error {
+	if r.AttachmentDamage != nil {
+		if err := attachmentstore.Repair(r.attachmentsDir(), erasures, isSigned); err != nil {
+			return err
+		}
+	}
+
 	store, err := attachmentstore.Open(r.attachmentsDir())
 	if err != nil {
 		return err
 	}
+
 	store.Forbid(erasures)
-	return errors.Join(store.CopyBefore(backup, kept), store.Close())
+	if backup != "" {
+		err = store.CopyBefore(backup, kept)
+	}
+	return errors.Join(err, store.Close())
 }
 
 // Install completes a recovery. It installs the new state, whose store must be closed, like a received snapshot whose

@@ -43,7 +43,7 @@ func TestRecovery_SalvagesDamagedLog(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dataDir := newSurvivorDataDir(t)
 			flipBitIn(t, dataDir, c.pattern, c.text)
-			if err := CheckLog(dataDir, t.TempDir()); !IsDamaged(err) {
+			if err := checkStoppedVoter(t, dataDir); !IsDamaged(err) {
 				t.Errorf("CheckLog() = %v, want the damage", err)
 			}
 
@@ -56,7 +56,7 @@ func TestRecovery_SalvagesDamagedLog(t *testing.T) {
 			}
 			check.NoError(t, r.Close())
 
-			check.NoError(t, recoverVoter(&disk{}, dataDir), CheckLog(dataDir, t.TempDir()))
+			check.NoError(t, recoverVoter(&disk{}, dataDir), checkStoppedVoter(t, dataDir))
 			if kept, _ := filepath.Glob(filepath.Join(dataDir, raftName, "damaged-7", walName, "*.wal")); len(kept) == 0 {
 				t.Error("the damaged log was not kept")
 			}
@@ -71,7 +71,7 @@ func TestRecovery_SurvivesTruncatedDatabases(t *testing.T) {
 			dataDir := newSurvivorDataDir(t)
 			check.NoError(t, os.Truncate(filepath.Join(dataDir, raftName, name), size))
 
-			if err := errors.Join(recoverVoter(&disk{}, dataDir), CheckLog(dataDir, t.TempDir())); err != nil {
+			if err := errors.Join(recoverVoter(&disk{}, dataDir), checkStoppedVoter(t, dataDir)); err != nil {
 				t.Errorf("with %d bytes of %s: %v", size, name, err)
 			}
 		}
@@ -94,7 +94,7 @@ func TestRecovery_DamagedLogSurvivesCrashAtEachStep(t *testing.T) {
 		if err := recoverVoter(&disk{}, dataDir); err != nil && !errors.Is(err, errRecovered) {
 			t.Fatalf("after a crash at step %d, the next recovery returned %v", stop, err)
 		}
-		if err := CheckLog(dataDir, t.TempDir()); err != nil {
+		if err := checkStoppedVoter(t, dataDir); err != nil {
 			t.Errorf("after a crash at step %d and another recovery: %v", stop, err)
 		}
 		if state := check.Must(openFake(filepath.Join(dataDir, stateName))); !slices.Contains(state.entries(), "proof 6") {

@@ -90,7 +90,7 @@ func recoverVoter(d *disk, dataDir string) error {
 	}
 
 	if err == nil {
-		err = errors.Join(state.Sync(), r.Install(r.Index))
+		err = errors.Join(state.Sync(), r.PrepareAttachments("", 0, nil, nil), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
@@ -205,7 +205,7 @@ func recoverReadReplica(d *disk, dataDir string) error {
 	}
 
 	if err == nil {
-		err = errors.Join(state.Sync(), r.Install(r.Index))
+		err = errors.Join(state.Sync(), r.PrepareAttachments("", 0, nil, nil), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
@@ -300,7 +300,7 @@ func TestRecovery_CanBeRepeatedAfterFailedReplay(t *testing.T) {
 	state.onCmd = nil
 	plantFiles(t, dataDir, map[string]string{attachmentsName: ""})
 	check.ErrorIs(t, r.Replay(state), syscall.ENOTDIR)
-	check.ErrorIs(t, r.CopyAttachments(t.TempDir(), 1, nil), syscall.ENOTDIR)
+	check.ErrorIs(t, r.PrepareAttachments(t.TempDir(), 1, nil, nil), syscall.ENOTDIR)
 
 	check.NoError(t, os.Remove(AttachmentDir(dataDir)), r.Close(), recoverVoter(&disk{}, dataDir))
 	checkRecovered(t, dataDir, "the replay")

@@ -59,6 +59,7 @@ type Region struct {
 	lastEntry           atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
 	headStart           atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
 	startCalled         atomic.Bool
+	hasSentDamagedCopy  atomic.Bool   // a snapshot lacked damaged attachments; see transferIfAttachmentsDamaged
 	isEarlyCandidate    atomic.Bool   // this voter starts the region's first election
 	lastGoodClock       atomic.Value  // clockSample of the last successful clock comparison
 	clockJumpCh         chan struct{} // wakes the leader when its wall clock has jumped
@@ -108,6 +109,7 @@ func New(cfg Config) (*Region, error) {
 	region.snapshots = &snapshotStore{
 		dir: region.path(snapshotsName), stateDir: region.path(stateName), disk: region.disk, logger: cfg.Logger,
 		verify: cfg.VerifyState, freeSpace: cfg.FreeSpace,
+		openCopied: region.openCopiedFile, checkAttachments: region.checkReceivedAttachments,
 	}
 	region.replica = &replica{
 		openState:        func() (StateMachine, error) { return cfg.OpenState(region.path(stateName)) },
@@ -121,7 +123,7 @@ func New(cfg Config) (*Region, error) {
 		onApplied:        region.onApplied,
 		setAsideOldState: region.setAsideOldState,
 		onOpened:         region.onStateOpened,
-		addAttachmentsTo: func(dir string) error { return region.attachmentLog.Attachments.LinkTo(dir) },
+		addAttachmentsTo: region.addAttachmentsTo,
 		storeAttachments: region.storeAttachments,
 		syncAttachments:  func() error { return region.attachmentLog.Attachments.Sync() },
 	}
@@ -220,6 +222,7 @@ func (r *Region) openDataDir() error {
 	if err != nil {
 		return errors.Join(err, backing.Close())
 	}
+	r.attachmentLog.Attachments.OnDamage = r.logAttachmentDamage
 
 	// From the disk up, attachmentLog keeps attachments out of Raft's files, watchedStore detects a failing disk,
 	// overlappedLog writes in the background, and logStore caches and compacts.
@@ -497,6 +500,7 @@ func (r *Region) runMaintenance() {
 
 		r.closeFormerPeers()
 		r.runScheduledErasures()
+		r.attachmentLog.Attachments.RecheckDamaged()
 		if r.snapshotDue.Swap(false) {
 			if err := r.takeSnapshot(); err != nil {
 				r.cfg.Logger.Warn("failed to take a snapshot; retrying after the next Raft entry", "error", err)

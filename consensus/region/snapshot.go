@@ -40,6 +40,9 @@ type snapshotStore struct {
 	copyState func(dir string) (applied uint64, err error)
 	verify    func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
 	freeSpace func(dir string) (DiskSpace, error)
+	// openCopied opens a file of a copy that is being sent. checkAttachments checks those of a received one.
+	openCopied       func(path string) (io.ReadCloser, error)
+	checkAttachments func(dir string) error
 
 	mu         sync.Mutex                   // guards the fields below
 	current    *snapshotPointer             // nil before the first snapshot
@@ -145,7 +148,7 @@ func (s *snapshotStore) packState(dir string, p *snapshotPointer) (*packer, erro
 
 	// A newer state is fine, because the receiver skips the entries that it already has. The stream promises only the
 	// minimum, p.Applied.
-	return newPacker(dir, p.Applied)
+	return newPacker(dir, p.Applied, s.openCopied)
 }
 
 // outgoingSnapshot is a copy of the state that is sent to another voter. Close removes it.

@@ -172,6 +172,10 @@ func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) e
 		return err
 	}
 
+	if err := store.checkAttachments(dir); err != nil {
+		return err
+	}
+
 	applied, err := store.verify(ctx, dir, func(stage string, done, total int64) {
 		r.verifyProgress.Store(new(fmt.Sprintf("%s, %d of %d", stage, done, total)))
 		r.logProgressIfDue()

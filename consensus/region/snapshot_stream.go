@@ -39,13 +39,15 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 // packer reads the files of a directory as a snapshot stream.
 type packer struct {
 	io.Reader
-	size int64    // exact size of the stream
-	file *os.File // the file that is being read, or nil
+	size int64 // exact size of the stream
+	open func(path string) (io.ReadCloser, error)
+	file io.ReadCloser // the file that is being read, or nil
 }
 
 // newPacker returns the snapshot stream for the files of a directory, to be sent to another voter. Its header has
-// applied, the minimum applied index of the state in those files. It opens each file only when the stream reaches it.
-func newPacker(dir string, applied uint64) (*packer, error) {
+// applied, the minimum applied index of the state in those files. It calls open for each file only when the stream
+// reaches it.
+func newPacker(dir string, applied uint64, open func(path string) (io.ReadCloser, error)) (*packer, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list snapshot files: %w", err)
@@ -54,7 +56,7 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 		return nil, fmt.Errorf("snapshot has %d files, must have 1 to %d", len(entries), streamFilesMax)
 	}
 
-	stream := &packer{size: int64(streamHeaderBytes + streamTrailerBytes)}
+	stream := &packer{size: int64(streamHeaderBytes + streamTrailerBytes), open: open}
 	parts := []io.Reader{bytes.NewReader(binary.BigEndian.AppendUint64([]byte(streamMagic), applied))}
 	for _, e := range entries {
 		info, err := e.Info()
@@ -102,9 +104,11 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 		return 0, io.EOF
 	}
 	if f.packer.file == nil {
-		if f.packer.file, err = os.Open(f.path); err != nil {
+		file, err := f.packer.open(f.path)
+		if err != nil {
 			return 0, fmt.Errorf("open snapshot file: %w", err)
 		}
+		f.packer.file = file
 	}
 
 	n, err = f.packer.file.Read(b[:min(int64(len(b)), f.remaining)])

@@ -25,7 +25,7 @@ func packFiles(t testing.TB, applied uint64, files map[string][]byte) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	writeFiles(t, dir, files)
-	p, err := newPacker(dir, applied)
+	p, err := newPacker(dir, applied, openPlainFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestPacker_RejectsUnsupportedFiles(t *testing.T) {
 
 	writeFiles(t, odd, map[string][]byte{"a b": nil})
 	for _, dir := range []string{empty, nested, odd, filepath.Join(empty, "absent")} {
-		if _, err := newPacker(dir, 0); err == nil {
+		if _, err := newPacker(dir, 0, openPlainFile); err == nil {
 			t.Errorf("%s was packed", dir)
 		}
 	}
@@ -84,7 +84,7 @@ func TestPacker_RejectsUnsupportedFiles(t *testing.T) {
 	// A file that becomes shorter while it is sent must cause an error.
 	dir := t.TempDir()
 	writeFiles(t, dir, map[string][]byte{"a": make([]byte, 1000)})
-	p, err := newPacker(dir, 0)
+	p, err := newPacker(dir, 0, openPlainFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func FuzzUnpacker(f *testing.F) {
 		}
 
 		// The received files must give the same stream.
-		p, err := newPacker(dir, applied)
+		p, err := newPacker(dir, applied, openPlainFile)
 		if err != nil {
 			t.Fatal(err)
 		}

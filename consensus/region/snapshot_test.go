@@ -340,7 +340,7 @@ func TestOutgoingSnapshot_SurvivesPackingAndPruning(t *testing.T) {
 
 	grow(0, 300, 1000)
 	sent := files(from, "*values*")
-	snaps := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{}}
+	snaps := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{}, openCopied: openPlainFile}
 	snaps.copyState = func(dir string) (uint64, error) { return 0, sender.Checkpoint(dir) }
 	_, body, err := snaps.Open("newest")
 	must(err)

@@ -23,6 +23,8 @@ type snapshotRig struct {
 	crashAtStep int // number of the step that fails; 0 for none
 }
 
+func openPlainFile(path string) (io.ReadCloser, error) { return os.Open(path) }
+
 func (l *snapshotRig) applyEntry(e string) {
 	l.state.s.Index++
 	l.state.s.Term = 1
@@ -37,6 +39,10 @@ func (l *snapshotRig) open() error {
 		verify:    verifyFake,
 		logger:    slog.New(slog.DiscardHandler),
 		freeSpace: func(string) (DiskSpace, error) { return DiskSpace{1 << 40, 1 << 20}, nil },
+
+		openCopied:       openPlainFile,
+		checkAttachments: func(string) error { return nil },
+
 		disk: &disk{hook: func(step string) error {
 			l.steps = append(l.steps, step)
 			if l.crashAtStep > 0 && len(l.steps) >= l.crashAtStep {

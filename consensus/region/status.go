@@ -25,6 +25,8 @@ type ReplicaStatus struct {
 	Receiving     string        // progress of a snapshot from another voter, or ""
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader
+
+	AttachmentDamage error // which attachment file is known to be damaged, or nil
 }
 
 // Status returns the current status.
@@ -53,6 +55,7 @@ func (r *Region) Status() ReplicaStatus {
 		return status
 	}
 
+	status.AttachmentDamage = r.attachmentLog.Attachments.Damage()
 	status.Leader = r.LeaderID()
 	status.Role = rf.State().String()
 	status.Term = rf.CurrentTerm()

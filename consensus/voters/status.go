@@ -78,6 +78,8 @@ type NodeStatus struct {
 	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
 	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened its log.
 	LastEntry region.LogPosition `cbor:"21,keyasint,omitzero"`
+
+	AttachmentsDamaged bool `cbor:"40,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
 }
 
 // ProbeResult is the result of a test connection back to the node that requested it.
@@ -211,6 +213,8 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 		DiskLow:      raftStatus.DiskLow,
 		WriteMillis:  raftStatus.WriteTime.Milliseconds(),
 		Retention:    c.Retention,
+
+		AttachmentsDamaged: raftStatus.AttachmentDamage != nil,
 	}
 	if raftStatus.Free != nil {
 		status.FreeBytes = raftStatus.Free.Bytes
@@ -372,5 +376,7 @@ func (c *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer,
 		ClockMillis: s.ClockMillis,
 		DiskLow:     s.DiskLow,
 		WriteTime:   time.Duration(s.WriteMillis) * time.Millisecond,
+
+		AttachmentsDamaged: s.AttachmentsDamaged,
 	}, nil
 }

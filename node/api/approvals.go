@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/registry"
@@ -430,9 +431,11 @@ func (s *Server) findAttachment(index int64, digest [32]byte) (attachment.Attach
 		return attachment.Attachment{}, nil
 	}
 
-	// A read replica stores no attachments, but an agent that polls it must still learn the decision.
+	// A read replica stores no attachments, but an agent that polls it must still learn the decision. Damage is an
+	// error, or it would look like an erasure.
 	records, _, err := s.backend.Attachments(index, index, attachmentsPageBytesMax)
-	if _, isUnavailable := errors.AsType[*UnavailableError](err); isUnavailable {
+	_, isUnavailable := errors.AsType[*UnavailableError](err)
+	if isUnavailable && !errors.Is(err, attachmentstore.ErrDamaged) {
 		return attachment.Attachment{}, nil
 	}
 

@@ -77,6 +77,7 @@ func Audit(
 	if isBackup && err == nil {
 		contents, err = from.Check(ctx)
 		if err == nil {
+			report.MissingInputs = contents.Inputs // also of the entries that earlier audits have replayed
 			err = contents.Err()
 		}
 	}

@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/sdk/go/audit"
 )
 
 // FsckReport is the result of [Fsck].
@@ -20,12 +22,14 @@ type FsckReport struct {
 	Dir     string // the folder that was checked
 	Applied uint64 // last Raft index; 0 on a read replica
 	fsm.Rederived
+
+	MissingInputs audit.MissingInputs // zero on a read replica, which stores none
 }
 
 // Fsck executes every entry of a data directory again, and compares the root, the state and all sessions with those on
 // the disk. The node must not be running. Fsck does not change the data directory; it writes to a temporary directory
 // below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived]. On a voter, it also
-// checks Raft's log, term and vote.
+// checks Raft's log, term and vote, and all attachments.
 func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
 	h, stateDir, err := findState(dir)
 	if err != nil {
@@ -38,20 +42,54 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	if err != nil || !h.Votes() {
 		return report, err
 	}
-	return report, checkRaftLog(dir, scratch)
+
+	err = withStoppedNode(dir, func(voter *stoppedNode) error { return report.checkVoterFiles(ctx, voter, scratch) })
+	return report, err
 }
 
-func checkRaftLog(dir, scratch string) error {
+// checkVoterFiles checks the Raft log and the attachments of a voter, and counts its missing inputs.
+func (report *FsckReport) checkVoterFiles(ctx context.Context, voter *stoppedNode, scratch string) (err error) {
+	const advice = `see "Check a disk" in docs/cluster/backup.md`
+
 	tmp, err := os.MkdirTemp(scratch, "bizra-fsck-")
 	if err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 
-	err = region.CheckLog(dir, tmp)
-	if region.IsDamaged(err) {
-		err = fmt.Errorf("%w. This voter will not start: see \"Check a disk\" in docs/cluster/backup.md", err)
+	erasures, err := voter.view.Memories().Erasures(0)
+	if err != nil {
+		return err
 	}
-	return errors.Join(err, os.RemoveAll(tmp))
+
+	staged, err := region.CheckLog(report.DataDir, tmp, erasures)
+	var damage error
+	switch {
+	case errors.Is(err, attachmentstore.ErrDamaged):
+		damage = err
+	case region.IsDamaged(err):
+		return fmt.Errorf("%w. This voter will not start: %s", err, advice)
+	case err != nil:
+		return err
+	}
+
+	inputs, err := voter.findAbsentInputs(ctx)
+	if err != nil {
+		return errors.Join(damage, err)
+	}
+
+	// After a crash, the latest inputs may be only among the staged attachments.
+	report.MissingInputs = inputs.Missing(erasures, func(_ int64, digest [32]byte) bool { return staged[digest] })
+	switch {
+	case damage != nil && report.MissingInputs.Count > 0:
+		return fmt.Errorf("%w, and %v: %s", damage, report.MissingInputs, advice)
+	case damage != nil:
+		return fmt.Errorf("%w: %s", damage, advice)
+	case report.MissingInputs.Unexplained() > 0:
+		return fmt.Errorf("%v: %s", report.MissingInputs, advice)
+	default:
+		return nil
+	}
 }
 
 // FsckMirror is [Fsck] for the mirror of another region's ledger. A damaged mirror may be deleted; the node makes

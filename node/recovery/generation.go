@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -72,7 +73,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.eraseInBackup(ctx); err != nil {
 		return err
 	}
-	if err := r.copyAttachments(entries); err != nil {
+	if err := r.prepareAttachments(entries); err != nil {
 		return err
 	}
 	if err := r.install(ctx, applied, next); err != nil {
@@ -205,17 +206,33 @@ func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
 	return self
 }
 
-// copyAttachments copies the backup's attachments of the first entries, without those that the ledger has erased.
-func (r *Recovery) copyAttachments(entries int64) error {
-	if r.cfg.Backup == "" {
-		return nil
-	}
-
+// prepareAttachments salvages the node's attachments if they are damaged, and adds the backup's attachments of the first
+// entries, without those that the ledger has erased.
+func (r *Recovery) prepareAttachments(entries int64) error {
 	erasures, err := r.machine.Erasures(0)
 	if err != nil {
 		return err
 	}
-	return r.raft.CopyAttachments(r.cfg.Backup.AttachmentDir(), entries, erasures)
+
+	backupDir := ""
+	if r.cfg.Backup != "" {
+		backupDir = r.cfg.Backup.AttachmentDir()
+	}
+
+	return fsm.WithView(r.machine, func(v *fsm.View) error {
+		return r.raft.PrepareAttachments(backupDir, entries, erasures, func(index int64, digest [32]byte) (bool, error) {
+			if index >= entries {
+				return false, nil
+			}
+
+			// The attachments of a pruned entry are in the archive.
+			e, err := v.Entry(index)
+			if errors.Is(err, merkle.ErrPruned) {
+				return false, nil
+			}
+			return err == nil && e.SignsAttachment(digest), err
+		})
+	})
 }
 
 // install checks the working copy, and makes it the node's state. applied is the index of its last command. next is the

@@ -131,6 +131,8 @@ type Report struct {
 	LogDamage string `json:"log_damage,omitempty"`
 	// UnreadLogEntries counts the Raft entries that are known to be lost to that damage. Each may have many proofs.
 	UnreadLogEntries uint64 `json:"unread_log_entries,omitempty"`
+	// AttachmentDamage says which of the survivor's attachment files is damaged, if one is.
+	AttachmentDamage string `json:"attachment_damage,omitempty"`
 
 	// BackupErasures counts the attested erasures after the backup. [Recovery.Commit] applies them to it.
 	BackupErasures int `json:"backup_erasures,omitempty"`
@@ -340,6 +342,9 @@ func (r *Recovery) replayLog() error {
 		r.Report.LogDamage = r.raft.Damage.Error()
 		r.Report.UnreadLogEntries = r.raft.Unread
 	}
+	if r.raft.AttachmentDamage != nil {
+		r.Report.AttachmentDamage = r.raft.AttachmentDamage.Error()
+	}
 	return err
 }
 
@@ -351,7 +356,8 @@ func (r *Recovery) assess() error {
 
 	_, statErr := os.Stat(r.dataDir.Path(datadir.FileLost))
 	hasLostEntries := statErr == nil
-	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || r.raft.Damage != nil
+	isDamaged := r.raft.Damage != nil || r.raft.AttachmentDamage != nil
+	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || isDamaged
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
 		recovered, err1 := v.Documents().Recovery()

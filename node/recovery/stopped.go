@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -158,4 +159,29 @@ func (n *stoppedNode) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte,
 
 func (n *stoppedNode) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
 	return backup.AttachmentPage(n.attachments, from)
+}
+
+// findAbsentInputs compares the node's attachments with all entries that it has not pruned.
+func (n *stoppedNode) findAbsentInputs(ctx context.Context) (*audit.Inputs, error) {
+	first, err1 := n.view.Ledger().First()
+	size, err2 := n.view.Ledger().Size()
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+
+	var inputs audit.Inputs
+	stored := audit.NewAttachments(n, "")
+	for index := first; index < size; index++ {
+		e, err := n.view.Entry(index)
+		if err := errors.Join(err, context.Cause(ctx)); err != nil {
+			return nil, err
+		}
+
+		attached, err := stored.Of(ctx, e)
+		if err != nil {
+			return nil, err
+		}
+		inputs.Add(e, attached)
+	}
+	return &inputs, nil
 }

@@ -61,7 +61,7 @@ func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) erro
 
 	input := findAttachment(attachments, inputDigest)
 	if isDetached && input == nil {
-		return fmt.Errorf("%w, because their copy in entry %d was erased or never sent", ErrLeftOut, call.Index)
+		return fmt.Errorf("%w, because their copy in entry %d was erased or is missing", ErrLeftOut, call.Index)
 	}
 	return b.addAttachments(input, findAttachment(attachments, directoriesDigest))
 }
@@ -95,7 +95,7 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 		return isRequestAttachment(&candidate, approval, call)
 	})
 	if requestAt < 0 {
-		return fmt.Errorf("%w, because it was erased or never sent", ErrLeftOut)
+		return fmt.Errorf("%w, because it was erased, never sent or lost", ErrLeftOut)
 	}
 
 	// A verifier rejects a request that does not match the call. Omit such a request, or an agent that lies in it could

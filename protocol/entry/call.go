@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -21,6 +22,12 @@ const (
 // IsCall reports whether the entry contains a call of a tool or model, which is so if and only if the region gave it a
 // verdict, such as allowed or denied.
 func (e *Entry) IsCall() bool { return e.Outcome.Verdict != "" }
+
+// SignsAttachment reports whether the entry's proof has the digest of an attachment.
+func (e *Entry) SignsAttachment(digest [32]byte) bool {
+	matches := func(d attachment.Digest) bool { return d.SHA256 == digest }
+	return e.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(e.Envelope.Payload.Data), matches)
+}
 
 // Tool returns the tool of the entry's call, which may be "". Storing a memory counts as a call of the tool "memory".
 // The entry must have an envelope.

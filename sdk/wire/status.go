@@ -273,6 +273,8 @@ type VoterStatus struct {
 	BehindMillis int64 `json:"behind_ms,omitempty"`
 	// Retention holds the voter's --keep and --archive flags, or "" if unknown. It is also set for this node.
 	Retention string `json:"retention,omitempty"`
+	// AttachmentsDamaged is set if the voter has found that it has lost attachments. It is also set for this node.
+	AttachmentsDamaged bool `json:"attachments_damaged,omitempty"`
 }
 
 // LedgerStatus describes the node's copy of the region's ledger.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -16,7 +15,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -80,6 +78,8 @@ func (d Dir) Covers(
 	switch {
 	case ctx.Err() != nil:
 		return reached, context.Cause(ctx)
+	case errors.Is(err, attachmentstore.ErrDamaged):
+		return reached, err // of the node, not of the archive
 	case err != nil:
 		// The ledger is sound, so the error must not say or match that it is not valid.
 		if invalid, ok := errors.AsType[*audit.InvalidError](err); ok {
@@ -248,16 +248,9 @@ func (d Dir) PrunedAttachments(
 		if err != nil {
 			return nil, 0, err
 		}
-		if signs(entry, &record.Attachment) {
+		if entry.SignsAttachment(record.Attachment.Sum()) {
 			signed = append(signed, record)
 		}
 	}
 	return signed, next, nil
-}
-
-// signs reports whether the proof of an entry has the digest of an attachment.
-func signs(entry *entry.Entry, attached *attachment.Attachment) bool {
-	sum := attached.Sum()
-	matches := func(d attachment.Digest) bool { return d.SHA256 == sum }
-	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), matches)
 }

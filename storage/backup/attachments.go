@@ -24,8 +24,8 @@ import (
 const (
 	// attachmentsName is a directory in attachmentstore's format, so each attachment is in one place and can be erased.
 	attachmentsName = "attachments"
-	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger cannot show
-	// that an attachment is missing, because an agent may sign a digest without sending its attachment.
+	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger shows only
+	// that a call's input is missing, because an agent may sign other digests without sending their attachments.
 	countsName = "attachment-counts.json"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
@@ -81,7 +81,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 		return err
 	}
 
-	store, err := attachmentstore.Open(r.Dir.AttachmentDir())
+	store, err := attachmentstore.OpenBackup(r.Dir.AttachmentDir())
 	if err != nil {
 		return err
 	}
@@ -118,8 +118,87 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 		next = *page.Next
 	}
 
+	return r.eraseAttachments(store, erasures, from)
+}
+
+// eraseAttachments applies erasures to the backup's store, as [attachmentstore.Store.Erase] does.
+func (r *run) eraseAttachments(store *attachmentstore.Store, erasures []entry.Erasure, from int64) error {
+	_, err := store.Erase(erasures, from)
+	if !errors.Is(err, attachmentstore.ErrDamaged) {
+		return err
+	}
+
+	// An erased text may be hidden behind the damage, so those files must go. Their counts keep the loss visible.
+	if r.survivors, err = store.Salvage(r.isSigned); err != nil {
+		return err
+	}
 	_, err = store.Erase(erasures, from)
 	return err
+}
+
+// isSigned is an [attachmentstore.SignedFunc] for the backup's entries.
+func (r *run) isSigned(index int64, digest [32]byte) (bool, error) {
+	// Before the start, the backup has only memories, whose entries are in the base snapshot. The audit checks those.
+	if index < r.start.First || index >= r.now.Size {
+		return index < r.start.First, nil
+	}
+
+	e, err := r.entry(index)
+	return err == nil && e.SignsAttachment(digest), err
+}
+
+// countMissingInputs reports the calls among the entries of this run whose input is not in the backup.
+func (r *run) countMissingInputs(ctx context.Context) error {
+	if r.report.NoAttachments {
+		return nil
+	}
+
+	from := r.start.First
+	if !r.readsAll {
+		from = r.was.Size
+	}
+
+	var inputs audit.Inputs
+	copied := audit.NewAttachments(r.Dir, "")
+	err := r.Dir.eachEntry(ctx, ledger.TileStart(from), r.now.Size, func(index int64, text []byte) error {
+		if index < from || !audit.MayAffectInputs(text) {
+			return nil
+		}
+
+		e, err := audit.ParseEntry(text)
+		if err != nil {
+			return err
+		}
+		attached, err := copied.Of(ctx, e)
+		inputs.Add(e, attached)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	r.report.MissingInputs, err = r.withoutErasedInputs(ctx, &inputs, from)
+	return err
+}
+
+// withoutErasedInputs counts the absent inputs of the entries from an index on that no erasure covers.
+func (r *run) withoutErasedInputs(ctx context.Context, inputs *audit.Inputs, from int64) (audit.MissingInputs, error) {
+	found, err := r.readErasures(newErasures(), from)
+	missing := inputs.Missing(found.list, nil)
+	if err != nil || missing.Count == 0 {
+		return missing, err
+	}
+
+	// An erasure by digest also covers later entries. Reading all entries is slow, so it comes last.
+	found = newErasures()
+	err = r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
+		found.add(e)
+		return nil
+	})
+	if err == nil {
+		found, err = r.readErasures(found, r.start.First)
+	}
+	return inputs.Missing(found.list, nil), err
 }
 
 // readAttachments returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
@@ -164,6 +243,14 @@ func (r *run) countAttachments() error {
 		maps.DeleteFunc(counts, func(name string, _ int64) bool { return attachmentstore.FirstEntry(name) >= r.first })
 	case err != nil:
 		return nil //nolint:nilerr // new counts would hide missing attachments; the audit reports the file
+	}
+
+	// What remains of the count of a salvaged file is lost.
+	for name, survivors := range r.survivors {
+		counts[name] -= survivors
+		if counts[name] <= 0 {
+			delete(counts, name)
+		}
 	}
 
 	names, err := attachmentstore.Files(r.Dir.AttachmentDir())
@@ -291,7 +378,7 @@ func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) ([]by
 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.
 func appendRecord(block []byte, e *entry.Entry, attached *attachment.Attachment) ([]byte, error) {
-	if !signs(e, attached) {
+	if !e.SignsAttachment(attached.Sum()) {
 		return nil, invalidf("entry %d does not contain the digest of an attachment that the node returned for it",
 			e.Index)
 	}

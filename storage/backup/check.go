@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -31,6 +30,9 @@ type Contents struct {
 	Damaged int64    `json:"attachments_damaged"`
 	Missing int64    `json:"attachments_missing"`
 	Faults  []string `json:"faults,omitempty"` // of other files
+
+	// Inputs counts the calls whose input has no record in the backup. Missing includes the unexplained ones.
+	Inputs audit.MissingInputs `json:"-"`
 }
 
 // String returns the counts and the faults.
@@ -48,7 +50,7 @@ func (c *Contents) Err() error {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup is damaged (%v): "+
-		"run the backup again with --all while the region is running", audit.ErrInvalid, c)
+		"run the backup again with --all against a voter", audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
@@ -81,8 +83,10 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	}
 
 	signed := map[attachmentKey]bool{}
+	var inputs audit.Inputs
 	note := func(e *entry.Entry) {
 		erased.add(e)
+		inputs.Add(e, nil)
 		if e.Envelope != nil {
 			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
 				signed[attachmentKey{e.Index, digest.SHA256}] = true
@@ -99,7 +103,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 
 	err = d.eachEntry(ctx, start.First, newest.Size, func(index int64, text []byte) error {
 		// Parsing is slow, so entries that cannot matter here are skipped by their bytes.
-		if !mayNameDocument(index, text) && !mayErase(text) && !bytes.Contains(text, []byte(`"sha256"`)) {
+		if !mayNameDocument(index, text) && !mayErase(text) && !audit.MayAffectInputs(text) {
 			return nil
 		}
 
@@ -114,7 +118,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contents, d.checkAttachments(contents, newest.Size, signed, erased.list)
+	return contents, d.checkAttachments(contents, newest.Size, signed, &inputs, erased.list)
 }
 
 // checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.
@@ -163,7 +167,7 @@ type attachmentKey struct {
 // checkAttachments adds to contents how many attachments of the first size entries are present, damaged and missing. An
 // attachment that no proof has signed counts as damaged.
 func (d Dir) checkAttachments(
-	contents *Contents, size int64, signed map[attachmentKey]bool, erasures []entry.Erasure,
+	contents *Contents, size int64, signed map[attachmentKey]bool, inputs *audit.Inputs, erasures []entry.Erasure,
 ) error {
 	counts, err := d.attachmentCounts()
 	if err != nil {
@@ -200,6 +204,13 @@ func (d Dir) checkAttachments(
 	for count := range maps.Values(counts) {
 		contents.Missing += count
 	}
+
+	// The counts cannot show what the node never supplied, and the ledger shows only inputs. Both may count the same loss.
+	contents.Inputs = inputs.Missing(erasures, func(index int64, digest [32]byte) bool {
+		_, hasRecord := intact[attachmentKey{index, digest}]
+		return hasRecord
+	})
+	contents.Missing = max(contents.Missing, contents.Inputs.Unexplained())
 
 	for ok := range maps.Values(intact) {
 		if ok {

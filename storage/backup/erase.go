@@ -51,7 +51,7 @@ func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err er
 		return 0, err
 	}
 
-	store, err := attachmentstore.Open(d.AttachmentDir())
+	store, err := attachmentstore.OpenBackup(d.AttachmentDir())
 	if err != nil {
 		return 0, err
 	}

@@ -112,16 +112,21 @@ type Report struct {
 
 	// OldSnapshot is set if the node had no snapshot under the current keys. A restore then replays every entry.
 	OldSnapshot bool `json:"old_snapshot,omitempty"`
+	// MissingInputs counts the calls among the entries of this run whose input the node did not supply.
+	MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 }
 
-// Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
-// before the run.
+// Err returns an error that wraps [ErrIncomplete] if the backup may lack entries or inputs that the region had
+// acknowledged before the run.
 func (r *Report) Err() error {
 	switch {
 	case r.Leaderless:
 		return fmt.Errorf("%w: the node cannot reach a leader, so other nodes may have more entries", ErrIncomplete)
 	case r.Missing > 0:
 		return fmt.Errorf("%w: it is missing %d entries", ErrIncomplete, r.Missing)
+	case r.MissingInputs.Unexplained() > 0:
+		return fmt.Errorf("%w: the node did not supply every input: run the backup again with --all, against another "+
+			"voter if there is one", ErrIncomplete)
 	}
 	return nil
 }
@@ -146,6 +151,8 @@ type run struct {
 	start      Start // of the backup after this run
 	startMoved bool
 	readsAll   bool // entries and attachments are copied from the start on, and not only the new ones
+
+	survivors map[string]int64 // the result of [attachmentstore.Store.Salvage], if this run has needed it
 }
 
 // Run brings a backup up to date.
@@ -201,6 +208,9 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 		return err
 	}
 	if err := r.countAttachments(); err != nil {
+		return err
+	}
+	if err := r.countMissingInputs(ctx); err != nil {
 		return err
 	}
 	if err := r.saveStart(); err != nil {

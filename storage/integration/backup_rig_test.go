@@ -44,6 +44,7 @@ type backupRig struct {
 	forgedText      string                                // if set, it replaces the text of each attachment
 	alterCheckpoint func(note []byte) []byte              // changes the checkpoint; nil: no change
 	cursorStuck     bool                                  // a dishonest node's list of attachments never ends
+	lostText        string                                // the node silently omits attachments that contain it
 }
 
 var errConnectionLost = errors.New("the connection was cut")
@@ -160,6 +161,9 @@ func (r *backupRig) EntryAttachments(ctx context.Context, from int64, token stri
 	if err != nil {
 		return nil, err
 	}
+	page.Attachments = slices.DeleteFunc(page.Attachments, func(listed wire.EntryAttachment) bool {
+		return r.lostText != "" && strings.Contains(listed.Text, r.lostText)
+	})
 	for i := range page.Attachments {
 		page.Attachments[i].Text = cmp.Or(r.forgedText, page.Attachments[i].Text)
 	}

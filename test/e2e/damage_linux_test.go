@@ -84,6 +84,7 @@ type crashedRegion struct {
 	*Region
 	intact, damaged, lagging *Node
 	acked                    []workload.Acked
+	inputs                   map[int64]string // a text in the input of a call, by its ledger index
 }
 
 func crashWithLaggingVoter(t *testing.T) crashedRegion {
@@ -101,6 +102,7 @@ func crashWithLaggingVoter(t *testing.T) crashedRegion {
 
 	// An erasure causes a Raft snapshot, and a restart makes Pebble write a table.
 	callWithAttachment("kept", url)
+	inputs := map[int64]string{ledgerSize(t, r.Voters[0]) - 1: "echo kept"}
 	callWithAttachment("erased", url)
 	r.MustBizra("ledger", "erase", "--session", "erased", "--yes", "--operator-key", r.Operator, "--node", url)
 	for _, v := range r.Voters {
@@ -112,12 +114,13 @@ func crashWithLaggingVoter(t *testing.T) crashedRegion {
 		v.AwaitReady()
 	}
 
-	crashed := crashedRegion{Region: r, intact: r.Leader()}
+	crashed := crashedRegion{Region: r, intact: r.Leader(), inputs: inputs}
 	followers := r.Others(crashed.intact)
 	crashed.damaged, crashed.lagging = followers[0], followers[1]
 	crashed.lagging.Stop()
 
 	callWithAttachment("staged", crashed.intact.Ready.HTTP)
+	inputs[ledgerSize(t, crashed.intact)-1] = "echo staged"
 	agent.Client = clientOf(t, []*Node{crashed.intact})
 	submitTargets(t, agent, r.Name)
 	crashed.damaged.Kill()
@@ -141,7 +144,7 @@ func (c crashedRegion) clone(t *testing.T, number int64) crashedRegion {
 		n.listen = fmt.Sprintf("/ip4/127.0.94.%d/tcp/0", number)
 		return n
 	}
-	return crashedRegion{r, cloneVoter(c.intact), cloneVoter(c.damaged), cloneVoter(c.lagging), c.acked}
+	return crashedRegion{r, cloneVoter(c.intact), cloneVoter(c.damaged), cloneVoter(c.lagging), c.acked, c.inputs}
 }
 
 // awaitReadyOrExit reports whether a node that was started can serve. Otherwise it has ended by itself.
@@ -179,7 +182,10 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	original := crashWithLaggingVoter(t)
 	kinds := filesByKind(t, original.damaged.DataDir)
 	t.Logf("kinds of files: %v", slices.Sorted(maps.Keys(kinds)))
-	for _, kind := range []string{"raft/raft.db", "raft/wal/N-N.wal", "snapshots/pointer", "state/N.sst", "attachments/staged/N"} {
+	for _, kind := range []string{
+		"raft/raft.db", "raft/wal/N-N.wal", "snapshots/pointer", "state/N.sst",
+		"attachments/staged/N", "attachments/N", "attachments/N-N-N", "attachments/manifest",
+	} {
 		if kinds[kind] == "" {
 			t.Fatalf("the voter has no file of the kind %s", kind)
 		}
@@ -198,7 +204,7 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 				t.Run(kind+": "+how, func(t *testing.T) {
 					r := original.clone(t, clones.Add(1))
 					damageFile(t, filepath.Join(r.damaged.DataDir, file), damage)
-					r.checkSurvives(t, strings.HasSuffix(kind, ".wal"))
+					r.checkSurvives(t, kind)
 				})
 			})
 		}
@@ -206,9 +212,10 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	running.Wait()
 }
 
-// checkSurvives starts the voters of a clone, the intact one last. logIsDamaged means that the damaged one must stay
-// down.
-func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
+// checkSurvives starts the voters of a clone, the intact one last. kind is that of the damaged file. With a damaged
+// Raft log, its voter must stay down.
+func (c crashedRegion) checkSurvives(t *testing.T, kind string) {
+	logIsDamaged := strings.HasSuffix(kind, ".wal")
 	if logIsDamaged {
 		if _, said, code := c.Bizra("ledger", "audit", "--data-dir", c.damaged.DataDir); code == 0 {
 			t.Errorf("the audit accepts the damaged log: %s", said)
@@ -220,6 +227,9 @@ func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
 	if awaitReadyOrExit(t, c.damaged) {
 		if logIsDamaged {
 			t.Error("the voter serves with a damaged log")
+		}
+		if strings.HasPrefix(kind, "attachments/") {
+			countFailedReads(t, c.damaged, c.inputs)
 		}
 	} else {
 		code := c.damaged.AwaitExit()
@@ -236,6 +246,8 @@ func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
 	c.intact.AwaitReady()
 	c.lagging.AwaitReady()
 	checkVoters(t, []*Node{c.intact, c.lagging}, c.acked)
+	checkServesInputs(t, c.intact, c.inputs)
+	checkServesInputs(t, c.lagging, c.inputs)
 	check.NoError(t, datadir.Rejection(c.intact.DataDir), datadir.Rejection(c.lagging.DataDir))
 }
 

@@ -35,6 +35,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkReadiness,
 		diag.checkRecovery,
 		diag.checkDisk,
+		diag.checkAttachments,
 		diag.checkHorizon,
 		diag.checkRetention,
 		diag.checkArchiveStart,

@@ -229,6 +229,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		v.Leader = srv.ID == st.Leader
 		if v.PeerID == rp.Host.ID().String() {
 			v.WriteMillis = st.WriteTime.Milliseconds()
+			v.AttachmentsDamaged = st.AttachmentDamage != nil
 		}
 		list = append(list, v)
 	}
@@ -419,6 +420,7 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []vital) {
 				v.FreeBytes = is.FreeBytes
 				v.WriteMillis = is.WriteMillis
 				v.Retention = is.Retention
+				v.AttachmentsDamaged = is.AttachmentsDamaged
 				v.BehindMillis = rp.ageOfEntry(is.Entries)
 			}
 		}

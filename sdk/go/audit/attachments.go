@@ -25,8 +25,9 @@ type Attachments struct {
 	source AttachmentSource // nil if the source has none
 	token  string
 
-	page []wire.EntryAttachment // read, but not used yet
-	end  int64                  // first entry that the page does not cover
+	page     []wire.EntryAttachment // read, but not used yet
+	end      int64                  // first entry that the page does not cover
+	isServed bool                   // the source has served the page, instead of refusing it
 }
 
 // NewAttachments returns a reader for the attachments of a source. The token is the same as in [Config].
@@ -77,6 +78,7 @@ func (a *Attachments) readPage(ctx context.Context, from int64) error {
 
 	a.page = nil
 	a.end = math.MaxInt64
+	a.isServed = false
 
 	page, err := a.source.EntryAttachments(ctx, from, a.token)
 	problem, responded := errors.AsType[*wire.Problem](err)
@@ -93,6 +95,7 @@ func (a *Attachments) readPage(ctx context.Context, from int64) error {
 	}
 
 	a.page = page.Attachments
+	a.isServed = true
 	if page.Next != nil {
 		a.end = *page.Next
 	}

@@ -58,6 +58,8 @@ type Report struct {
 	Certificates int64 // certificates that this audit checked
 	// Calls is nil if there is no [Analyzer] or there are no new tool calls.
 	Calls *Calls
+	// MissingInputs counts the new calls whose input the source has lost. It is zero if there is no [Analyzer].
+	MissingInputs MissingInputs
 	// Attested is the latest valid certificate, or nil.
 	Attested *Attested
 	// Document is the active federation document after the last replayed entry, or nil.
@@ -79,6 +81,7 @@ type audit struct {
 	report   Report
 
 	attachments *Attachments
+	inputs      Inputs
 }
 
 // Run audits the ledger up to the latest certificate. The report shows the progress made, even on error. The error
@@ -100,6 +103,12 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	err = a.run(ctx)
 	a.report.Entries = a.machine.Size()
 	a.report.Document = a.machine.ActiveDocument()
+	if err != nil {
+		return a.report, err
+	}
+
+	erasures, err := a.machine.Erasures(0)
+	a.report.MissingInputs = a.inputs.Missing(erasures, nil)
 	return a.report, err
 }
 

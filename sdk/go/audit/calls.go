@@ -33,18 +33,22 @@ type Calls struct {
 func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
 	policy := a.machine.Policy()
 	for i, entry := range entries {
-		if a.cfg.Analyzer == nil || !isCall(entry) {
+		if a.cfg.Analyzer == nil {
 			continue
 		}
 
 		// An entry before this one changes the rules. If there is none, the state machine refuses this one.
-		if policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID) {
+		hasOtherRules := policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID)
+		if isCall(entry) && hasOtherRules {
 			return max(i, 1), nil
 		}
 
-		attachments, err := a.attachments.Of(ctx, entry)
+		attachments, err := a.readAttachments(ctx, entry)
 		if err != nil {
 			return 0, fmt.Errorf("audit: %w", err)
+		}
+		if !isCall(entry) {
+			continue
 		}
 
 		data := entry.Envelope.Payload.Data
@@ -62,6 +66,17 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		a.report.Calls.AddedEffects += int64(len(entry.Outcome.Added))
 	}
 	return len(entries), nil
+}
+
+// readAttachments returns the source's attachments of the next entry, and notes whether its input is among them.
+func (a *audit) readAttachments(ctx context.Context, e *entry.Entry) ([]attachment.Attachment, error) {
+	attachments, err := a.attachments.Of(ctx, e)
+
+	// A source that refuses attachments, as a read replica does, has not lost them.
+	if err == nil && (a.attachments.isServed || e.Accepted(action.RegionRecover)) {
+		a.inputs.Add(e, attachments)
+	}
+	return attachments, err
 }
 
 // isCall reports whether the entry is a call that the leader would analyze. A mere record is not.

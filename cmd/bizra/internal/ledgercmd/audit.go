@@ -52,7 +52,7 @@ that starts from a snapshot is replayed from that point.
 
 The leader's analysis of each tool call is rerun if the input is available. A mismatch under the same
 guard version fails the audit. Analyses that cannot be confirmed, for example after an erasure, are
-counted in the report.
+counted in the report, as are inputs that are missing without an erasure.
 
 Specify a trusted federation document with --federation, or log in. Otherwise, the audit trusts the
 document that the node sends. Reading from a node requires a login or a token with the reader role.
@@ -64,11 +64,11 @@ any gaps, erasures or recoveries. With --json, the output is an object with the 
 and audit.
 
 The exit code is 0 if the ledger is valid and 3 if it is invalid. It is 1 if the ledger could not be
-checked, or if the source did not supply arguments required for the list. It is 2 if a filter names a
-tool, agent or rule that occurs in neither the ledger nor its constitutions.
+checked, or if the source has lost inputs or did not supply arguments required for the list. It is 2 if
+a filter names a tool, agent or rule that occurs in neither the ledger nor its constitutions.
 
-With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state and
-sessions without modifying them, and exits with 1 on any error.`,
+With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state,
+sessions and attachments without modifying them, and exits with 1 on any error.`,
 		Example: `  bizra ledger audit --agent support-bot --effect money
   bizra ledger audit --backup /backup/eu --federation federation.json --effect money --csv > payments.csv
   bizra ledger audit --data-dir /var/lib/bizra
@@ -120,6 +120,8 @@ func (opts *auditOptions) checkFlags(cmd *cobra.Command) error {
 type auditReport struct {
 	Backup *backup.Contents `json:"backup,omitempty"`
 	Calls  *audit.Calls     `json:"calls,omitempty"`
+
+	MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 
 	Valid          bool              `json:"valid"`
 	Found          string            `json:"found,omitempty"` // the fault
@@ -202,6 +204,10 @@ func showAudit(
 
 	report := newAuditReport(found, contents, own, err)
 	showErr := cli.Show(cmd, report, report.writeTo)
+	if err == nil && found.MissingInputs.Unexplained() > 0 {
+		err = errors.New("the ledger is valid, but the node did not supply every input. If attachments were erased " +
+			"during the audit, run it again. Otherwise, audit the other voters, and replace those that lack inputs")
+	}
 	return errors.Join(showErr, err)
 }
 
@@ -217,6 +223,8 @@ func newAuditReport(found *audit.Report, contents *backup.Contents, own *federat
 		Trusted:      own != nil,
 		Backup:       contents,
 		Calls:        found.Calls,
+
+		MissingInputs: found.MissingInputs,
 	}
 	if fault != nil {
 		report.Found = fault.Error()
@@ -263,6 +271,9 @@ func (r auditReport) writeTo(w io.Writer) {
 	}
 	if r.Backup != nil {
 		fmt.Fprintln(w, r.Backup)
+	}
+	if r.MissingInputs.Count > 0 {
+		fmt.Fprintln(w, r.MissingInputs)
 	}
 
 	says := "NOT VALID"

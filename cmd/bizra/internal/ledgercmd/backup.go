@@ -52,8 +52,8 @@ entries are missing. To add them, run the backup again against a node that still
 If the node's archive is missing, that requires --allow-partial, because it may just be unmounted.
 
 The exit code is 5 if the backup is valid but not up to date, because the latest entries have no
-certificate or the region has no leader. With --every, the command exits if the node rejects its token
-or another permanent error occurs.`,
+certificate, the region has no leader, or the node has lost inputs. With --every, the command exits if
+the node rejects its token or another permanent error occurs.`,
 		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra ledger backup --out /backup/eu --every 10m`,
 		RunE: opts.run,
@@ -130,6 +130,9 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		if result.OldSnapshot {
 			fmt.Fprintln(w, "not in the backup: a snapshot under the current keys, so a restore would replay every "+
 				"entry. Run the backup again later")
+		}
+		if result.MissingInputs.Count > 0 {
+			fmt.Fprintln(w, "not in the backup:", result.MissingInputs)
 		}
 		if result.NoAttachments {
 			fmt.Fprintln(w, "not in the backup: attachments, which only voters store. Specify a voter with --node")

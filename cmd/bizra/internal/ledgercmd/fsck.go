@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -70,6 +71,8 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Applied  uint64 `json:"applied_index"`
 		Root     string `json:"root"`
 		State    string `json:"state"`
+
+		MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 	}{
 		Home:     opts.dataDir,
 		Entries:  report.Entries,
@@ -80,6 +83,8 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Applied:  report.Applied,
 		Root:     hex.EncodeToString(report.Root[:]),
 		State:    hex.EncodeToString(report.State[:]),
+
+		MissingInputs: report.MissingInputs,
 	}
 
 	checked := filepath.Clean(opts.dataDir)
@@ -91,6 +96,9 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		cli.Note(cmd,
 			"This ledger is pruned, so the replay started from a snapshot. The first %s were not replayed: run "+
 				"`bizra ledger audit --backup DIR` on the archive to verify them.", describe.Entries(report.From))
+	}
+	if report.MissingInputs.Count > 0 {
+		cli.Note(cmd, "%v.", report.MissingInputs)
 	}
 	return cli.Showf(cmd, result,
 		"ledger and state of %s are correct: %s replayed, %s, %s, %s\nroot   %s\nstate  %s\n",

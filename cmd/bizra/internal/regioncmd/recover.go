@@ -277,6 +277,10 @@ func (opts *recoverOptions) warnings(report *recovery.Report) (warnings []string
 			"acknowledged, and will be LOST unless they were attested.",
 			format.Count(int64(report.UnreadLogEntries), "entry", "entries"))) //nolint:gosec // far below 2^63
 	}
+	if report.AttachmentDamage != "" {
+		warnings = append(warnings, report.AttachmentDamage+". Damaged attachments will be LOST unless --backup has "+
+			"them. If another voter has an intact disk, recover there instead.")
+	}
 	if report.ReadReplica && opts.backup == "" {
 		warnings = append(warnings, "only voters store attachments, so the recovered region will have none. "+
 			"To restore them, use --backup.")

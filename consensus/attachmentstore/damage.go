@@ -1,0 +1,194 @@
+package attachmentstore
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// ErrDamaged means that a file has lost attachments that no erasure covers, or may have.
+var ErrDamaged = errors.New("is missing or damaged")
+
+// errBadRecord is the result of a scan that has found damage. [Store.withSegmentFile] turns it into [ErrDamaged].
+var errBadRecord = errors.New("bad record")
+
+func newDamageError(dir, name string) error {
+	return fmt.Errorf("attachment file %s %w", filepath.Join(dir, name), ErrDamaged)
+}
+
+// segmentPattern names the file of a segment whose range of ledger entries is not known.
+func segmentPattern(number uint32) string { return fmt.Sprintf("%08d*", number) }
+
+// ignoreDamage returns err, unless it matches [ErrDamaged].
+func ignoreDamage(err error) error {
+	if errors.Is(err, ErrDamaged) {
+		return nil
+	}
+	return err
+}
+
+// Damage returns the error of the oldest segment that is known to be damaged, or nil. It reads no file.
+func (s *Store) Damage() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, seg := range s.segments {
+		if seg.damage != nil {
+			return seg.damage
+		}
+	}
+	return nil
+}
+
+// noteDamage marks a segment as damaged if err, the result of using its file, shows that. It then returns an error that
+// matches [ErrDamaged], and otherwise err.
+func (s *Store) noteDamage(number uint32, err error) error {
+	isUnreadable := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO)
+	if !isUnreadable && !errors.Is(err, errBadRecord) {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// The segment was pruned meanwhile, which overwrites it.
+	seg := s.findSegment(number)
+	if seg == nil {
+		return nil
+	}
+
+	damage := newDamageError(s.dir, seg.name())
+	if errors.Is(err, syscall.EIO) {
+		damage = fmt.Errorf("%w: %w", damage, syscall.EIO)
+	}
+	s.setDamage(seg, damage)
+	return damage
+}
+
+// setDamage records that a segment is damaged, or that it is intact if damage is nil. The caller must hold mu.
+func (s *Store) setDamage(seg *segment, damage error) {
+	if (seg.damage == nil) == (damage == nil) {
+		return
+	}
+
+	seg.damage = damage
+	_ = s.writeManifest() // the next sync tries again, and reports the error
+	if damage != nil {
+		s.OnDamage(damage)
+	}
+}
+
+// recordVisitor is called with a record and its offset in the file. It reports whether it has found the body damaged.
+type recordVisitor func(offset int64, rec *parsedRecord) (isDamaged bool)
+
+// scanRecords calls visit for each record in the bytes [start, end) of a file. It returns errBadRecord if they are not
+// all complete records, or if visit reports damage. It visits the records up to the first damaged header in any case.
+func scanRecords(file *os.File, start, end int64, visit recordVisitor) error {
+	content := make([]byte, end-start)
+	n, err := file.ReadAt(content, start)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+
+	isDamaged := false
+	parsed := forEachRecord(content[:n], func(offset int, rec *parsedRecord) {
+		isDamaged = visit(start+int64(offset), rec) || isDamaged
+	})
+	if isDamaged || parsed < len(content) {
+		return errBadRecord
+	}
+	return nil
+}
+
+// scanSegment is [scanRecords] for a whole segment, which must be sealed or come from [Store.listSegments]. If it finds
+// damage, it marks the segment, and returns [ErrDamaged].
+func (s *Store) scanSegment(seg *segment, visit recordVisitor) error {
+	return s.withSegmentFile(seg.number, os.O_RDONLY, func(file *os.File) error {
+		return scanRecords(file, 0, seg.size, visit)
+	})
+}
+
+// verifySegment reads a whole segment, and returns [ErrDamaged] unless each record is intact or erased.
+func (s *Store) verifySegment(seg *segment) error {
+	return s.scanSegment(seg, func(_ int64, rec *parsedRecord) (isDamaged bool) {
+		return !rec.isIntact() && !s.isErased(rec)
+	})
+}
+
+// verifySegments marks every damaged segment, and returns the first error.
+func (s *Store) verifySegments() error {
+	for _, seg := range s.segments {
+		seg.damage = nil
+		if err := s.verifySegment(seg); ignoreDamage(err) != nil {
+			return err
+		}
+	}
+	return s.Damage()
+}
+
+// RecheckDamaged reads the damaged segments again, and clears the mark of those that have lost nothing. That happens
+// if an erasure covers the damaged text, or if an operator has restored the file. Call [Store.Forbid] first.
+func (s *Store) RecheckDamaged() {
+	for _, listed := range s.listSegments() {
+		if listed.damage == nil || s.verifySegment(&listed) != nil {
+			continue
+		}
+
+		s.mu.Lock()
+		if seg := s.findSegment(listed.number); seg != nil {
+			s.setDamage(seg, nil)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// Verify reads all attachments of a stopped voter, and returns [ErrDamaged] if any is lost. erasures must list every
+// erasure in its ledger. It changes no file. Even with that error, it returns the digests of the staged attachments,
+// which the next start restores to the permanent store.
+func (l *Log) Verify(erasures []entry.Erasure) (staged map[[32]byte]bool, err error) {
+	staged = map[[32]byte]bool{}
+	err = l.forEachStagedEntry(l.releasedIndex+1, math.MaxUint64, func(_ *raft.Log, location Location) error {
+		block, err := l.readStaged(location)
+		forEachRecord(block, func(_ int, rec *parsedRecord) { staged[rec.digest] = true })
+		return err
+	})
+	if err == nil {
+		err = l.checkStoreExists()
+	}
+	if err == nil {
+		err = verifyStore(l.dir, erasures)
+	}
+	return staged, err
+}
+
+// verifyStore makes the checks of [Open] without changing a file, and then reads every segment.
+func verifyStore(dir string, erasures []entry.Erasure) error {
+	store, err := load(dir)
+	if err != nil {
+		return err
+	}
+	if err := store.checkManifest(); err != nil {
+		return err
+	}
+
+	for _, seg := range store.segments {
+		if seg.sealed {
+			continue
+		}
+		if err := store.measureOpenSegment(seg); err != nil {
+			return err
+		}
+	}
+
+	store.Forbid(erasures)
+	return store.verifySegments()
+}

@@ -1,0 +1,150 @@
+package attachmentstore
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// Open opens a voter's store, or creates it. It completes what a crash has interrupted.
+//
+// It returns [ErrDamaged], and changes nothing, if a file is missing or has the wrong size, or if a segment that a
+// crash has left open has lost synced records. It reads no sealed segment: damage inside one is found when it is read,
+// copied or erased, and by [Log.Verify].
+func Open(dir string) (*Store, error) {
+	store, err := load(dir)
+	if err == nil {
+		err = store.checkManifest()
+	}
+	if err == nil {
+		store.hasManifest = true
+		err = store.recoverFromCrash()
+	}
+	if err == nil {
+		err = store.Sync() // writes the manifest of a new store
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open attachments: %w", err)
+	}
+	return store, nil
+}
+
+// OpenBackup opens the store of a backup, which must be usable with missing files. It has no manifest, because the
+// backup counts the records of each file itself. If the directory does not exist, the first append creates it.
+func OpenBackup(dir string) (*Store, error) {
+	store, err := load(dir)
+	if err == nil {
+		err = store.recoverFromCrash()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open attachments: %w", err)
+	}
+	return store, nil
+}
+
+// load returns a store with the segment files that are in a directory. It checks and changes nothing.
+func load(dir string) (*Store, error) {
+	store := &Store{dir: dir, OnDamage: func(error) {}}
+	store.Forbid(nil) // no erasures are known yet
+	store.index.spans = map[int64][]span{}
+	store.index.indexedBytes = map[uint32]int64{}
+
+	files, err := readDir(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, file := range files {
+		seg, isSegment := parseSegmentName(file.Name())
+		if !isSegment {
+			continue
+		}
+
+		info, err := os.Stat(store.path(seg))
+		if err != nil {
+			return nil, err
+		}
+		seg.size = info.Size()
+		store.segments = append(store.segments, seg)
+		store.lastNumber = max(store.lastNumber, seg.number)
+	}
+
+	slices.SortFunc(store.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
+	return store, nil
+}
+
+// readDir lists a directory. One that does not exist is empty.
+func readDir(dir string) ([]fs.DirEntry, error) {
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return files, err
+}
+
+// recoverFromCrash seals the segments that the previous process left open, and removes those that it was removing.
+func (s *Store) recoverFromCrash() error {
+	for _, seg := range s.segments {
+		if seg.sealed {
+			continue
+		}
+		if err := s.sealAfterCrash(seg); err != nil {
+			return err
+		}
+	}
+	return s.removeTombstones()
+}
+
+// sealAfterCrash removes the torn tail of a segment that the previous process left open, and seals it.
+func (s *Store) sealAfterCrash(seg *segment) error {
+	if err := s.measureOpenSegment(seg); err != nil {
+		return err
+	}
+
+	// A power failure can leave a gap in the unsynced tail. No erasure would find the records behind that gap, so zero
+	// them. [Log.Restore] adds them again.
+	err := s.withSegmentFile(seg.number, os.O_RDWR, func(file *os.File) error {
+		if err := zeroFrom(file, seg.size); err != nil {
+			return err
+		}
+		return errors.Join(file.Truncate(seg.size), file.Sync())
+	})
+	if err != nil {
+		return err
+	}
+
+	seg.syncedSize = seg.size
+	if err := s.writeManifest(); err != nil {
+		return err
+	}
+	return s.sealSegment(seg)
+}
+
+// measureOpenSegment sets the size and the entry range of a segment that the previous process left open, so that they
+// cover the synced records and the intact ones that directly follow them. It returns [ErrDamaged] if a synced record
+// cannot be parsed. It changes no file.
+func (s *Store) measureOpenSegment(seg *segment) error {
+	content, err := os.ReadFile(s.path(seg))
+	if err != nil {
+		return err
+	}
+
+	end := int(seg.syncedSize)
+	if forEachRecord(content[:end], func(int, *parsedRecord) {}) < end {
+		return newDamageError(s.dir, seg.name())
+	}
+
+	for {
+		rec, ok := parseRecord(content[end:])
+		if !ok || !rec.isIntact() {
+			break
+		}
+		end += rec.size
+	}
+
+	seg.size = int64(end)
+	seg.first, seg.last = entryRangeOf(content[:end])
+	return nil
+}

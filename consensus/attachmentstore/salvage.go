@@ -1,0 +1,99 @@
+package attachmentstore
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// SignedFunc reports whether the proof of the ledger entry with an index has the digest of an attachment.
+type SignedFunc func(index int64, digest [32]byte) (bool, error)
+
+// Repair makes the damaged store of a stopped voter usable again, and gives up what is lost; see [Store.Salvage].
+// erasures must list every erasure in the ledger. It is for a region that has no intact voter, and may be repeated
+// after a crash.
+func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
+	store, err := load(dir)
+	if err != nil {
+		return fmt.Errorf("repair attachments: %w", err)
+	}
+
+	store.Forbid(erasures)
+	if err := store.verifySegments(); ignoreDamage(err) != nil {
+		return fmt.Errorf("repair attachments: %w", err)
+	}
+
+	// The old manifest may be lost, so nothing says how much of an open segment was synced.
+	for _, seg := range store.segments {
+		seg.syncedSize = seg.size
+		if !seg.sealed {
+			seg.damage = newDamageError(dir, seg.name())
+		}
+	}
+
+	store.hasManifest = true
+	store.isManifestStale = true
+	_, err = store.Salvage(isSigned)
+	return errors.Join(err, store.Sync(), store.Close())
+}
+
+// Salvage moves the intact records of each segment that is known to be damaged to a new one, and removes the damaged
+// segment. That includes the records behind a damaged header. It returns how many records of each removed file were
+// intact or erased, by its name. Do not use the store concurrently.
+func (s *Store) Salvage(isSigned SignedFunc) (survivors map[string]int64, err error) {
+	if err := s.Close(); err != nil { // the active segment may be a damaged one
+		return nil, err
+	}
+
+	survivors = map[string]int64{}
+	for _, listed := range s.listSegments() {
+		if listed.damage == nil {
+			continue
+		}
+
+		survivors[listed.name()], err = s.salvageSegment(s.findSegment(listed.number), isSigned)
+		if err != nil {
+			return nil, fmt.Errorf("salvage attachment file %s: %w", s.path(&listed), err)
+		}
+	}
+	return survivors, nil
+}
+
+// salvageSegment replaces a damaged segment, and returns how many of its records were intact or erased.
+func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) (survivors int64, err error) {
+	content, err := os.ReadFile(s.path(seg))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0, err
+	}
+
+	var kept []byte
+	for len(content) > 0 {
+		// Behind a damaged header, the next record may begin at any byte.
+		rec, ok := parseRecord(content)
+		if !ok {
+			content = content[1:]
+			continue
+		}
+
+		// An agent chooses its texts, so what looks like a record may be a part of one. Only the ledger can tell.
+		isGenuine, err := isSigned(rec.entry, rec.digest)
+		if err != nil {
+			return 0, err
+		}
+
+		switch {
+		case isGenuine && rec.isIntact():
+			kept = append(kept, rec.encoded...)
+		case isGenuine && rec.isZeroed():
+		default:
+			content = content[1:]
+			continue
+		}
+		survivors++
+		content = content[rec.size:]
+	}
+	return survivors, s.replaceSegment(seg, kept)
+}

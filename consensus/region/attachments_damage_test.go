@@ -1,0 +1,96 @@
+package region
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// damageAttachment flips a bit of a text in a voter's permanent store.
+func damageAttachment(t *testing.T, n *realNode, text string) {
+	t.Helper()
+	for _, path := range check.Must(filepath.Glob(filepath.Join(AttachmentDir(n.dataDir), "0*"))) {
+		content := check.Must(os.ReadFile(path))
+		if at := bytes.Index(content, []byte(text)); at >= 0 {
+			content[at] ^= 1
+			check.NoError(t, os.WriteFile(path, content, 0o600))
+			return
+		}
+	}
+	t.Fatalf("no attachment file has the text %q", text)
+}
+
+// newClusterWithFreeDisks returns a cluster whose voters may transfer leadership to each other.
+func newClusterWithFreeDisks(t *testing.T) *realCluster {
+	t.Helper()
+	return newRealCluster(t, withLongLog, func(_ *realNode, cfg *Config) {
+		queryPeer := cfg.QueryPeer
+		cfg.QueryPeer = func(ctx context.Context, id raft.ServerID) (Peer, error) {
+			peer, err := queryPeer(ctx, id)
+			peer.DiskLow = false
+			return peer, err
+		}
+	})
+}
+
+func TestDamagedLeader_TransfersLeadershipForLaggingVoter(t *testing.T) {
+	check.E2E(t)
+
+	c := newClusterWithFreeDisks(t)
+	leader := c.awaitLeader()
+	away, _ := c.stopFollower(leader)
+	receipt := c.mustOpenSessionWithReason(leader, c.fed.Agent("agent-1", 0), "s", "a reason")
+	c.releaseStaged(leader)
+	damageAttachment(t, leader, "a reason")
+
+	check.NoError(t, c.newRegion(away).Start(t.Context()))
+	c.checkAttachment(away, receipt.Index, "a reason")
+
+	_, _, err := leader.current().AttachmentsFrom(receipt.Index, receipt.Index, math.MaxInt64)
+	check.ErrorIs(t, err, attachmentstore.ErrDamaged)
+	check.ErrorIs(t, leader.current().Status().AttachmentDamage, attachmentstore.ErrDamaged)
+	check.NoError(t, leader.current().Failed())
+}
+
+func TestDamagedLeader_CatchesUpVoterThatHasWhatIsDamaged(t *testing.T) {
+	check.E2E(t)
+
+	c := newRealCluster(t) // no voter may take over
+	leader := c.awaitLeader()
+	agent := c.fed.Agent("agent-1", 0)
+	old := c.mustOpenSessionWithReason(leader, agent, "old", "an old reason")
+	for _, n := range c.nodes {
+		c.checkAttachment(n, old.Index, "an old reason")
+	}
+
+	// The damage is found, so the next attachment begins a new file.
+	away, behind := c.stopFollower(leader)
+	damageAttachment(t, leader, "an old reason")
+	_, _, err := leader.current().AttachmentsFrom(old.Index, old.Index, math.MaxInt64)
+	check.ErrorIs(t, err, attachmentstore.ErrDamaged)
+
+	recent := c.mustOpenSessionWithReason(leader, agent, "new", "a new reason")
+	check.Eventually(t, check.Patience, "the log to be compacted", func() bool {
+		c.mustOpenSession(leader, agent, time.Now().Format("s150405.000000000"))
+		err := leader.current().CompactLog(t.Context())
+		first, firstErr := leader.current().logs.FirstIndex()
+		return errors.Join(err, firstErr) == nil && (first == 0 || first > behind+1)
+	})
+
+	check.NoError(t, c.newRegion(away).Start(t.Context()))
+	c.checkAttachment(away, recent.Index, "a new reason")
+	c.checkAttachment(away, old.Index, "an old reason")
+	if !leader.current().IsLeader() {
+		t.Error("the leader has changed, so the snapshot may have come from an intact voter")
+	}
+}

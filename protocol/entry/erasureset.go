@@ -1,0 +1,59 @@
+package entry
+
+// ErasureSet indexes a list of erasures by what they cover. An erasure by digest covers that attachment in any entry.
+// For a session, an agent or a memory, the map has the ledger index of the latest erasure, which covers only earlier
+// entries.
+type ErasureSet struct {
+	digests  map[[32]byte]struct{}
+	sessions map[string]int64
+	agents   map[string]int64
+	memories map[MemoryAttachment]int64
+}
+
+// NewErasureSet indexes erasures, which may be in any order.
+func NewErasureSet(erasures []Erasure) *ErasureSet {
+	set := &ErasureSet{
+		digests:  map[[32]byte]struct{}{},
+		sessions: map[string]int64{},
+		agents:   map[string]int64{},
+		memories: map[MemoryAttachment]int64{},
+	}
+
+	for i := range erasures {
+		erasure := &erasures[i]
+		for _, sum := range erasure.Attachments {
+			set.digests[sum] = struct{}{}
+		}
+
+		for _, memory := range erasure.Memories {
+			set.memories[memory] = max(set.memories[memory], erasure.Index)
+		}
+
+		if erasure.Session != "" {
+			set.sessions[erasure.Session] = max(set.sessions[erasure.Session], erasure.Index)
+		}
+		if erasure.Agent != "" {
+			set.agents[erasure.Agent] = max(set.agents[erasure.Agent], erasure.Index)
+		}
+	}
+
+	return set
+}
+
+// HasDigest reports whether the attachment with this SHA-256 was erased by its digest.
+func (s *ErasureSet) HasDigest(digest [32]byte) bool {
+	_, named := s.digests[digest]
+	return named
+}
+
+// Covers reports whether one of the erasures applies to an attachment of the ledger entry with this index: by its
+// digest, or because its session, its agent or its memory (an agent's note) was erased at a later index. session is ""
+// for a proof outside of sessions.
+func (s *ErasureSet) Covers(index int64, session, agent string, digest [32]byte) bool {
+	if s.HasDigest(digest) || index < s.sessions[session] || index < s.agents[agent] {
+		return true
+	}
+
+	// Only an attachment outside of a session can be a memory.
+	return session == "" && index < s.memories[MemoryAttachment{Author: agent, Text: digest}]
+}

@@ -1,0 +1,98 @@
+package audit
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// Inputs finds the tool calls whose input a source has lost. A region rejects a call whose input is a digest unless the
+// attachment comes with it. So the ledger alone shows which inputs must exist, until they are erased. The zero value is
+// ready to use.
+type Inputs struct {
+	absent       []absentInput
+	lastRecovery int64 // the index of the latest region.recover, or 0
+}
+
+// absentInput has everything by which an erasure can select an input.
+type absentInput struct {
+	index          int64
+	session, agent string
+	digest         [32]byte
+}
+
+// MayAffectInputs reports whether [Inputs.Add] needs an encoded entry. It is much faster than parsing, and is true for
+// every entry with an attachment.
+func MayAffectInputs(text []byte) bool {
+	return bytes.Contains(text, []byte(`"sha256"`)) || bytes.Contains(text, []byte(action.RegionRecover))
+}
+
+// Add notes the next entry, with the attachments that the source has for it.
+func (x *Inputs) Add(e *entry.Entry, attached []attachment.Attachment) {
+	if e.Accepted(action.RegionRecover) {
+		x.lastRecovery = e.Index
+	}
+
+	// Voters keep no attachment of a step that was denied before it got a verdict.
+	isStep := e.Envelope != nil && e.Envelope.Payload.Action == action.SessionTransition
+	if !isStep || (e.Outcome.Code != pci.Success && !e.IsCall()) {
+		return
+	}
+
+	input := e.Envelope.Payload.Data.At("input")
+	if digest, isAttached := attachment.ParseDigest(input); isAttached && attachment.Find(attached, input) == nil {
+		x.absent = append(x.absent, absentInput{e.Index, e.Outcome.Session, e.Envelope.Sender.AgentID, digest.SHA256})
+	}
+}
+
+// Missing counts the absent inputs that none of the erasures covers. isElsewhere reports whether the caller has found
+// an input since [Inputs.Add]. It may be nil.
+func (x *Inputs) Missing(erasures []entry.Erasure, isElsewhere func(index int64, digest [32]byte) bool) MissingInputs {
+	erased := entry.NewErasureSet(erasures)
+
+	var missing MissingInputs
+	for _, input := range x.absent {
+		if erased.Covers(input.index, input.session, input.agent, input.digest) {
+			continue
+		}
+		if isElsewhere != nil && isElsewhere(input.index, input.digest) {
+			continue
+		}
+
+		if missing.Count == 0 {
+			missing.FirstEntry = input.index
+		}
+		missing.Count++
+		if input.index < x.lastRecovery {
+			missing.BeforeRecovery++
+		}
+	}
+	return missing
+}
+
+// MissingInputs counts the tool calls whose input is missing without an erasure.
+type MissingInputs struct {
+	Count      int64 `json:"count"`
+	FirstEntry int64 `json:"first_entry"` // of the oldest such call
+	// BeforeRecovery is how many of them precede a recovery of the region. A recovery can lose attachments permanently,
+	// so these fail no check.
+	BeforeRecovery int64 `json:"before_recovery,omitempty"`
+}
+
+// Unexplained returns how many of the inputs no recovery can have lost.
+func (m MissingInputs) Unexplained() int64 { return m.Count - m.BeforeRecovery }
+
+// String describes a count that is not 0.
+func (m MissingInputs) String() string {
+	text := fmt.Sprintf("%s missing without an erasure, starting at entry %d",
+		format.Count(m.Count, "input is", "inputs are"), m.FirstEntry)
+	if m.BeforeRecovery > 0 {
+		text += fmt.Sprintf(" (%d from before a recovery of the region)", m.BeforeRecovery)
+	}
+	return text
+}

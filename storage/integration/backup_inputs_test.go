@@ -1,0 +1,120 @@
+package integration_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/guard/leaderanalysis"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func inputOf(order string) *attachment.Attachment {
+	return &attachment.Attachment{Text: fmt.Sprintf(`{"order":%q}`, order)}
+}
+
+// submitCall submits a tool call with an attached input in a new session, and returns its ledger index.
+func (r *backupRig) submitCall(session, order string) int64 {
+	r.t.Helper()
+	check.Must(r.OpenSession(r.t.Context(), session, r.agent.Signer))
+
+	input := inputOf(order)
+	data := check.Must(pci.FromGo(map[string]any{
+		"session": session, "to": "computing", "tool": "lookup", "input": check.Must(input.Digest()).Fields(),
+	}))
+	proof := check.Must(r.Complete(r.t.Context(), &client.Payload{Action: action.SessionTransition, Data: data}, r.agent.Signer))
+	proof.Attachments = append(proof.Attachments, *input)
+
+	return *check.Must(r.Submit(r.t.Context(), proof.Submission())).Index
+}
+
+func (r *backupRig) erase(selector string, value any) {
+	r.t.Helper()
+	fields := map[string]any{"region": "a", selector: value}
+	r.mustSubmitFields(action.AttachmentErase, fields, client.Sender{Key: r.node.Operator})
+}
+
+func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+
+	// The third input is erased before its call, in an earlier run.
+	r.submitCall("kept", "kept")
+	r.erase("attachments", []any{fmt.Sprintf("%x", inputOf("erased by digest").Sum())})
+	r.appendEntries(300)
+	r.runBackup()
+
+	r.submitCall("by-digest", "erased by digest")
+	r.submitCall("by-session", "erased by session")
+	r.erase("session", "by-session")
+	want := audit.MissingInputs{Count: 2, FirstEntry: r.submitCall("first", "lost 1")}
+	r.submitCall("second", "lost 2")
+
+	r.lostText = "lost"
+	report := r.runBackup()
+	check.ErrorIs(t, report.Err(), backup.ErrIncomplete)
+
+	contents, err := r.auditAndCheck()
+	check.ErrorIs(t, err, audit.ErrInvalid)
+	if contents.Missing != want.Count {
+		t.Errorf("the backup has %v, want %d missing", contents, want.Count)
+	}
+
+	audited := check.Must(audit.Run(t.Context(), audit.Config{
+		Source: r, Store: store.NewMemory(), Analyzer: leaderanalysis.NewEngine(),
+	}))
+	for name, got := range map[string]audit.MissingInputs{
+		"backup": report.MissingInputs, "audit of the backup": contents.Inputs, "audit of the node": audited.MissingInputs,
+	} {
+		if got != want {
+			t.Errorf("the %s counts %+v, want %+v", name, got, want)
+		}
+	}
+
+	r.lostText = ""
+	cfg := r.config()
+	cfg.All = true
+	check.NoError(t, new(check.Must(backup.Run(t.Context(), cfg))).Err())
+	check.Must(r.auditAndCheck())
+}
+
+func TestBackup_ErasesTextBehindDamagedHeader(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+	for _, name := range []string{"damaged", "erased", "kept"} {
+		r.submitCall(name+"-session", name+" order")
+	}
+	r.runBackup()
+
+	for path, content := range r.readFiles() {
+		if at := bytes.Index(content, []byte("damaged-session")); at >= 0 && strings.HasPrefix(path, "attachments/") {
+			content[at] ^= 1
+			r.must(os.WriteFile(r.path(path), content, 0o600))
+		}
+	}
+
+	// The node cannot replace what the backup has lost.
+	r.lostText = "order"
+	r.erase("session", "erased-session")
+	r.runBackup()
+
+	for path, content := range r.readFiles() {
+		if bytes.Contains(content, []byte("erased order")) {
+			t.Errorf("the erased input is still in %s", path)
+		}
+	}
+	if contents, _ := r.auditAndCheck(); contents.Present != 1 || contents.Damaged != 0 || contents.Missing != 1 {
+		t.Errorf("the backup has %v, want the kept input present and the damaged one missing", contents)
+	}
+}
