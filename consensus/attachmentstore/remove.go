@@ -88,7 +88,7 @@ func zeroTombstone(path string) error {
 	// A file system that needs free space to overwrite does not write in place, so zeroing is pointless there.
 	err = zeroFrom(file, 0)
 	if err == nil || errors.Is(err, syscall.ENOSPC) {
-		err = file.Truncate(0)
+		err = errors.Join(file.Truncate(0), file.Sync())
 	}
 	return errors.Join(err, file.Close())
 }

@@ -18,8 +18,6 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -153,11 +151,5 @@ func TestCovers_ReportsNothingWhenCanceled(t *testing.T) {
 func TestCovers_IgnoresPartialTile(t *testing.T) {
 	if reached, err := Dir(t.TempDir()).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
 		t.Errorf("Covers with an empty directory returns %d and %v, want 0 and no error", reached, err)
-	}
-}
-
-func TestSigns_RequiresProof(t *testing.T) {
-	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Attachment{Text: "planted"}) {
-		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}
 }

@@ -33,9 +33,10 @@ var orders = []struct{ what, step, files string }{
 	{"ending the bootstrap", `^unlinkat (.*)/bootstrap$`, "$1/raft"},
 	// The added voter is left out, because it may receive an attachment at the same time.
 	{"recording an erasure as done", `^rename\w* (.*/(?:a-1|backups/a)/attachments)/erased$`, "$1/0*"},
-	{"deleting overwritten attachments", `^unlinkat (.*/state/attachments-[\d-]+)$`, "$1"},
-	{"deleting staged attachments", `^unlinkat (.*/attachments/staged/[\d-]+)$`, "$1"},
-	{"overwriting staged attachments", `^pwrite64 (.*)/attachments/staged/\d+-[\d-]+$`, "$1/snapshots/pointer"},
+	{"deleting overwritten attachments", `^unlinkat (.*/state/attachments-[\d-]+\.removed)$`, "$1"},
+	{"deleting staged attachments", `^unlinkat (.*/attachments/staged/\d+\.removed)$`, "$1"},
+	{"overwriting staged attachments", `^pwrite64 (.*)/attachments/staged/\d+[-.].+$`, "$1/snapshots/pointer"},
+	{"sealing attachments", `^rename\w* (.*/a-1/attachments)/\d+-[\d-]+$`, "$1/manifest"},
 	{"opening a read replica's store", `^openat (.*/follow)/LOCK$`, "$1"},
 	{"deleting a segment that was packed", `^unlinkat (.*/series-[^/]*)$`, "$1.packed"},
 	{"switching Pebble's manifest", `^openat (.*/(?:state|follow))/marker\.manifest\.\d+\.(.*)$`, "$1/$2"},

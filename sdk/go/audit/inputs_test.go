@@ -1,0 +1,61 @@
+package audit_test
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestInputs_CountsOnlyWhatVotersMustHave(t *testing.T) {
+	input := attachment.Attachment{Text: `{"amount":900}`}
+	newEntry := func(index int64, name string, change func(*entry.Entry)) *entry.Entry {
+		e := &entry.Entry{Kind: entry.KindProof, Index: index, Envelope: &pci.Envelope{}}
+		e.Envelope.Sender.AgentID = "agent"
+		e.Envelope.Payload.Action = name
+		e.Envelope.Payload.Data = check.Must(pci.FromGo(map[string]any{"input": check.Must(input.Digest()).Fields()}))
+		e.Outcome.Session = "session"
+		change(e)
+		return e
+	}
+	call := newEntry(5, action.SessionTransition, func(*entry.Entry) {})
+	deniedCall := newEntry(5, action.SessionTransition, func(e *entry.Entry) {
+		e.Outcome.Code = pci.RejectInvariantFailed
+		e.Outcome.Verdict = outcome.Denied
+	})
+	deniedStep := newEntry(5, action.SessionTransition, func(e *entry.Entry) { e.Outcome.Code = pci.RejectInvariantFailed })
+	recovery := func(index int64) *entry.Entry { return newEntry(index, action.RegionRecover, func(*entry.Entry) {}) }
+	one := audit.MissingInputs{Count: 1, FirstEntry: 5}
+
+	for name, c := range map[string]struct {
+		entries  []*entry.Entry
+		attached []attachment.Attachment
+		erasures []entry.Erasure
+		want     audit.MissingInputs
+	}{
+		"present":             {entries: []*entry.Entry{call}, attached: []attachment.Attachment{input}},
+		"absent":              {entries: []*entry.Entry{call}, want: one},
+		"of a denied call":    {entries: []*entry.Entry{deniedCall}, want: one},
+		"of a denied step":    {entries: []*entry.Entry{deniedStep}},
+		"erased later":        {entries: []*entry.Entry{call}, erasures: []entry.Erasure{{Index: 6, Agent: "agent"}}},
+		"session erased once": {entries: []*entry.Entry{call}, erasures: []entry.Erasure{{Index: 4, Session: "session"}}, want: one},
+		"after a recovery":    {entries: []*entry.Entry{recovery(4), call}, want: one},
+		"before a recovery": {
+			entries: []*entry.Entry{call, recovery(6)},
+			want:    audit.MissingInputs{Count: 1, FirstEntry: 5, BeforeRecovery: 1},
+		},
+	} {
+		var inputs audit.Inputs
+		for _, e := range c.entries {
+			inputs.Add(e, c.attached)
+		}
+		if got := inputs.Missing(c.erasures, nil); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
