@@ -161,22 +161,12 @@ func (s *Store) addFile(path string) error {
 }
 
 // CopyBefore imports the attachments of the ledger entries before index from the store in another directory, such as a
-// backup. Like [Store.Add], it skips duplicates and erased ones. It does not change that store.
-func (s *Store) CopyBefore(dir string, index int64) error {
+// backup. Like [Store.Add], it skips duplicates and erased ones. It does not change that store. isSigned is needed only
+// to find the intact records in a damaged file.
+func (s *Store) CopyBefore(dir string, index int64, isSigned SignedFunc) error {
 	names, err := Files(dir)
 	for _, name := range names {
-		var b, block []byte
-		if b, err = os.ReadFile(filepath.Join(dir, name)); err != nil { //nolint:gosec // the caller names the directory
-			break
-		}
-
-		forEachRecord(b, func(offset int, rec *parsedRecord) {
-			if rec.entry < index {
-				block = append(block, b[offset:offset+rec.size]...)
-			}
-		})
-
-		if err = s.Add(block); err != nil {
+		if err = s.copyFileBefore(filepath.Join(dir, name), index, isSigned); err != nil {
 			break
 		}
 	}
@@ -185,6 +175,30 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 		return fmt.Errorf("copy attachments from %s: %w", dir, err)
 	}
 	return nil
+}
+
+// copyFileBefore implements [Store.CopyBefore] for one segment file.
+func (s *Store) copyFileBefore(path string, index int64, isSigned SignedFunc) error {
+	content, err := os.ReadFile(path) //nolint:gosec // the caller names the directory
+	if err != nil {
+		return err
+	}
+
+	var block []byte
+	collect := func(_ int, rec *parsedRecord) {
+		if rec.entry < index {
+			block = append(block, rec.encoded...)
+		}
+	}
+
+	end := forEachRecord(content, collect)
+	behindDamage, _, err := salvageRecords(content[end:], isSigned)
+	if err != nil {
+		return err
+	}
+	forEachRecord(behindDamage, collect)
+
+	return s.Add(block)
 }
 
 // Files returns the names of the segment files of the store in dir.

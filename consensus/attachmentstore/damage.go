@@ -1,6 +1,7 @@
 package attachmentstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -36,17 +37,21 @@ func ignoreDamage(err error) error {
 	return err
 }
 
-// Damage returns the error of the oldest segment that is known to be damaged, or nil. It reads no file.
+// Damage returns the error of the oldest segment that is known to be damaged, or nil. It never waits for the disk.
 func (s *Store) Damage() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	for _, seg := range s.segments {
-		if seg.damage != nil {
-			return seg.damage
-		}
+	if damage := s.damage.Load(); damage != nil {
+		return *damage
 	}
 	return nil
+}
+
+// publishDamage updates the result of [Store.Damage]. The caller must hold mu.
+func (s *Store) publishDamage() {
+	var damage error
+	for _, seg := range s.segments {
+		damage = cmp.Or(damage, seg.damage)
+	}
+	s.damage.Store(&damage)
 }
 
 // noteDamage marks a segment as damaged if err, the result of using its file, shows that. It then returns an error that
@@ -60,7 +65,7 @@ func (s *Store) noteDamage(number uint32, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The segment was pruned meanwhile, which overwrites it.
+	// Pruning overwrites a file, so a segment that was pruned during the read is not damaged.
 	seg := s.findSegment(number)
 	if seg == nil {
 		return nil
@@ -81,6 +86,7 @@ func (s *Store) setDamage(seg *segment, damage error) {
 	}
 
 	seg.damage = damage
+	s.publishDamage()
 	_ = s.writeManifest() // the next sync tries again, and reports the error
 	if damage != nil {
 		s.OnDamage(damage)
@@ -113,22 +119,21 @@ func scanRecords(file *os.File, start, end int64, visit recordVisitor) error {
 // damage, it marks the segment, and returns [ErrDamaged].
 func (s *Store) scanSegment(seg *segment, visit recordVisitor) error {
 	return s.withSegmentFile(seg.number, os.O_RDONLY, func(file *os.File) error {
+		if info, err := file.Stat(); err == nil && seg.sealed && info.Size() > seg.size {
+			return errBadRecord
+		}
 		return scanRecords(file, 0, seg.size, visit)
 	})
 }
 
-// verifySegment reads a whole segment, and returns [ErrDamaged] unless each record is intact or erased.
-func (s *Store) verifySegment(seg *segment) error {
-	return s.scanSegment(seg, func(_ int64, rec *parsedRecord) (isDamaged bool) {
-		return !rec.isIntact() && !s.isErased(rec)
-	})
-}
-
-// verifySegments marks every damaged segment, and returns the first error.
+// verifySegments reads all segments of a store that is not in use. It marks exactly those as damaged that have a record
+// which is neither intact nor erased, and returns the error of the first.
 func (s *Store) verifySegments() error {
+	isLost := func(_ int64, rec *parsedRecord) bool { return !rec.isIntact() && !s.isErased(rec) }
+
 	for _, seg := range s.segments {
-		seg.damage = nil
-		if err := s.verifySegment(seg); ignoreDamage(err) != nil {
+		s.setDamage(seg, nil)
+		if err := s.scanSegment(seg, isLost); ignoreDamage(err) != nil {
 			return err
 		}
 	}
@@ -136,10 +141,18 @@ func (s *Store) verifySegments() error {
 }
 
 // RecheckDamaged reads the damaged segments again, and clears the mark of those that have lost nothing. That happens
-// if an erasure covers the damaged text, or if an operator has restored the file. Call [Store.Forbid] first.
+// if an erasure has overwritten the damaged text, or if a read error was temporary. Call [Store.Forbid] first.
 func (s *Store) RecheckDamaged() {
+	// A file that was replaced with an older copy may have texts that are erased.
+	isWrong := func(_ int64, rec *parsedRecord) bool {
+		if s.isErased(rec) {
+			return !rec.isZeroed()
+		}
+		return !rec.isIntact()
+	}
+
 	for _, listed := range s.listSegments() {
-		if listed.damage == nil || s.verifySegment(&listed) != nil {
+		if listed.damage == nil || s.scanSegment(&listed, isWrong) != nil {
 			continue
 		}
 

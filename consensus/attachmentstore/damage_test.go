@@ -340,3 +340,35 @@ func TestMoveFrom_RejectsDamagedFile(t *testing.T) {
 		check.NoError(t, os.Rename(path, path+".removed"), to.MoveFrom(received))
 	}
 }
+
+func TestOpen_RejectsRenamedSegment(t *testing.T) {
+	log, dir := newFilledLog(t)
+	check.NoError(t, log.Close(), os.Rename(filepath.Join(dir, "00000001-0-199"), filepath.Join(dir, "00000001-0-119")))
+	check.ErrorIs(t, errorOf(attachmentstore.Open(dir)), attachmentstore.ErrDamaged)
+}
+
+func TestErase_RetriesOnlyDamagedSegment(t *testing.T) {
+	log, dir := newDamagedLog(t, fileDamages()["bit in a header"], true)
+	mustAppend(t, log.Attachments, numberedRecord(recordCount))
+	check.NoError(t, log.Attachments.Close())
+
+	erasures := []entry.Erasure{{Index: 300, Session: "session-150."}}
+	check.ErrorIs(t, errorOf(log.Attachments.Erase(erasures, math.MaxInt64)), attachmentstore.ErrDamaged)
+
+	defer makeUnreadable(t, filepath.Join(dir, "00000002-200-200"))()
+	check.ErrorIs(t, errorOf(log.Attachments.Erase(erasures, math.MaxInt64)), attachmentstore.ErrDamaged)
+}
+
+func TestRecheckDamaged_RejectsOlderCopyWithErasedText(t *testing.T) {
+	log, dir := newFilledLog(t)
+	check.NoError(t, log.Close())
+	older := check.Must(os.ReadFile(filepath.Join(dir, "00000001-0-199")))
+	checkErase(t, log.Attachments, 1, entry.Erasure{Index: 300, Session: "session-150."})
+
+	path := fileDamages()["deleted"].applyTo(t, dir)
+	check.ErrorIs(t, readError(log.Attachments, damagedEntry), attachmentstore.ErrDamaged)
+
+	check.NoError(t, os.WriteFile(path, older, 0o600))
+	log.Attachments.RecheckDamaged()
+	check.ErrorIs(t, log.Attachments.Damage(), attachmentstore.ErrDamaged)
+}

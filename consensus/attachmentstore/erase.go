@@ -80,8 +80,10 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 // damaged segment, and then returns [ErrDamaged]. The caller must hold eraseMu.
 func (s *Store) eraseInSegments(erasures []entry.Erasure) (count int, damage error) {
 	erased := entry.NewErasureSet(erasures)
+	due := entryRange{erasures[0].Index, erasures[len(erasures)-1].Index}
+
 	for i, seg := range s.listSegments() {
-		if seg.digestPrefixes != nil && !mayCover(erasures, seg.digestPrefixes) {
+		if seg.digestPrefixes != nil && (seg.erasedFor == due || !mayCover(erasures, seg.digestPrefixes)) {
 			continue
 		}
 
@@ -92,10 +94,11 @@ func (s *Store) eraseInSegments(erasures []entry.Erasure) (count int, damage err
 		}
 		damage = cmp.Or(damage, err)
 
-		// The prefixes are incomplete if the segment is damaged, or if it can still grow.
+		// The scan is incomplete if the segment is damaged, or if it can still grow.
 		if err == nil && seg.sealed {
 			s.mu.Lock()
 			s.segments[i].digestPrefixes = prefixes // no segment is pruned during an erasure
+			s.segments[i].erasedFor = due
 			s.mu.Unlock()
 		}
 	}

@@ -43,7 +43,7 @@ func TestStore_ReportsUnreadableSegment(t *testing.T) {
 			"Add":              store.Add(encodeRecord(7, "a reason")),
 			"Apply":            log.Apply(staged, []fsm.Receipt{acceptedReceipt(7)}),
 			"Count":            errorOf(store.Count(t.Context(), erasure)),
-			"CopyBefore":       openStore(t, t.TempDir()).CopyBefore(dir, 9),
+			"CopyBefore":       openStore(t, t.TempDir()).CopyBefore(dir, 9, nil),
 		} {
 			if !errors.Is(err, syscall.ELOOP) {
 				t.Errorf("%s, %s returned %v, want the error of the file", stage, operation, err)
@@ -124,7 +124,7 @@ func TestStore_RejectsWritesAfterFailedSeal(t *testing.T) {
 	check.NoError(t, os.Remove(sealedPath))
 
 	check.ErrorIs(t, errorOf(log.Attachments.Append(encodeRecord(8, "later"))), fs.ErrExist)
-	check.ErrorIs(t, log.Attachments.CopyBefore(backup, 9), fs.ErrExist)
+	check.ErrorIs(t, log.Attachments.CopyBefore(backup, 9, nil), fs.ErrExist)
 	check.ErrorIs(t, log.PruneBefore(t.Context(), 8, nil), fs.ErrExist)
 
 	restarted := openStore(t, dir)
@@ -240,5 +240,25 @@ func TestLog_ReportsUnreadableStagedSegment(t *testing.T) {
 	check.NoError(t, log.Release(1))
 	if dirContains(t, dir, "a secret") {
 		t.Error("the second release has left the attachment on the disk")
+	}
+}
+
+// A limit on the size of files stands for a full disk. It applies to the whole process, so this test is not parallel.
+func TestAppend_LeavesNothingOfShortWrite(t *testing.T) {
+	dir := t.TempDir()
+	store := openStore(t, dir)
+	mustAppend(t, store, newRecord(7, "s", "a", "a reason"))
+
+	var unlimited syscall.Rlimit
+	check.NoError(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &unlimited))
+	check.NoError(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 4 << 20, Max: unlimited.Max}))
+	_, err := store.Append(bytes.Repeat(encodeRecord(8, strings.Repeat("secret", 10_000)), 100))
+	check.NoError(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &unlimited))
+	check.ErrorIs(t, err, syscall.EFBIG)
+
+	check.NoError(t, store.Close())
+	checkTexts(t, openStore(t, dir), 7, "a reason")
+	if dirContains(t, dir, "secret") {
+		t.Error("a part of the failed write is on the disk, where no erasure finds it")
 	}
 }

@@ -21,6 +21,8 @@ const manifestName = "manifest"
 // manifestEntry describes a segment. The manifest maps segment numbers to these.
 type manifestEntry struct {
 	SyncedSize int64 `json:"synced"`
+	First      int64 `json:"first"` // with Last, the range of ledger entries that a sealed segment's name must have
+	Last       int64 `json:"last"`
 	Damaged    bool  `json:"damaged,omitempty"` // so that a restart does not hide damage that a read has found
 }
 
@@ -32,7 +34,9 @@ func (s *Store) writeManifest() error {
 
 	manifest := map[uint32]manifestEntry{}
 	for _, seg := range s.segments {
-		manifest[seg.number] = manifestEntry{SyncedSize: seg.syncedSize, Damaged: seg.damage != nil}
+		manifest[seg.number] = manifestEntry{
+			SyncedSize: seg.syncedSize, First: seg.first, Last: seg.last, Damaged: seg.damage != nil,
+		}
 	}
 
 	err := durable.MkdirAll(s.dir, dirMode)
@@ -70,9 +74,14 @@ func (s *Store) checkManifest() error {
 				newDamageError(s.dir, seg.name()), seg.size, listed.SyncedSize)
 		}
 
+		// Reads select segments by the range in their names.
+		if seg.sealed && seg.size > 0 && (seg.first != listed.First || seg.last != listed.Last) {
+			return fmt.Errorf("%w: it was renamed", newDamageError(s.dir, seg.name()))
+		}
+
 		seg.syncedSize = listed.SyncedSize
 		if listed.Damaged {
-			seg.damage = newDamageError(s.dir, seg.name())
+			s.setDamage(seg, newDamageError(s.dir, seg.name()))
 		}
 	}
 

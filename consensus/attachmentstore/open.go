@@ -106,10 +106,7 @@ func (s *Store) sealAfterCrash(seg *segment) error {
 	// A power failure can leave a gap in the unsynced tail. No erasure would find the records behind that gap, so zero
 	// them. [Log.Restore] adds them again.
 	err := s.withSegmentFile(seg.number, os.O_RDWR, func(file *os.File) error {
-		if err := zeroFrom(file, seg.size); err != nil {
-			return err
-		}
-		return errors.Join(file.Truncate(seg.size), file.Sync())
+		return zeroAndTruncate(file, seg.size)
 	})
 	if err != nil {
 		return err

@@ -30,6 +30,7 @@ func (s *Store) removeSegment(seg *segment) error {
 		return err
 	}
 	s.segments = slices.DeleteFunc(s.segments, func(other *segment) bool { return other == seg })
+	s.publishDamage()
 	s.mu.Unlock()
 
 	s.index.dropSegment(seg)
@@ -84,13 +85,16 @@ func zeroTombstone(path string) error {
 	if err != nil {
 		return err
 	}
+	return errors.Join(zeroAndTruncate(file, 0), file.Close())
+}
 
+// zeroAndTruncate durably shortens a file. It overwrites the rest first, because no later erasure can reach it.
+func zeroAndTruncate(file *os.File, size int64) error {
 	// A file system that needs free space to overwrite does not write in place, so zeroing is pointless there.
-	err = zeroFrom(file, 0)
-	if err == nil || errors.Is(err, syscall.ENOSPC) {
-		err = errors.Join(file.Truncate(0), file.Sync())
+	if err := zeroFrom(file, size); err != nil && !errors.Is(err, syscall.ENOSPC) {
+		return err
 	}
-	return errors.Join(err, file.Close())
+	return errors.Join(file.Truncate(size), file.Sync())
 }
 
 // zeroFrom durably overwrites a file with zeros, from an offset to its end.

@@ -43,57 +43,62 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 // Salvage moves the intact records of each segment that is known to be damaged to a new one, and removes the damaged
 // segment. That includes the records behind a damaged header. It returns how many records of each removed file were
 // intact or erased, by its name. Do not use the store concurrently.
-func (s *Store) Salvage(isSigned SignedFunc) (survivors map[string]int64, err error) {
+func (s *Store) Salvage(isSigned SignedFunc) (accounted map[string]int64, err error) {
 	if err := s.Close(); err != nil { // the active segment may be a damaged one
 		return nil, err
 	}
 
-	survivors = map[string]int64{}
+	accounted = map[string]int64{}
 	for _, listed := range s.listSegments() {
 		if listed.damage == nil {
 			continue
 		}
 
-		survivors[listed.name()], err = s.salvageSegment(s.findSegment(listed.number), isSigned)
+		accounted[listed.name()], err = s.salvageSegment(s.findSegment(listed.number), isSigned)
 		if err != nil {
 			return nil, fmt.Errorf("salvage attachment file %s: %w", s.path(&listed), err)
 		}
 	}
-	return survivors, nil
+	return accounted, nil
 }
 
 // salvageSegment replaces a damaged segment, and returns how many of its records were intact or erased.
-func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) (survivors int64, err error) {
+func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) (accounted int64, err error) {
 	content, err := os.ReadFile(s.path(seg))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0, fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or delete it", err)
+	}
+
+	intact, accounted, err := salvageRecords(content, isSigned)
+	if err != nil {
 		return 0, err
 	}
+	return accounted, s.replaceSegment(seg, intact)
+}
 
-	var kept []byte
+// salvageRecords returns the intact records in the content of a damaged file, and how many were intact or erased.
+func salvageRecords(content []byte, isSigned SignedFunc) (intact []byte, accounted int64, err error) {
 	for len(content) > 0 {
-		// Behind a damaged header, the next record may begin at any byte.
-		rec, ok := parseRecord(content)
-		if !ok {
-			content = content[1:]
-			continue
-		}
+		rec, isGenuine := parseRecord(content)
 
 		// An agent chooses its texts, so what looks like a record may be a part of one. Only the ledger can tell.
-		isGenuine, err := isSigned(rec.entry, rec.digest)
-		if err != nil {
-			return 0, err
+		if isGenuine {
+			if isGenuine, err = isSigned(rec.entry, rec.digest); err != nil {
+				return nil, 0, err
+			}
 		}
 
-		switch {
-		case isGenuine && rec.isIntact():
-			kept = append(kept, rec.encoded...)
-		case isGenuine && rec.isZeroed():
-		default:
+		// Behind damage, the next record may begin at any byte.
+		if !isGenuine || (!rec.isIntact() && !rec.isZeroed()) {
 			content = content[1:]
 			continue
 		}
-		survivors++
+
+		if !rec.isZeroed() {
+			intact = append(intact, rec.encoded...)
+		}
+		accounted++
 		content = content[rec.size:]
 	}
-	return survivors, s.replaceSegment(seg, kept)
+	return intact, accounted, nil
 }

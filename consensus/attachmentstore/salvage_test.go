@@ -54,3 +54,13 @@ func TestRepair_IgnoresRecordInsideText(t *testing.T) {
 	check.NoError(t, attachmentstore.Repair(dir, nil, isNumberedRecord))
 	checkTexts(t, openStore(t, dir), 2, "text-2.")
 }
+
+func TestCopyBefore_FindsRecordsBehindDamage(t *testing.T) {
+	_, backup := newDamagedLog(t, fileDamages()["bit in a header"], true)
+	store := openStore(t, t.TempDir())
+	check.NoError(t, store.CopyBefore(backup, recordCount-1, isNumberedRecord))
+
+	checkTexts(t, store, damagedEntry)
+	checkTexts(t, store, damagedEntry+1, "text-11.")
+	checkTexts(t, store, recordCount-1)
+}

@@ -45,6 +45,7 @@ type Store struct {
 	hasManifest bool // false for staged attachments, which the Raft log lists, and for backups
 	index       index
 	erased      atomic.Pointer[entry.ErasureSet]
+	damage      atomic.Pointer[error] // see Damage
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	eraseMu sync.Mutex   // held during an erasure
@@ -69,6 +70,9 @@ type segment struct {
 	syncedSize  int64
 	damage      error // nil unless a check has failed; matches ErrDamaged
 	skippedAt   int64 // the last pruning boundary at which all its attachments had to be kept
+	// erasedFor is the range of erasures that was last completed in the sealed segment. It keeps the retries of an
+	// erasure that fails on another segment from reading this one again.
+	erasedFor entryRange
 	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions, which may be memories.
 	// It is nil until an erasure has read the sealed segment.
 	digestPrefixes map[[4]byte]bool
@@ -215,6 +219,8 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 
 	seg := s.activeSegment()
 	if _, err := s.active.WriteAt(block, seg.size); err != nil {
+		// A full disk takes a part of the block. In a sealed file, that would look like damage.
+		s.failure = zeroAndTruncate(s.active, seg.size)
 		return Location{}, err
 	}
 
@@ -292,7 +298,8 @@ func (s *Store) Close() error {
 	return err
 }
 
-// Read returns the encoded records at a location, except those that are erased or damaged.
+// Read returns the encoded records at a location, except those that are erased or damaged. The caller can tell from the
+// length whether it has all.
 func (s *Store) Read(location Location) ([]byte, error) {
 	if location.Length == 0 {
 		return nil, nil

@@ -103,7 +103,7 @@ func TestStore_ReadsAndCopiesEntryRanges(t *testing.T) {
 	source := openStore(t, dir)
 	mustAppend(t, source, newRecord(1, "s", "a", "one"), newRecord(9, "s", "b", "nine"))
 	for range 2 { // the second call finds all attachments in place
-		if err := copied.CopyBefore(dir, math.MaxInt64); err != nil {
+		if err := copied.CopyBefore(dir, math.MaxInt64, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -111,7 +111,7 @@ func TestStore_ReadsAndCopiesEntryRanges(t *testing.T) {
 	if got := read(copied, 0, 9, 1000); got != "one 10" {
 		t.Errorf("the copy has %q", got)
 	}
-	if err := copied.CopyBefore(filepath.Join(dir, "missing"), math.MaxInt64); err != nil {
+	if err := copied.CopyBefore(filepath.Join(dir, "missing"), math.MaxInt64, nil); err != nil {
 		t.Errorf("a backup without attachments: %v", err)
 	}
 }

@@ -20,7 +20,7 @@ func (r *Region) logAttachmentDamage(err error) {
 // addAttachmentsTo adds the attachments to a copy of the state that is about to be sent as a snapshot.
 func (r *Region) addAttachmentsTo(dir string) error {
 	err := r.attachmentLog.Attachments.LinkTo(dir)
-	r.hasSentDamagedCopy.Store(r.attachmentLog.Attachments.Damage() != nil)
+	r.isSnapshotIncomplete.Store(r.attachmentLog.Attachments.Damage() != nil)
 	return err
 }
 
@@ -42,9 +42,9 @@ func (r *Region) checkReceivedAttachments(dir string) error {
 }
 
 // transferIfAttachmentsDamaged transfers leadership to an intact voter if another one needs a snapshot, and this leader
-// cannot send a complete one. It tries at most once per diskTransferInterval.
+// cannot send a complete one. All transfers for the sake of a disk share one attempt per diskTransferInterval.
 func (r *Region) transferIfAttachmentsDamaged(ctx context.Context) {
-	if time.Since(r.diskSpace.transferTriedAt) < diskTransferInterval || !r.hasSentDamagedCopy.Swap(false) {
+	if time.Since(r.diskSpace.transferTriedAt) < diskTransferInterval || !r.isSnapshotIncomplete.Swap(false) {
 		return
 	}
 

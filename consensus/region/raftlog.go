@@ -216,10 +216,10 @@ func checksum(parts ...[]byte) (sum uint32) {
 	return sum
 }
 
-// CheckLog returns an error if the Raft store or the attachments of a stopped voter are damaged. erasures must list
-// every erasure in its ledger. Opening a store can change it, so CheckLog works on a copy, which it leaves in the
+// CheckDataDir returns an error if the Raft store or the attachments of a stopped voter are damaged. erasures must list
+// every erasure in its ledger. Opening a store can change it, so CheckDataDir works on a copy, which it leaves in the
 // directory scratch. It also returns the digests of the staged attachments; see [attachmentstore.Log.Verify].
-func CheckLog(dataDir, scratch string, erasures []entry.Erasure) (staged map[[32]byte]bool, err error) {
+func CheckDataDir(dataDir, scratch string, erasures []entry.Erasure) (staged map[[32]byte]bool, err error) {
 	original := filepath.Join(dataDir, raftName)
 	copied := filepath.Join(scratch, raftName)
 	if err := os.CopyFS(copied, os.DirFS(original)); err != nil {

@@ -378,6 +378,6 @@ func TestCheckLog_ReportsMissingEntriesAndFiles(t *testing.T) {
 
 func checkStoppedVoter(t *testing.T, dataDir string) error {
 	t.Helper()
-	_, err := CheckLog(dataDir, t.TempDir(), nil)
+	_, err := CheckDataDir(dataDir, t.TempDir(), nil)
 	return err
 }

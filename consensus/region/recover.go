@@ -302,7 +302,7 @@ func (r *Recovery) PrepareAttachments(
 
 	store.Forbid(erasures)
 	if backup != "" {
-		err = store.CopyBefore(backup, kept)
+		err = store.CopyBefore(backup, kept, isSigned)
 	}
 	return errors.Join(err, store.Close())
 }

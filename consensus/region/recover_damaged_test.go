@@ -44,7 +44,7 @@ func TestRecovery_SalvagesDamagedLog(t *testing.T) {
 			dataDir := newSurvivorDataDir(t)
 			flipBitIn(t, dataDir, c.pattern, c.text)
 			if err := checkStoppedVoter(t, dataDir); !IsDamaged(err) {
-				t.Errorf("CheckLog() = %v, want the damage", err)
+				t.Errorf("CheckDataDir() = %v, want the damage", err)
 			}
 
 			r := check.Must(openRecovery(&disk{}, dataDir, "node-1", copyFake, slog.New(slog.DiscardHandler)))

@@ -50,20 +50,20 @@ type Region struct {
 	sealedSize atomic.Int64 // ledger size at the last seal; -1 until one is applied
 	// withheldSealRetryAt is set while the state machine withholds seals because too many are waiting for certificates.
 	// Until that time, no seal is proposed unless the ledger grows.
-	withheldSealRetryAt atomic.Pointer[time.Time]
-	sealAttemptSize     atomic.Int64                  // ledger size when a seal was last committed or withheld
-	snapshotDue         atomic.Bool                   // tells runMaintenance to take a snapshot
-	logBytesAtSnapshot  atomic.Uint64                 // logSizes.totalBytes at the last snapshot
-	transferMu          sync.Mutex                    // held during a leadership transfer
-	blockedWrites       atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
-	lastEntry           atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
-	headStart           atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
-	startCalled         atomic.Bool
-	hasSentDamagedCopy  atomic.Bool   // a snapshot lacked damaged attachments; see transferIfAttachmentsDamaged
-	isEarlyCandidate    atomic.Bool   // this voter starts the region's first election
-	lastGoodClock       atomic.Value  // clockSample of the last successful clock comparison
-	clockJumpCh         chan struct{} // wakes the leader when its wall clock has jumped
-	bestClockVoter      atomic.Value  // raft.ServerID of the other voter closest to the median clock
+	withheldSealRetryAt  atomic.Pointer[time.Time]
+	sealAttemptSize      atomic.Int64                  // ledger size when a seal was last committed or withheld
+	snapshotDue          atomic.Bool                   // tells runMaintenance to take a snapshot
+	logBytesAtSnapshot   atomic.Uint64                 // logSizes.totalBytes at the last snapshot
+	transferMu           sync.Mutex                    // held during a leadership transfer
+	blockedWrites        atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
+	lastEntry            atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
+	headStart            atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
+	startCalled          atomic.Bool
+	isSnapshotIncomplete atomic.Bool   // the last snapshot for another voter omits attachments
+	isEarlyCandidate     atomic.Bool   // this voter starts the region's first election
+	lastGoodClock        atomic.Value  // clockSample of the last successful clock comparison
+	clockJumpCh          chan struct{} // wakes the leader when its wall clock has jumped
+	bestClockVoter       atomic.Value  // raft.ServerID of the other voter closest to the median clock
 
 	mu              sync.Mutex // guards the fields below
 	transport       *transport // nil before Raft runs

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
@@ -209,13 +210,15 @@ func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 				return nil, err
 			}
 			shown := v.visibleEntry(r, e, attested)
-			wantsReason := shown.Sent != nil && shown.Action == action.SessionRollback &&
-				reasonLookups < reasonLookupsMax
-			if wantsReason && s.resolveAttachments(index, &shown.Sent.Reason) {
-				reasonLookups++
+			var isDigest bool
+			if shown.Action == action.SessionRollback && reasonLookups < reasonLookupsMax {
+				isDigest, err = s.resolveReason(&shown)
 			}
-			if err := s.addCallRow(ctx, e, &shown); err != nil {
+			if err := cmp.Or(err, s.addCallRow(ctx, e, &shown)); err != nil {
 				return nil, err
+			}
+			if isDigest {
+				reasonLookups++
 			}
 			if shown.Call != nil {
 				calls.Shorten(shown.Call)
@@ -240,8 +243,8 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 		}
 
 		shown := v.visibleEntry(r, e, attested)
-		hasReason := shown.Sent != nil && s.resolveAttachments(e.Index, &shown.Sent.Reason)
-		if err := s.addCallRow(ctx, e, &shown); err != nil {
+		hasReason, err := s.resolveReason(&shown)
+		if err := cmp.Or(err, s.addCallRow(ctx, e, &shown)); err != nil {
 			return nil, err
 		}
 
@@ -269,24 +272,24 @@ func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Ent
 	return nil
 }
 
-// resolveAttachments replaces each field that holds a digest with the text of the entry's matching attachment. A digest
-// stays if this node cannot read the attachment. It reports whether any field held a digest.
-func (s *Server) resolveAttachments(index int64, fields ...*string) bool {
-	if !slices.ContainsFunc(fields, func(f *string) bool { return strings.HasPrefix(*f, "sha256:") }) {
-		return false
+// resolveReason replaces a reason that is a digest with the text of the entry's matching attachment. The digest stays if
+// this node does not have the attachment. It reports whether the reason was a digest, and fails only on damage.
+func (s *Server) resolveReason(shown *wire.Entry) (isDigest bool, err error) {
+	if shown.Sent == nil || !strings.HasPrefix(shown.Sent.Reason, "sha256:") {
+		return false, nil
 	}
 
-	records, _, _ := s.backend.Attachments(index, index, attachmentsPageBytesMax)
+	records, _, err := s.backend.Attachments(shown.Index, shown.Index, attachmentsPageBytesMax)
+	if errors.Is(err, attachmentstore.ErrDamaged) {
+		return true, err
+	}
+
 	for i := range records {
-		digest := attachment.Digest{SHA256: records[i].Attachment.Sum()}.String()
-		for _, f := range fields {
-			if *f == digest {
-				*f = records[i].Attachment.Text
-			}
+		if shown.Sent.Reason == (attachment.Digest{SHA256: records[i].Attachment.Sum()}).String() {
+			shown.Sent.Reason = records[i].Attachment.Text
 		}
 	}
-
-	return true
+	return true, nil
 }
 
 // stringOrDigest returns a string value, or the digest of the attachment that replaces it.

@@ -62,7 +62,7 @@ func (report *FsckReport) checkVoterFiles(ctx context.Context, voter *stoppedNod
 		return err
 	}
 
-	staged, err := region.CheckLog(report.DataDir, tmp, erasures)
+	staged, err := region.CheckDataDir(report.DataDir, tmp, erasures)
 	var damage error
 	switch {
 	case errors.Is(err, attachmentstore.ErrDamaged):
@@ -85,7 +85,7 @@ func (report *FsckReport) checkVoterFiles(ctx context.Context, voter *stoppedNod
 		return fmt.Errorf("%w, and %v: %s", damage, report.MissingInputs, advice)
 	case damage != nil:
 		return fmt.Errorf("%w: %s", damage, advice)
-	case report.MissingInputs.Unexplained() > 0:
+	case report.MissingInputs.SinceRecovery() > 0:
 		return fmt.Errorf("%v: %s", report.MissingInputs, advice)
 	default:
 		return nil

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"strconv"
 	"time"
 
 	"filippo.io/torchwood"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
@@ -27,6 +29,8 @@ const (
 	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger shows only
 	// that a call's input is missing, because an agent may sign other digests without sending their attachments.
 	countsName = "attachment-counts.json"
+	// incompleteName is a file with the first entry whose input a voter did not supply. Later runs try again from there.
+	incompleteName = "attachments-incomplete"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
 	rereadPeriod = 5 * time.Minute
@@ -129,7 +133,7 @@ func (r *run) eraseAttachments(store *attachmentstore.Store, erasures []entry.Er
 	}
 
 	// An erased text may be hidden behind the damage, so those files must go. Their counts keep the loss visible.
-	if r.survivors, err = store.Salvage(r.isSigned); err != nil {
+	if r.salvaged, err = store.Salvage(r.isSigned); err != nil {
 		return err
 	}
 	_, err = store.Erase(erasures, from)
@@ -147,16 +151,24 @@ func (r *run) isSigned(index int64, digest [32]byte) (bool, error) {
 	return err == nil && e.SignsAttachment(digest), err
 }
 
-// countMissingInputs reports the calls among the entries of this run whose input is not in the backup.
-func (r *run) countMissingInputs(ctx context.Context) error {
-	if r.report.NoAttachments {
-		return nil
+// firstIncompleteEntry returns the first entry that may lack its input: the first new one, unless an earlier run has
+// left some to a later one.
+func (r *run) firstIncompleteEntry() int64 {
+	if r.readsAll {
+		return r.start.First
 	}
 
-	from := r.start.First
-	if !r.readsAll {
-		from = r.was.Size
+	text, err := r.Dir.read(incompleteName)
+	if errors.Is(err, wire.ErrNotFound) {
+		return r.was.Size
 	}
+	index, _ := strconv.ParseInt(string(text), 10, 64) // 0 if the file is damaged
+	return min(max(index, r.start.First), r.was.Size)
+}
+
+// countMissingInputs reports the calls from [run.firstIncompleteEntry] on whose input is not in the backup.
+func (r *run) countMissingInputs(ctx context.Context) error {
+	from := r.firstIncompleteEntry()
 
 	var inputs audit.Inputs
 	copied := audit.NewAttachments(r.Dir, "")
@@ -177,12 +189,22 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 		return err
 	}
 
-	r.report.MissingInputs, err = r.withoutErasedInputs(ctx, &inputs, from)
-	return err
+	missing, err := r.countUnerased(ctx, &inputs, from)
+	r.report.MissingInputs = missing
+
+	// A read replica never has inputs, and counting them all again in each run would be slow.
+	switch {
+	case err != nil || r.report.NoAttachments:
+		return err
+	case missing.SinceRecovery() > 0:
+		return put(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
+	default:
+		return durable.RemoveIfExists(r.Dir.path(incompleteName))
+	}
 }
 
-// withoutErasedInputs counts the absent inputs of the entries from an index on that no erasure covers.
-func (r *run) withoutErasedInputs(ctx context.Context, inputs *audit.Inputs, from int64) (audit.MissingInputs, error) {
+// countUnerased counts the absent inputs of the entries from an index on that no erasure covers.
+func (r *run) countUnerased(ctx context.Context, inputs *audit.Inputs, from int64) (audit.MissingInputs, error) {
 	found, err := r.readErasures(newErasures(), from)
 	missing := inputs.Missing(found.list, nil)
 	if err != nil || missing.Count == 0 {
@@ -246,8 +268,8 @@ func (r *run) countAttachments() error {
 	}
 
 	// What remains of the count of a salvaged file is lost.
-	for name, survivors := range r.survivors {
-		counts[name] -= survivors
+	for name, accounted := range r.salvaged {
+		counts[name] -= accounted
 		if counts[name] <= 0 {
 			delete(counts, name)
 		}
@@ -289,7 +311,7 @@ func (r *run) firstEntryToCopy() (int64, error) {
 	if r.readsAll {
 		return r.start.First, nil
 	}
-	for from := ledger.TileStart(r.was.Size - 1); from > r.start.First; from -= torchwood.TileWidth {
+	for from := ledger.TileStart(min(r.was.Size-1, r.firstIncompleteEntry())); from > r.start.First; from -= torchwood.TileWidth {
 		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
 			return from, err
 		}

@@ -31,8 +31,10 @@ type Contents struct {
 	Missing int64    `json:"attachments_missing"`
 	Faults  []string `json:"faults,omitempty"` // of other files
 
-	// Inputs counts the calls whose input has no record in the backup. Missing includes the unexplained ones.
+	// Inputs counts the calls whose input has no record in the backup. Missing includes them.
 	Inputs audit.MissingInputs `json:"-"`
+
+	lost int64 // of the missing attachments, those that the backup once had
 }
 
 // String returns the counts and the faults.
@@ -44,9 +46,10 @@ func (c *Contents) String() string {
 	return text
 }
 
-// Err returns an error that wraps [audit.ErrInvalid] if something is damaged or missing.
+// Err returns an error that wraps [audit.ErrInvalid] if the backup has damaged or lost something. An input that it
+// never had is no damage: its erasure may be too recent for the backup, or a read replica may have been the source.
 func (c *Contents) Err() error {
-	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
+	if c.Damaged == 0 && c.lost == 0 && len(c.Faults) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup is damaged (%v): "+
@@ -189,7 +192,7 @@ func (d Dir) checkAttachments(
 			contents.Faults = append(contents.Faults, err.Error())
 		}
 
-		contents.Missing += max(0, counts[name]-int64(len(found)))
+		contents.lost += max(0, counts[name]-int64(len(found)))
 		delete(counts, name)
 		for _, f := range found {
 			// An interrupted run leaves attachments of later entries.
@@ -202,7 +205,7 @@ func (d Dir) checkAttachments(
 
 	// The counts that are left belong to files that are gone.
 	for count := range maps.Values(counts) {
-		contents.Missing += count
+		contents.lost += count
 	}
 
 	// The counts cannot show what the node never supplied, and the ledger shows only inputs. Both may count the same loss.
@@ -210,7 +213,7 @@ func (d Dir) checkAttachments(
 		_, hasRecord := intact[attachmentKey{index, digest}]
 		return hasRecord
 	})
-	contents.Missing = max(contents.Missing, contents.Inputs.Unexplained())
+	contents.Missing = max(contents.lost, contents.Inputs.Count)
 
 	for ok := range maps.Values(intact) {
 		if ok {

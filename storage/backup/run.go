@@ -112,7 +112,7 @@ type Report struct {
 
 	// OldSnapshot is set if the node had no snapshot under the current keys. A restore then replays every entry.
 	OldSnapshot bool `json:"old_snapshot,omitempty"`
-	// MissingInputs counts the calls among the entries of this run whose input the node did not supply.
+	// MissingInputs counts the calls whose input the node did not supply in this run.
 	MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 }
 
@@ -124,9 +124,9 @@ func (r *Report) Err() error {
 		return fmt.Errorf("%w: the node cannot reach a leader, so other nodes may have more entries", ErrIncomplete)
 	case r.Missing > 0:
 		return fmt.Errorf("%w: it is missing %d entries", ErrIncomplete, r.Missing)
-	case r.MissingInputs.Unexplained() > 0:
-		return fmt.Errorf("%w: the node did not supply every input: run the backup again with --all, against another "+
-			"voter if there is one", ErrIncomplete)
+	case r.MissingInputs.SinceRecovery() > 0 && !r.NoAttachments:
+		return fmt.Errorf("%w: the node did not supply every input: run the backup again, against another voter if "+
+			"there is one", ErrIncomplete)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ type run struct {
 	startMoved bool
 	readsAll   bool // entries and attachments are copied from the start on, and not only the new ones
 
-	survivors map[string]int64 // the result of [attachmentstore.Store.Salvage], if this run has needed it
+	salvaged map[string]int64 // the result of [attachmentstore.Store.Salvage], if this run has needed it
 }
 
 // Run brings a backup up to date.

@@ -3,7 +3,9 @@ package callindex
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/calls"
@@ -59,7 +61,12 @@ func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 			return "", false, nil
 		}
 
-		attachments, _ := (*source)(ref.Entry) // the call is still listed, and says what it lacks
+		// Damage is an error, or a search, such as that for the copies to erase, would silently miss this call. After any
+		// other error, the call is still listed, and says what it lacks.
+		attachments, err := (*source)(ref.Entry)
+		if errors.Is(err, attachmentstore.ErrDamaged) {
+			return "", false, err
+		}
 		return ref.In(attachments), false, nil
 	}
 }

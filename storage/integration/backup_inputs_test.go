@@ -60,12 +60,13 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	want := audit.MissingInputs{Count: 2, FirstEntry: r.submitCall("first", "lost 1")}
 	r.submitCall("second", "lost 2")
 
+	// The second run has no new entries, and must still report the loss.
 	r.lostText = "lost"
+	r.runBackup()
 	report := r.runBackup()
 	check.ErrorIs(t, report.Err(), backup.ErrIncomplete)
 
-	contents, err := r.auditAndCheck()
-	check.ErrorIs(t, err, audit.ErrInvalid)
+	contents := check.Must(r.auditAndCheck())
 	if contents.Missing != want.Count {
 		t.Errorf("the backup has %v, want %d missing", contents, want.Count)
 	}
@@ -82,10 +83,10 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	}
 
 	r.lostText = ""
-	cfg := r.config()
-	cfg.All = true
-	check.NoError(t, new(check.Must(backup.Run(t.Context(), cfg))).Err())
-	check.Must(r.auditAndCheck())
+	check.NoError(t, new(r.runBackup()).Err())
+	if contents := check.Must(r.auditAndCheck()); contents.Missing != 0 {
+		t.Errorf("after a run against an intact voter, the backup has %v, want none missing", contents)
+	}
 }
 
 func TestBackup_ErasesTextBehindDamagedHeader(t *testing.T) {

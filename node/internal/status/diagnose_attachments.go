@@ -17,10 +17,12 @@ func (d *diagnosis) checkAttachments() {
 			continue
 		}
 
-		advice := "Replace it with `bizra invite voter --replace " + v.Name + "`, and then destroy its disk."
+		// Another voter may be damaged too, without having read the file.
+		advice := "Check that another voter has every input, with `bizra ledger audit --node URL`. Then replace " +
+			"this one with `bizra invite voter --replace " + v.Name + "`, and keep its disk until that is complete."
 		if !hasIntactVoter {
-			advice = "No voter has an intact copy. Stop the region, keep a copy of the data directory, and run " +
-				"`bizra region recover --data-dir DIR --backup BACKUP` on one voter."
+			advice = "No voter is intact. Stop the region, keep a copy of every voter's data directory, and run " +
+				"`bizra region recover --data-dir DIR --backup BACKUP` on one of them."
 		}
 
 		d.add("attachments-damaged", wire.SeverityFault, "Attachments on "+v.Name+" are damaged",

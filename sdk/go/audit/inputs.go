@@ -84,8 +84,8 @@ type MissingInputs struct {
 	BeforeRecovery int64 `json:"before_recovery,omitempty"`
 }
 
-// Unexplained returns how many of the inputs no recovery can have lost.
-func (m MissingInputs) Unexplained() int64 { return m.Count - m.BeforeRecovery }
+// SinceRecovery returns how many of the calls follow the last recovery, or all if there was none.
+func (m MissingInputs) SinceRecovery() int64 { return m.Count - m.BeforeRecovery }
 
 // String describes a count that is not 0.
 func (m MissingInputs) String() string {

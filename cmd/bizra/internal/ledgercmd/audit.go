@@ -204,11 +204,20 @@ func showAudit(
 
 	report := newAuditReport(found, contents, own, err)
 	showErr := cli.Show(cmd, report, report.writeTo)
-	if err == nil && found.MissingInputs.Unexplained() > 0 {
-		err = errors.New("the ledger is valid, but the node did not supply every input. If attachments were erased " +
-			"during the audit, run it again. Otherwise, audit the other voters, and replace those that lack inputs")
+	if err == nil && found.MissingInputs.SinceRecovery() > 0 {
+		err = explainMissingInputs(contents != nil)
 	}
 	return errors.Join(showErr, err)
+}
+
+// explainMissingInputs returns the error for a valid ledger whose source lacks inputs.
+func explainMissingInputs(isBackup bool) error {
+	if isBackup {
+		return errors.New("the ledger is valid, but the backup lacks inputs: run the backup again with --all against " +
+			"a voter. An erasure that was not attested yet also causes this, until a later backup has it")
+	}
+	return errors.New("the ledger is valid, but the node lacks inputs: audit the other voters, and replace those " +
+		"that lack any. An erasure that was not attested when the audit began also causes this")
 }
 
 // newAuditReport describes a finished audit. fault is nil if the ledger is valid.
