@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -48,6 +49,16 @@ func (h *healthMonitor) failDamaged(format string, args ...any) error {
 // IsDamaged reports whether an error from a store means that its files are corrupt, rather than only that an operation
 // failed.
 func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
+
+// markTableDamage wraps an error of pebble.Open in [ErrDamaged] if a table has the wrong size or is missing. Pebble
+// does not count those as corruption, and only its messages identify them.
+func markTableDamage(err error) error {
+	text := err.Error()
+	if strings.Contains(text, "object size mismatch") || strings.Contains(text, "unknown to the objstorage provider") {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	return err
+}
 
 // eventListener returns a Pebble listener that fails the store on background errors and corruption, and logs warnings
 // about a slow or full disk.

@@ -84,7 +84,7 @@ var (
 	ErrLocked = errors.New("store directory is in use")
 	// ErrFailed is returned by every call after an error that leaves the content of the disk uncertain.
 	ErrFailed = errors.New("store failed: on-disk state is unknown")
-	// ErrDamaged is returned by the call that finds a file of a series missing, too short or changed.
+	// ErrDamaged is returned by the call that finds a table or a file of a series missing, too short or changed.
 	ErrDamaged = errors.New("store is damaged")
 )
 
@@ -284,7 +284,7 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 		return err
 	}
 	if s.db, err = pebble.Open(dir, popts); err != nil {
-		return err
+		return markTableDamage(err)
 	}
 
 	err = s.health.err()

@@ -455,3 +455,23 @@ func TestOpen_ReadOnlyWritesNothingAfterCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestOpen_ReportsTruncatedOrMissingTableAsDamage(t *testing.T) {
+	for name, damage := range map[string]func(path string) error{
+		"truncated": func(path string) error { return os.Truncate(path, 100) },
+		"missing":   os.Remove,
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := createPopulatedStore(t)
+			for _, table := range mustGlob(t, dir, "*.sst") {
+				if err := damage(table); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			if _, err := openStore(vfs.Default, dir); !pebblestore.IsDamaged(err) {
+				t.Errorf("Open returned %v, want an error that reports damage", err)
+			}
+		})
+	}
+}

@@ -86,7 +86,7 @@ func (f *segmentedFile) failMissing(offset int64) error {
 // crash; later appends overwrite the excess.
 //
 // It returns the paths of the file's other segments, which a crash has left behind: those that were truncated away,
-// never flushed, or not completely compressed.
+// never flushed, not completely compressed, or replaced by their compressed copy.
 func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftovers []string, err error) {
 	for _, name := range names {
 		suffix, ok := strings.CutPrefix(name, f.fs.PathBase(f.pathPrefix))
@@ -96,9 +96,10 @@ func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftov
 
 		seg, ok := parseSegment(suffix)
 
-		// This also catches the compressed copy of a segment whose plain file still exists, because the plain name
-		// sorts first and has advanced from.
-		if !ok || seg.end <= from || seg.start >= length {
+		// A packed copy is synced before it gets its name. A plain file beside it may have been deleted already, and
+		// a power failure can bring that back with its blocks discarded.
+		_, hasPackedCopy := slices.BinarySearch(names, name+packedSuffix)
+		if !ok || hasPackedCopy || seg.end <= from || seg.start >= length {
 			leftovers = append(leftovers, f.pathPrefix+suffix)
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSeries_DamageErrorNamesFile damages one file of a series at a time. Opening or reading the store must return an error that
@@ -111,5 +112,24 @@ func TestSeries_LimitsOpenSegments(t *testing.T) {
 	if fs.open.Load() != 0 || fs.maxOpen.Load() != pebblestore.SegmentsOpenMax {
 		t.Errorf("%d segments were open at a time and %d are still, want %d and none",
 			fs.maxOpen.Load(), fs.open.Load(), pebblestore.SegmentsOpenMax)
+	}
+}
+
+// A power cut can undo the removal of a packed segment's plain file, after the disk has discarded its blocks.
+func TestSeries_PrefersPackedSegmentToPlainLeftover(t *testing.T) {
+	for name, size := range map[string]int{"zeroed": 10_000, "empty": 0} {
+		t.Run(name, func(t *testing.T) {
+			dir := createPopulatedStore(t)
+			plain := strings.TrimSuffix(mustGlob(t, dir, "series-50-values.*20000.packed")[0], ".packed")
+			check.NoError(t, os.WriteFile(plain, make([]byte, size), 0o600))
+
+			st, err := openStore(vfs.Default, dir)
+			check.NoError(t, err)
+			_, err = verifyWorkload(st)
+			check.NoError(t, errors.Join(err, st.Close()))
+
+			_, err = os.Stat(plain)
+			check.ErrorIs(t, err, os.ErrNotExist)
+		})
 	}
 }
