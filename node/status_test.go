@@ -35,10 +35,10 @@ func TestStatus_ReportsLowDisk(t *testing.T) {
 
 	awaitReady(t, n)
 	k := &proofSubmitter{t: t, n: n, agent: fed.Operator("a", 0)}
-	proof := k.sign("agent.register", map[string]any{
-		"region": "a", "agent_id": "x", "agent_type": "PAT",
-		"public_key": "00", "owner": "o",
-	}, "")
+	k.mustAccept(k.sign("session.open", map[string]any{"region": "a", "session": "of-an-operator"}, ""))
+
+	k.agent = fed.Agent("x", 0)
+	proof := k.sign("session.open", map[string]any{"region": "a", "session": "of-an-agent"}, "")
 	res, err := http.Post(n.HTTPAddress()+"/v1/proofs", wire.MediaJSON, bytes.NewReader(proof.Canonical()))
 	if err != nil {
 		t.Fatal(err)

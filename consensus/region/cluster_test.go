@@ -294,6 +294,9 @@ func propose(ctx context.Context, r *Region, proofs ...[]byte) ([]fsm.Receipt, e
 // proposeCommand commits the command that is built for the leader's timestamp, and returns its receipts.
 func proposeCommand(ctx context.Context, r *Region, command func(stamp int64) []byte) ([]fsm.Receipt, error) {
 	stamp, err := r.Stamp(ctx)
+	if err == nil {
+		err = r.CheckDiskSpace()
+	}
 	if err != nil {
 		return nil, err
 	}

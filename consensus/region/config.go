@@ -63,8 +63,8 @@ type Config struct {
 	TransferTimeout  time.Duration // for a leadership transfer; 5 s
 	StoreTimeout     time.Duration // for one call of the log store, after which the replica stops; 10 s
 
-	// DiskFreeMin is the number of free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables
-	// the check.
+	// DiskFreeMin is the number of free bytes that a leader needs to accept proofs of others than operators; 512 MiB.
+	// A negative value disables the check.
 	DiskFreeMin int64
 	FreeSpace   func(dir string) (DiskSpace, error) // free space of a directory's file system; [FreeSpace]
 

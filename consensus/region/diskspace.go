@@ -11,17 +11,20 @@ import (
 )
 
 // A leader whose disk is nearly full stops accepting proofs, because pending Raft entries, seals, compaction and a
-// snapshot need the remaining space. It transfers leadership to a voter with enough space, if there is one. A follower
-// with a full disk continues as long as it can.
+// snapshot need the remaining space, the reserve. Operators' proofs may use it down to a floor, so that they can still
+// revoke a key or shorten the history. The leader transfers leadership to a voter with enough space, if there is one.
+// A follower with a full disk continues as long as it can.
 const (
 	diskFreeMinDefault = 512 << 20   // bytes
 	diskFilesMin       = 1024        // free inodes; the state and Raft's log create a file every few seconds
 	diskInterval       = time.Second // between checks
 	// Proofs are accepted again at a quarter above the minimum, to avoid flapping.
 	diskHysteresisDivisor = 4
-	diskRetryAfter        = 30 * time.Second // sent to clients if no voter has enough space
-	diskTransferInterval  = 10 * time.Second // between searches for a voter with a better disk
-	diskQueryTimeout      = time.Second      // for each voter; short, because no proofs are accepted meanwhile
+	// The floor is a quarter of the minimum. A larger minimum than the default does not raise it.
+	diskFloorDivisor     = 4
+	diskRetryAfter       = 30 * time.Second // sent to clients if no voter has enough space
+	diskTransferInterval = 10 * time.Second // between searches for a voter with a better disk
+	diskQueryTimeout     = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
 // DiskSpace is the free space of a file system.
@@ -64,6 +67,11 @@ func (m *diskMonitor) resumeThreshold() DiskSpace {
 	return DiskSpace{low.Bytes + low.Bytes/diskHysteresisDivisor, low.Files + low.Files/diskHysteresisDivisor}
 }
 
+// floor returns the free space below which not even an operator's proof is accepted.
+func (m *diskMonitor) floor() DiskSpace {
+	return DiskSpace{min(m.freeBytesMin, diskFreeMinDefault) / diskFloorDivisor, diskFilesMin / diskFloorDivisor}
+}
+
 // spareBytes returns the free bytes beyond those that a leader needs to accept proofs. The Raft log may use them to
 // retain entries for voters that are catching up.
 func (m *diskMonitor) spareBytes() uint64 {
@@ -87,7 +95,7 @@ func (m *diskMonitor) refresh() {
 	switch wasLow := m.isLow.Load(); {
 	case m.freeBytesMin >= 0 && !wasLow && !free.isAtLeast(m.lowThreshold()):
 		m.isLow.Store(true)
-		m.logger.Error("the disk is nearly full; this node will not accept proofs as leader",
+		m.logger.Error("the disk is nearly full; as leader, this node will accept only operators' proofs",
 			"free", free, "least", m.lowThreshold(), "until", m.resumeThreshold())
 	case wasLow && (m.freeBytesMin < 0 || free.isAtLeast(m.resumeThreshold())):
 		m.isLow.Store(false)
@@ -118,6 +126,18 @@ func (m *diskMonitor) lowSpaceError() error {
 	}
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
 }
+
+// floorError is [diskMonitor.lowSpaceError] for a disk that is below the floor. It returns nil for any other.
+func (m *diskMonitor) floorError() error {
+	if !m.isLow.Load() || m.free.Load().isAtLeast(m.floor()) {
+		return nil
+	}
+	return m.lowSpaceError()
+}
+
+// CheckDiskSpace returns an [*OverloadedError] that matches [ErrDiskLow] if only the reserve of this node's disk is
+// left. The caller may then propose only operators' proofs.
+func (r *Region) CheckDiskSpace() error { return r.diskSpace.lowSpaceError() }
 
 // checkDiskOnDemand measures the free space now if this is the region's only voter ([Config.Alone]), which costs one
 // system call. Such a voter does not poll with watchDisk, because it has nobody to transfer leadership to.

@@ -254,3 +254,36 @@ func TestSingleVoter_ReactsWithoutPolling(t *testing.T) {
 		}
 	})
 }
+
+func TestLowDisk_ReserveEndsAtFloor(t *testing.T) {
+	for _, c := range []struct {
+		freeMin int64
+		free    DiskSpace
+		usable  bool
+	}{
+		{512 << 20, DiskSpace{128 << 20, 1 << 20}, true},
+		{512 << 20, DiskSpace{128<<20 - 1, 1 << 20}, false},
+		{1 << 40, DiskSpace{128 << 20, 1 << 20}, true},
+		{100 << 20, DiskSpace{25 << 20, 1 << 20}, true},
+		{100 << 20, DiskSpace{25<<20 - 1, 1 << 20}, false},
+		{512 << 20, DiskSpace{1 << 40, 256}, true},
+		{512 << 20, DiskSpace{1 << 40, 255}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			voters := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
+				cfg.FreeSpace = func(string) (DiskSpace, error) { return c.free, nil }
+				cfg.DiskFreeMin = c.freeMin
+			})
+			voters.start()
+			defer voters.stop()
+			leader := voters.awaitLeader(10 * time.Second).current()
+
+			if err := leader.CheckDiskSpace(); !errors.Is(err, ErrDiskLow) {
+				t.Errorf("%+v: CheckDiskSpace returned %v, want %v", c, err, ErrDiskLow)
+			}
+			if _, err := leader.Stamp(t.Context()); (err == nil) != c.usable || errors.Is(err, ErrDiskLow) == c.usable {
+				t.Errorf("%+v: Stamp returned %v", c, err)
+			}
+		})
+	}
+}

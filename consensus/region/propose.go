@@ -18,7 +18,8 @@ import (
 )
 
 // Stamp returns the leader's timestamp for the next command, in Unix milliseconds. It waits while a new leader catches
-// up or compares its clock. The error matches ErrNotCommitted if this node may not propose proofs.
+// up or compares its clock. The error matches ErrNotCommitted if this node may not propose any proof. After a success,
+// the caller must ask [Region.CheckDiskSpace] whose proofs it may propose.
 func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	if err := r.proposalGate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
@@ -30,7 +31,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	}
 
 	r.checkDiskOnDemand()
-	if err := r.diskSpace.lowSpaceError(); err != nil {
+	if err := r.diskSpace.floorError(); err != nil {
 		return 0, err
 	}
 	return r.stampMillis(), nil

@@ -20,7 +20,7 @@ type ReplicaStatus struct {
 	Entries       int64         // number of ledger entries
 	Free          *DiskSpace    // free disk space at the last check; nil before the first
 	DiskFreeMin   int64         // free bytes that a leader needs to accept proofs; negative: no limit
-	DiskLow       bool          // the node accepts no proofs as the leader
+	DiskLow       bool          // the node accepts only operators' proofs as the leader
 	WriteTime     time.Duration // median duration of the latest log appends; 0 if none is recent
 	Receiving     string        // progress of a snapshot from another voter, or ""
 	Servers       []raft.Server

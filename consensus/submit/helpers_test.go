@@ -43,6 +43,7 @@ type fakeRegion struct {
 	proposeHook func(ctx context.Context, call int) error   // called before the receipts are made, if set
 	apply       func(command []byte) ([]fsm.Receipt, error) // makes the receipts, if set
 	attachments []attachment.Attachment                     // of all proposed proofs
+	diskErr     error                                       // returned by CheckDiskSpace
 }
 
 func (r *fakeRegion) IsLeader() bool { return *r.leader.Load() == r.self }
@@ -68,6 +69,12 @@ func (r *fakeRegion) Stamp(ctx context.Context) (int64, error) {
 		}
 	}
 	return startMillis, nil
+}
+
+func (r *fakeRegion) CheckDiskSpace() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.diskErr
 }
 
 // AppliedFrom returns the current time, as if applying took no time.

@@ -80,6 +80,7 @@ func (q *Queue) proposeEntries() {
 	for {
 		q.awaitPace()                      // the commit rate limit, if this leader is applying backpressure
 		stamp, err := replica.Stamp(q.ctx) // the leader's timestamp for the entry
+		diskErr := replica.CheckDiskSpace()
 
 		q.mu.Lock()
 		if err != nil {
@@ -87,7 +88,7 @@ func (q *Queue) proposeEntries() {
 			q.failUnproposed(err)
 		}
 
-		batch := q.takeEntryBatch()
+		batch := q.takeEntryBatch(stamp, diskErr)
 		if len(batch) == 0 {
 			q.proposing = false
 			q.startWorkers() // signature verification waits while proposing is set; see isBatchDue
@@ -178,8 +179,9 @@ func (q *Queue) failUnproposed(err error) {
 
 // takeEntryBatch removes the proofs of the next Raft entry from readyToPropose: as many as fit, in order. A submission
 // can span several entries. A proof that adopts a federation document is a different command, and gets an entry of its
-// own. It returns nil if it is better to wait for more proofs. The caller must hold mu.
-func (q *Queue) takeEntryBatch() (batch []proofRef) {
+// own. diskErr is the result of [Region.CheckDiskSpace]. It returns nil if it is better to wait for more proofs. The
+// caller must hold mu.
+func (q *Queue) takeEntryBatch(stampMillis int64, diskErr error) (batch []proofRef) {
 	if !q.shouldPropose() {
 		return nil
 	}
@@ -195,6 +197,11 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 			e := s.envelopes[s.nextToPropose]
 			if e == nil {
 				continue // it already has its result, such as a rejection
+			}
+
+			if diskErr != nil && !q.mayUseReserve(e, stampMillis) {
+				q.finishWithoutEntry(proofRef{s, s.nextToPropose}, diskErr)
+				continue
 			}
 
 			// The Raft entry has the proof, its attachments, and the leader's analysis of its tool call.
@@ -213,6 +220,32 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 	}
 
 	return batch
+}
+
+// mayUseReserve reports whether a verified proof may be proposed although the disk is nearly full. It must be an
+// operator's, and both current and new, because anybody who can read the ledger can replay an operator's proofs.
+func (q *Queue) mayUseReserve(e *pci.Envelope, stampMillis int64) bool {
+	if !q.isFromOperator(e) || e.CheckTime(stampMillis, q.cfg.Access.Document().Constitution.PCI()) != nil {
+		return false
+	}
+
+	_, err := q.cfg.Recorded(e.Digest())
+	return err != nil
+}
+
+// finishWithoutEntry fails a proof with diskErr, unless an operator retries one that is in the ledger. That gets its
+// original receipt. The caller must hold mu.
+func (q *Queue) finishWithoutEntry(p proofRef, diskErr error) {
+	if e := p.sub.envelopes[p.index]; q.isFromOperator(e) {
+		if first, err := q.cfg.Recorded(e.Digest()); err == nil {
+			first.Repeated = true
+			p.sub.outcomes[p.index].Receipt = first
+			p.sub.finishProofs(1, nil)
+			return
+		}
+	}
+
+	p.sub.finishProofs(1, diskErr)
 }
 
 // completeBatch handles the result of a Raft entry. It passes each receipt, or the error, to the proof's submission,

@@ -2,6 +2,7 @@ package submit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -271,4 +272,60 @@ func TestPropose_DecodedProofEqualsCanonicalForm(t *testing.T) {
 			t.Errorf("%s is decoded in another way than its canonical form: %v", spaced, err)
 		}
 	}
+}
+
+func TestPropose_OnlyOperatorsUseDiskReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recorded := map[[32]byte]bool{}
+		c := newTestCluster(t, 3, 1, func(cfg *Config) {
+			cfg.retryTimeout = time.Second
+			cfg.Recorded = func(digest [32]byte) (fsm.Receipt, error) {
+				if !recorded[digest] {
+					return fsm.Receipt{}, fsm.ErrNotFound
+				}
+				return fsm.Receipt{Digest: digest, HasEntry: true, Index: 7}, nil
+			}
+		})
+		c.setLeader(0)
+		leader := c.regions[0]
+		leader.diskErr = &region.OverloadedError{RetryAfter: time.Second, Cause: region.ErrDiskLow}
+
+		byOperator := func(millis int64) []byte { return signProofs(c.Fed.Operator("a", millis), 1)[0] }
+		byAgent := c.newProofs(1)[0]
+		current, replayed := byOperator(startMillis), byOperator(startMillis+1)
+		recorded[digestOf(t, replayed)] = true
+
+		for _, test := range []struct {
+			name     string
+			proofs   [][]byte
+			want     error
+			proposed bool // only the proof "current" may be
+		}{
+			{"an operator", [][]byte{current}, nil, true},
+			{"an agent", [][]byte{byAgent}, region.ErrDiskLow, false},
+			{"an operator of another region", signProofs(fsmtest.New(2, 1).Operator("b", startMillis), 1), region.ErrDiskLow, false},
+			{"a forged signature", [][]byte{withBadSignature(current)}, nil, false},
+			{"a replay", [][]byte{replayed}, nil, false},
+			{"a replay of a pruned proof", [][]byte{byOperator(startMillis - 3_600_000)}, region.ErrDiskLow, false},
+			{"an agent around an operator", [][]byte{byAgent, current, byAgent}, region.ErrUnknownOutcome, true},
+		} {
+			// The nodes are the leader, two followers and a read replica.
+			for node, q := range c.queues {
+				before := len(leader.proposedEntries())
+				_, err := q.Submit(t.Context(), test.proofs)
+				proposed := slices.Concat(leader.proposedEntries()[before:]...)
+
+				hasOthers := slices.ContainsFunc(proposed, func(e *pci.Envelope) bool { return e.Digest() != digestOf(t, current) })
+				if !errors.Is(err, test.want) || (len(proposed) > 0) != test.proposed || hasOthers {
+					t.Errorf("%s through node %d: got %v and %d proposed proofs (of others: %t), want %v and proposed: %t",
+						test.name, node, err, len(proposed), hasOthers, test.want, test.proposed)
+				}
+			}
+		}
+
+		results, err := c.queues[0].Submit(t.Context(), [][]byte{replayed})
+		if err != nil || !results[0].Receipt.Repeated || results[0].Receipt.Index != 7 {
+			t.Errorf("an operator's retry gets %+v, %v; want its original receipt", results, err)
+		}
+	})
 }

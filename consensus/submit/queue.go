@@ -40,6 +40,7 @@ type Result struct {
 // Region is the part of [region.Region] that a [Queue] needs.
 type Region interface {
 	Stamp(ctx context.Context) (millis int64, err error)
+	CheckDiskSpace() error
 	Propose(
 		command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
 	)

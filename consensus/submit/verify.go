@@ -231,11 +231,18 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 // mayAdopt reports whether a proof may take a new federation document with it into the Raft log. Such documents are
 // large, so that is limited to adoptions and approvals by this region's operators, or by its key for disaster recovery.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
-	doc := q.cfg.Access.Document()
 	bringsDocument := e.Payload.Action == action.FederationAdopt || e.Payload.Action == action.FederationApprove
-	if doc == nil || !bringsDocument {
+	return bringsDocument && q.isFromOperator(e)
+}
+
+// isFromOperator reports whether a proof names the key of one of this region's operators, or its recovery key. The
+// caller must have verified the signature.
+func (q *Queue) isFromOperator(e *pci.Envelope) bool {
+	doc := q.cfg.Access.Document()
+	if doc == nil {
 		return false
 	}
+
 	r, ok := doc.Region(q.cfg.Access.Region())
 	return ok && (r.IsOperator(e.Sender.PublicKey) || r.IsRecoveryKey(e.Sender.PublicKey))
 }

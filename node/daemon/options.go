@@ -96,7 +96,7 @@ func NewOptions() *Options {
 		"invitation code from \"bizra invite\" or a file that contains it (default: $BIZRA_INVITATION), "+
 			"or comma-separated voter multiaddrs ending in /p2p/ID")
 	flags.Int64Var(&opts.minFree, "min-free", 512,
-		"minimum free disk space in MiB, below which the node rejects proofs while it is the leader; 0 "+
+		"minimum free disk space in MiB, below which a leader accepts only operators' proofs; 0 "+
 			"disables the check")
 	flags.StringVar(&opts.keep, "keep", "",
 		"prune entries after this many `DAYS` with activity, such as 90d, or \"all\" to keep everything "+

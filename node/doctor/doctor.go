@@ -192,7 +192,7 @@ func (c *checker) disk(cfg *node.Config) {
 	case free.Bytes < cfg.Raft.DiskFreeMin:
 		c.fail("disk", "disk-full", text,
 			"Free up disk space: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+
-				", the node rejects proofs while it is the leader.")
+				", the node accepts only operators’ proofs while it is the leader.")
 	case took > syncSlow:
 		c.warn("disk", "disk-slow", text, "Use a faster disk. Every proof waits for a synced write on a "+
 			"majority of voters.")
