@@ -209,6 +209,7 @@ func TestRetention_IsNotShortenedBySmallerHistory(t *testing.T) {
 			d.Constitution.Limits.HistoryDays = historyDays
 		}
 		c.Configure = func(n *world.Node, cfg *node.Config) {
+			cfg.Keep = historyDays
 			if n.Index > 0 {
 				cfg.Keep = retention.Default
 			}

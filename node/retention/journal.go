@@ -91,14 +91,15 @@ func (j *journal) tick(now time.Time) {
 	j.unsaved = true
 }
 
-// setPeriod computes the retention period. The federation can lengthen it with history_days, but only the node's
-// operator can shorten it, with another --keep.
+// setPeriod computes the retention period. It is never less than --keep, or than history_days.
 func (j *journal) setPeriod(keep Keep, votes bool, historyDays int) {
 	period := 0
 	if keep.Prunes(votes) {
 		period = max(int(keep), historyDays)
 	}
-	if period > 0 && keep == j.Keep {
+
+	// Without --keep, the node's operator has not agreed to a shorter period, so the federation can only lengthen it.
+	if period > 0 && keep == Default && j.Keep == Default {
 		period = max(period, j.PeriodDays)
 	}
 

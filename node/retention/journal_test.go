@@ -34,7 +34,7 @@ func TestJournal_CountsClockJumpAsAtMostOneDay(t *testing.T) {
 	}
 }
 
-func TestJournal_OnlyOperatorShortensPeriod(t *testing.T) {
+func TestJournal_PeriodShortensOnlyToKeep(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	for _, step := range []struct {
 		keep              Keep
@@ -46,8 +46,11 @@ func TestJournal_OnlyOperatorShortensPeriod(t *testing.T) {
 		{Default, false, 60, 60},
 		{Default, true, 60, 0},
 		{5, true, 30, 30},
-		{5, true, 2, 30},
+		{5, true, 10, 10},
+		{5, true, 2, 5},
 		{4, true, 2, 4},
+		{90, false, 2, 90},
+		{Default, false, 30, 30},
 		{All, false, 2, 0},
 	} {
 		j, err := readJournal(path) // each step is a new start

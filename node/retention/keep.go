@@ -10,13 +10,13 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Keep says for how many days a node keeps entries. Only days with proofs count. A node keeps at least the
-// largest history_days that the constitution has had since this value was set.
+// Keep says for how many days a node keeps entries. Only days with proofs count. A node also keeps the
+// constitution's current history_days.
 type Keep int
 
 const (
-	// Default is [All] on a voter, because an audit record must not vanish unasked. On a read replica it is
-	// history_days.
+	// Default is [All] on a voter, because an audit record must not vanish unasked. On a read replica it is the
+	// largest history_days that the constitution has had since this value was set.
 	Default Keep = 0
 	// All deletes nothing.
 	All Keep = -1

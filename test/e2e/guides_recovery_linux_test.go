@@ -242,7 +242,6 @@ func (r *recoveryTour) buildOldFederation() {
 	r.follow(bootstrap[:firstCheck(bootstrap)])
 	r.submit("first-day", ledger.TileWidth)
 
-	// Only a change of --keep shortens the period that a node began with.
 	r.settings = []string{"BIZRA_NODE_KEEP=2d", "BIZRA_NODE_ARCHIVE=" + filepath.Join(r.backup, "eu")}
 
 	// A node prunes soon after its start, and then only once a minute.
