@@ -112,8 +112,8 @@ func TestRollingUpgrade(t *testing.T) {
 		w.waitFor(t, time.Minute, "the read replica that is late to stop", func() bool {
 			return replica.Running().Failure() != nil
 		})
-		if why := replica.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") {
-			t.Errorf("the read replica says only %s", why)
+		if why := replica.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") || strings.Contains(why, "diverged") {
+			t.Errorf("the read replica says %q, want only the advice to upgrade", why)
 		}
 		w.checkOutdatedRegion(t, "d", "a")
 

@@ -387,12 +387,18 @@ func (f *Follower) logPeerFault(p peer.ID, fault *peerFault, repeated bool) {
 
 // handleOwnClaim decides who is wrong after the replica rejected data from a peer of its own region. fault.claim is a
 // digest of that data. It returns nil until a majority of the voters has sent the same data. Then the replica is wrong,
-// and the error is [ErrForked] if its ledger may be forged, or else [ErrDiverged].
+// and the error is a [*fsm.VersionError] if this binary is too old, [ErrForked] if the replica's ledger may be forged,
+// or else [ErrDiverged].
 func (f *Follower) handleOwnClaim(fault *peerFault) error {
 	voters := f.otherPeers(f.cfg.Voters())
 	agreeing := f.history.countClaimants(*fault.claim, voters)
 	if agreeing < len(voters)/2+1 {
 		return nil
+	}
+
+	// The ledger is sound, and the node continues with it after an upgrade.
+	if tooOld, ok := errors.AsType[*fsm.VersionError](fault.err); ok {
+		return tooOld
 	}
 
 	// Suspects are non-voters whose entries no voter has confirmed, and which may be forged. While there is one, treat
@@ -404,8 +410,7 @@ func (f *Follower) handleOwnClaim(fault *peerFault) error {
 	err := fmt.Errorf("%w: %d of %d voters agree on the data it rejected at entry %d, checkpoint %d: %w",
 		ErrDiverged, agreeing, len(voters), f.pos.size, f.pos.seals, fault.err)
 	f.setStatus(func(s *FollowerStatus) { s.Diverged = err.Error() })
-	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. If this node "+
-		"runs an older release than the other nodes, upgrade it. Otherwise, restart it with an empty data directory",
-		"error", err)
+	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. "+
+		"Restart it with an empty data directory", "error", err)
 	return err
 }
