@@ -31,7 +31,7 @@ func TestJoin_RejectsDataDirOfOtherFederation(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		who := datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleReadReplica, Enrolled: true}
+		who := datadir.Identity{Version: datadir.FormatVersion, Name: "replica", Region: "a", Role: datadir.RoleReadReplica, Enrolled: true}
 		if err := errors.Join(h.SaveReadReplica(who, d), h.Unlock()); err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,7 @@ func admitReadReplica(t *testing.T, fed *fsmtest.Federation, operator *fsmtest.S
 		return err == nil
 	})
 
-	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleReadReplica})
+	identity, err := json.Marshal(datadir.Identity{Version: datadir.FormatVersion, Name: "replica", Region: "a", Role: datadir.RoleReadReplica})
 	err = errors.Join(err, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
 	for name, text := range map[string][]byte{
 		datadir.FileNode:     identity,

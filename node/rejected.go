@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p/discover"
 )
 
 // failureHandler stops the node after a fatal error. If the error shows that the data directory is stale or damaged, it
@@ -100,6 +101,12 @@ func (f *failureHandler) recordFailure(err error) error {
 		return f.rejectDamaged(err)
 	case errors.Is(err, fsm.ErrCorrupt), errors.Is(err, fsm.ErrDiverged):
 		return f.rejectDamaged(err)
+	case errors.Is(err, pebblestore.ErrFormat):
+		// The directory has this binary's format version, so the store's own format file is probably damaged.
+		return fmt.Errorf("%w: %w. If no other version wrote it, it is damaged. %s",
+			datadir.ErrUnusable, err, f.damageAdvice())
+	case errors.Is(err, discover.ErrDamaged):
+		return fmt.Errorf("%w: %w", datadir.ErrUnusable, err)
 	default:
 		return datadir.WithAdvice(f.dataDir.Dir, err)
 	}

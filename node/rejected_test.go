@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p/discover"
 )
 
 func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
@@ -30,7 +31,8 @@ func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
 		"a changed record":         {fsm.ErrCorrupt, true},
 		"lost attachments":         {attachmentstore.ErrDamaged, true},
 		"another result":           {errors.Join(follow.ErrDiverged, fsm.ErrDiverged), true},
-		"a program that is old":    {follow.ErrDiverged, false},
+		"a program that is old":    {&fsm.VersionError{}, false},
+		"a rejected genesis":       {follow.ErrDiverged, false},
 		"a clone":                  {voters.ErrDuplicateKey, false},
 		"a full disk":              {errors.Join(pebblestore.ErrFailed, syscallError(syscall.ENOSPC)), false},
 		"too many open files":      {errors.Join(pebblestore.ErrFailed, syscallError(syscall.EMFILE)), false},
@@ -46,6 +48,15 @@ func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
 				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", rejectedNow, staysDown, c.rejected, err)
 			}
 		})
+	}
+}
+
+func TestRecordFailure_StopsRestartsWithoutRejecting(t *testing.T) {
+	for _, cause := range []error{pebblestore.ErrFormat, discover.ErrDamaged} {
+		f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
+		if err := f.recordFailure(cause); !errors.Is(err, datadir.ErrUnusable) || f.checkNotRejected() != nil {
+			t.Errorf("%v becomes %v, want ErrUnusable and no rejection", cause, err)
+		}
 	}
 }
 

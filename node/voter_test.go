@@ -27,7 +27,7 @@ func TestVoter_AddedAcceptsLeaderAfterRestart(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.DataDir(t, "a", 0)
 	leader := p2p.PeerID(fsmtest.Key("a leader that is no bootstrap voter").Public())
-	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "a-2", Region: "a", Role: datadir.RoleReadReplica})
+	identity, err := json.Marshal(datadir.Identity{Version: datadir.FormatVersion, Name: "a-2", Region: "a", Role: datadir.RoleReadReplica})
 	if err != nil {
 		t.Fatal(err)
 	}

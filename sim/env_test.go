@@ -127,7 +127,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	var metrics []prometheus.Collector
 	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *hostRecordingEnv {
 		dir, env := t.TempDir(), &hostRecordingEnv{Env: node.OSEnv()}
-		who, err := json.Marshal(datadir.Identity{Version: 1, Name: name, Region: region, Role: role})
+		who, err := json.Marshal(datadir.Identity{Version: datadir.FormatVersion, Name: name, Region: region, Role: role})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -155,6 +155,18 @@ func NeedsPassphrase(path string) bool {
 	return isEncrypted(err)
 }
 
+// IsMalformed reports whether a file can be read, but contains neither a private nor a public key.
+func IsMalformed(path string) bool {
+	text, err := read(path)
+	if err != nil {
+		return false
+	}
+
+	_, _, _, _, notPublic := ssh.ParseAuthorizedKey(text)
+	_, notPrivate := ssh.ParseRawPrivateKey(text)
+	return notPublic != nil && notPrivate != nil && !isEncrypted(notPrivate)
+}
+
 func isEncrypted(err error) bool {
 	_, missing := errors.AsType[*ssh.PassphraseMissingError](err)
 	return missing

@@ -51,7 +51,7 @@ func (d *DataDir) replaceKey(name string, key *pci.PrivateKey) error {
 // SaveInitialVoter completes the result of [LockNew] as the data directory of a new region's only voter. If it is
 // interrupted, the data directory is not set up yet, and the call can be repeated.
 func (d *DataDir) SaveInitialVoter(doc *federation.Document, region string, log, cosign *pci.PrivateKey) error {
-	d.Identity = Identity{Version: identityVersion, Region: region, Role: RoleVoter}
+	d.Identity = Identity{Version: FormatVersion, Region: region, Role: RoleVoter}
 	listed, err := d.Region(doc)
 	if err != nil {
 		return err

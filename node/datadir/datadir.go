@@ -22,7 +22,6 @@ import (
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -57,11 +56,13 @@ const (
 	DirSetAside      = "set-aside"          // stores that the node no longer follows
 )
 
-const identityVersion = 1
+// FormatVersion identifies the formats of all files in a data directory. Raise it whenever the previous binary and this
+// one can no longer use each other's directories.
+const FormatVersion = 1
 
 // Identity describes the node of a data directory.
 type Identity struct {
-	Version int    `json:"v"`
+	Version int    `json:"v"` // see [FormatVersion]
 	Name    string `json:"name"`
 	Region  string `json:"region"`
 	Role    string `json:"role"` // RoleVoter or RoleReadReplica, when the directory was created
@@ -153,78 +154,104 @@ var ErrNotDataDir = errors.New("not a node's data directory")
 // Path returns the path of a file or directory in the data directory.
 func (d *DataDir) Path(name string) string { return filepath.Join(d.Dir, name) }
 
-// Open reads a data directory and checks that its files are consistent.
+// ErrUnusable is returned for a data directory that has another format, or a missing or damaged file. Another start
+// does not help. Unlike [ErrRejected], it leaves no mark, so the right binary or a restored file is enough.
+var ErrUnusable = errors.New("cannot use the data directory")
+
+// Open reads a data directory and checks that its files are consistent. It changes nothing. Callers can test for
+// [ErrNotDataDir] and [ErrUnusable].
 func Open(dir string) (*DataDir, error) {
 	opened := &DataDir{Dir: dir}
-	if err := opened.checkNotEmptied(); err != nil {
-		return nil, err
-	}
-
-	b, err := readFile(opened.Path(FileNode))
+	identity, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s has no %s; check the path and that its volume is mounted, or create a new "+
 			"node with `bizra node --init` or --join",
 			ErrNotDataDir, dir, FileNode)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("open data directory: %w", err)
-	}
-	if opened.Identity, err = parseIdentity(b); err != nil {
-		return nil, fmt.Errorf("open data directory: %s: %w", opened.Path(FileNode), err)
+	if err == nil {
+		err = opened.load(identity)
 	}
 
-	nodeKey, err := keyfile.Open(opened.Path(FileNodeKey), nil)
+	// A failed system call says nothing about the files, and may succeed at the next start.
+	if _, isSystemCall := errors.AsType[*fs.PathError](err); isSystemCall && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("open data directory: %w", err)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("open data directory: %w", err)
-	}
-
-	var ok bool
-	opened.NodeKey, ok = nodeKey.(*pci.PrivateKey)
-	if !ok {
-		return nil, fmt.Errorf("open data directory: %s must be a private key because the node uses it for "+
-			"every connection: only the region's keys can be held in an SSH agent",
-			opened.Path(FileNodeKey))
-	}
-	if err := opened.loadOptional(); err != nil {
-		return nil, fmt.Errorf("open data directory: %w", err)
-	}
-	if err := opened.check(); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
 	return opened, nil
 }
 
-// checkNotEmptied looks for empty files, which a power failure can leave shortly after the data directory was copied.
-func (d *DataDir) checkNotEmptied() error {
-	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
-		b, err := readFile(d.Path(name))
-		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
-			return fmt.Errorf("open data directory: %s is empty, probably because of a power failure: "+
-				"restore it from a copy of this directory, or replace a voter with `bizra invite voter --replace NAME`",
-				d.Path(name))
-		}
+// load reads the keys and the document of the data directory whose [FileNode] has the given content.
+func (d *DataDir) load(identity []byte) (err error) {
+	// The version comes first, because the other files of another format would look damaged.
+	if d.Identity, err = parseIdentity(identity); err != nil {
+		return damagedFileError(d.Path(FileNode), err)
 	}
-	return nil
+	if err := checkFormat(d.Dir, d.Identity.Version); err != nil {
+		return err
+	}
+
+	nodeKey, err := openKey(d.Path(FileNodeKey))
+	if err != nil {
+		return err
+	}
+
+	var ok bool
+	d.NodeKey, ok = nodeKey.(*pci.PrivateKey)
+	if !ok {
+		return fmt.Errorf("%s must be a private key because the node uses it for every connection: "+
+			"only the region's keys can be held in an SSH agent", d.Path(FileNodeKey))
+	}
+
+	if err := d.loadDocument(); err != nil {
+		return err
+	}
+	return d.check()
+}
+
+// damagedFileError returns the error for a file that cannot be decoded, as after a power failure during a copy.
+func damagedFileError(path string, cause error) error {
+	return fmt.Errorf("%s is damaged (%w): restore it from a copy of this file, or replace the node. "+
+		"For a voter, run `bizra invite voter --replace NAME`", path, cause)
 }
 
 func parseIdentity(data []byte) (id Identity, err error) {
 	if err := json.Unmarshal(data, &id); err != nil {
-		return Identity{}, fmt.Errorf("file is damaged: %w", err)
+		return Identity{}, err
 	}
-	if id.Version != identityVersion {
-		return Identity{}, fmt.Errorf("file has version %d, but this binary supports version %d: upgrade bizra",
-			id.Version, identityVersion)
+	if id.Version <= 0 {
+		return Identity{}, errors.New("it has no version")
 	}
 	return id, nil
 }
 
-func (d *DataDir) loadOptional() error {
-	b, err := readFile(d.Path(FileDocument))
-	if err == nil {
-		d.Document, err = federation.Parse(b)
+// checkFormat returns an error unless version is [FormatVersion].
+func checkFormat(dir string, version int) error {
+	if version == FormatVersion {
+		return nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: %w", d.Path(FileDocument), err)
+
+	advice := "upgrade bizra"
+	if version < FormatVersion {
+		advice = "run the version of bizra that wrote it"
+	}
+	return fmt.Errorf("%s has format %d, but this binary supports only format %d. Nothing was changed: %s",
+		dir, version, FormatVersion, advice)
+}
+
+// loadDocument reads the federation document, if there is one.
+func (d *DataDir) loadDocument() error {
+	text, err := readFile(d.Path(FileDocument))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if d.Document, err = federation.Parse(text); err != nil {
+		return damagedFileError(d.Path(FileDocument), err)
 	}
 	return nil
 }
@@ -232,9 +259,7 @@ func (d *DataDir) loadOptional() error {
 func (d *DataDir) check() error {
 	if d.Document == nil {
 		if d.Identity.Role == RoleVoter {
-			return fmt.Errorf(
-				"open data directory: %s is missing, but a voter requires it: copy it from another node in "+
-					"the federation",
+			return fmt.Errorf("%s is missing, but a voter requires it: copy it from another node in the federation",
 				d.Path(FileDocument))
 		}
 		return nil
@@ -242,8 +267,7 @@ func (d *DataDir) check() error {
 
 	r, ok := d.Document.Region(d.Identity.Region)
 	if !ok {
-		return fmt.Errorf("open data directory: the federation document has no region %q (see %s)", d.Identity.Region,
-			FileNode)
+		return fmt.Errorf("the federation document has no region %q (see %s)", d.Identity.Region, FileNode)
 	}
 
 	_, err := d.RegionKeys(d.Document)
@@ -251,7 +275,7 @@ func (d *DataDir) check() error {
 	if err == nil || r.KeysSince() > 0 || needsNoKeys {
 		return nil // such a voter does everything except sign; its status says why
 	}
-	return fmt.Errorf("open data directory: %w", err)
+	return err
 }
 
 // Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.

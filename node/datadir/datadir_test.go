@@ -27,7 +27,7 @@ func TestLock_RejectsDamagedDataDir(t *testing.T) {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --init",
 		},
 		"newer version": {
-			func(dir string) error { return writeFile(dir, FileNode, `{"v":2}`) }, "upgrade bizra",
+			func(dir string) error { return writeFile(dir, FileNode, `{"v":999}`) }, "upgrade bizra",
 		},
 		"no node key": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey,
@@ -52,10 +52,14 @@ func TestLock_RejectsDamagedDataDir(t *testing.T) {
 		"no document": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node",
 		},
-		"broken document": {func(dir string) error { return writeFile(dir, FileDocument, `{`) }, FileDocument},
+		"truncated identity":   {truncate(FileNode), FileNode + " is damaged"},
+		"truncated document":   {truncate(FileDocument), FileDocument + " is damaged"},
+		"truncated node key":   {truncate(FileNodeKey), FileNodeKey + " is damaged"},
+		"truncated log key":    {truncate(FileLogKey), FileLogKey + " is damaged"},
+		"truncated cosign key": {truncate(FileCosignKey), FileCosignKey + " is damaged"},
 		"another region": {
 			func(dir string) error {
-				return writeFile(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`)
+				return writeFile(dir, FileNode, fmt.Sprintf(`{"v":%d,"region":"zz","role":"voter"}`, FormatVersion))
 			},
 			`no region "zz"`,
 		},
@@ -75,7 +79,62 @@ func TestLock_RejectsDamagedDataDir(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %v, want an error that says %q", err, c.says)
 			}
+			if !errors.Is(err, ErrUnusable) && !errors.Is(err, ErrNotDataDir) {
+				t.Errorf("got %v, want ErrUnusable, so that the node is not restarted", err)
+			}
 		})
+	}
+}
+
+func truncate(name string) func(dir string) error {
+	return func(dir string) error { return os.Truncate(filepath.Join(dir, name), 30) }
+}
+
+// The other files of another format may look damaged or missing. Not even the lock file may be created.
+func TestOpen_RefusesOtherFormatUntouched(t *testing.T) {
+	for name, open := range map[string]func(dir string) error{
+		"Open":    func(dir string) error { _, err := Open(dir); return err },
+		"Lock":    func(dir string) error { _, err := Lock(dir); return err },
+		"LockNew": func(dir string) error { _, _, err := LockNew(dir); return err },
+	} {
+		dir := t.TempDir()
+		check.NoError(t, writeFile(dir, FileNode, fmt.Sprintf(`{"v":%d}`, FormatVersion+1)))
+		check.NoError(t, writeFile(dir, FileNodeKey, ""))
+
+		if err := open(dir); !errors.Is(err, ErrUnusable) || !strings.Contains(err.Error(), "upgrade bizra") {
+			t.Errorf("%s returned %v, want ErrUnusable and the advice to upgrade", name, err)
+		}
+		if files := check.Must(os.ReadDir(dir)); len(files) != 2 {
+			t.Errorf("after %s, the directory contains %v, want only its two files", name, files)
+		}
+	}
+
+	if err := checkFormat("dir", FormatVersion-1); err == nil || !strings.Contains(err.Error(), "that wrote it") {
+		t.Errorf("an older format gets %v, want the advice to run the version that wrote it", err)
+	}
+}
+
+// UPGRADE_FROM is renewed when earlier data directories no longer work. If the version stayed, they would be opened,
+// changed and called damaged.
+func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
+	// Every value that UPGRADE_FROM has had, with the version of its data directories. Only append to this list.
+	history := []struct {
+		upgradeFrom string
+		version     int
+	}{
+		{"d316ccf5", 1},
+	}
+
+	for i := 1; i < len(history); i++ {
+		if history[i].version <= history[i-1].version {
+			t.Errorf("UPGRADE_FROM was renewed to %s without a higher FormatVersion", history[i].upgradeFrom)
+		}
+	}
+
+	latest := history[len(history)-1]
+	makefile := string(check.Must(os.ReadFile("../../Makefile")))
+	if !strings.Contains(makefile, "\nUPGRADE_FROM ?= "+latest.upgradeFrom+"\n") || latest.version != FormatVersion {
+		t.Errorf("UPGRADE_FROM and FormatVersion are not %+v: change both, and append them to this test", latest)
 	}
 }
 

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// FuzzIdentity checks that node.json has the known version or is refused.
+// FuzzIdentity checks that node.json has a version or is refused.
 func FuzzIdentity(f *testing.F) {
-	good, err := json.Marshal(Identity{Version: identityVersion, Name: "a-1", Region: "a", Role: RoleVoter})
+	good, err := json.Marshal(Identity{Version: FormatVersion, Name: "a-1", Region: "a", Role: RoleVoter})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -17,7 +17,7 @@ func FuzzIdentity(f *testing.F) {
 	f.Add([]byte(`[]`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if id, err := parseIdentity(text); err == nil && id.Version != identityVersion {
+		if id, err := parseIdentity(text); err == nil && id.Version <= 0 {
 			t.Fatalf("version %d was taken", id.Version)
 		}
 	})

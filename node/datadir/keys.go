@@ -22,6 +22,17 @@ func KeyFile(name string, since int64) string {
 	return fmt.Sprintf("%s-%d.key", strings.TrimSuffix(name, ".key"), since)
 }
 
+// openKey opens a key file of the data directory.
+func openKey(path string) (pci.Signer, error) {
+	key, err := keyfile.Open(path, nil)
+
+	// That error would advise creating a new key, which is not the one that the region knows.
+	if err != nil && keyfile.IsMalformed(path) {
+		return nil, damagedFileError(path, errors.New("it does not contain a key"))
+	}
+	return key, err
+}
+
 // RegionKeys returns the keys that a federation document lists for the data directory's region. The error matches
 // [fs.ErrNotExist] if the data directory does not have them.
 func (d *DataDir) RegionKeys(doc *federation.Document) (voters.RegionKeys, error) {
@@ -43,7 +54,7 @@ func (d *DataDir) RegionKeys(doc *federation.Document) (voters.RegionKeys, error
 		}
 
 		path := d.Path(KeyFile(k.name, region.KeysSince()))
-		key, err := keyfile.Open(path, nil)
+		key, err := openKey(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return d.Keys, fmt.Errorf("a voter requires %s (%w): copy it from another voter's data directory, "+
 				"or from the directory that `bizra federation propose --new-keys` wrote it to",

@@ -196,7 +196,7 @@ func wantError(t *testing.T, what string, err error, says string) {
 // newUnjoinedDataDir returns the data directory of a read replica without a federation document.
 func newUnjoinedDataDir(t *testing.T) string {
 	dir := t.TempDir()
-	identity := `{"v":1,"name":"m","region":"a","role":"read-replica"}`
+	identity := fmt.Sprintf(`{"v":%d,"name":"m","region":"a","role":"read-replica"}`, datadir.FormatVersion)
 	check.NoError(t, os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(identity), 0o600),
 		fsmtest.Key("read replica").Save(filepath.Join(dir, datadir.FileNodeKey)))
 	return dir

@@ -132,7 +132,7 @@ func (f *Federation) newRegion(shape Topology, name string) federation.Region {
 		}
 
 		f.dataDirs = append(f.dataDirs, plannedDataDir{
-			datadir.Identity{Version: 1, Name: voter, Region: name, Role: datadir.RoleVoter},
+			datadir.Identity{Version: datadir.FormatVersion, Name: voter, Region: name, Role: datadir.RoleVoter},
 			keys,
 		})
 	}

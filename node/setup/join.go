@@ -246,7 +246,7 @@ func reportable(own []string) []string {
 
 func newIdentity(standing p2p.AccessStatus, region string) datadir.Identity {
 	return datadir.Identity{
-		Version:  1,
+		Version:  datadir.FormatVersion,
 		Name:     standing.Name,
 		Region:   region,
 		Role:     datadir.RoleReadReplica,

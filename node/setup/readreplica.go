@@ -36,7 +36,7 @@ func NewReadReplica(d *federation.Document, operator federation.Key, dir string)
 		return errors.Join(fmt.Errorf("%s is already a node's data directory", dir), dataDir.Unlock())
 	}
 
-	who := datadir.Identity{Version: 1, Name: name, Region: region, Role: datadir.RoleReadReplica}
+	who := datadir.Identity{Version: datadir.FormatVersion, Name: name, Region: region, Role: datadir.RoleReadReplica}
 	return errors.Join(dataDir.SaveReadReplica(who, d), dataDir.Unlock())
 }
 

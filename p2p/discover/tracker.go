@@ -115,6 +115,9 @@ func (c *requestClass) hasRoom(by peer.ID) bool {
 	return triggered < requestsPerVoterMax
 }
 
+// ErrDamaged is returned by [OpenVoterTracker] if it cannot decode its file.
+var ErrDamaged = errors.New("is damaged")
+
 // OpenVoterTracker loads the stored current and removed voters of each region, and passes them to the access rules. It
 // fails if their file is damaged.
 func OpenVoterTracker(cfg VoterTrackerConfig) (*VoterTracker, error) {

@@ -174,8 +174,8 @@ func readVoterSets(path string) (map[string]voterSet, error) {
 		_, err = voterChangesByRegion(voterSets)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: delete it and start the node with --join and a voter's address: %w",
-			path, err)
+		return nil, fmt.Errorf("%s %w: delete it and start the node with --join and a voter's address: %w",
+			path, ErrDamaged, err)
 	}
 	return voterSets, nil
 }

@@ -70,7 +70,7 @@ func (w *week) admitReadReplica(voter agedNode, dir string) {
 	proof := fed.Operator("a", voter.env.Wall().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
 	check.NoError(w.t, voter.record(w.t.Context(), [][]byte{proof.Canonical()}, &w.out))
 
-	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleReadReplica})
+	identity, err := json.Marshal(datadir.Identity{Version: datadir.FormatVersion, Name: "replica", Region: "a", Role: datadir.RoleReadReplica})
 	check.NoError(w.t, err)
 	check.NoError(w.t, os.Mkdir(dir, 0o700))
 	check.NoError(w.t, key.Save(filepath.Join(dir, datadir.FileNodeKey)))

@@ -183,7 +183,7 @@ func (w workload) createReplica(name string, doc *federation.Document) federatio
 	check.NoError(w.t, err)
 	markDurable("creating a node key", name)
 
-	check.NoError(w.t, created.SaveReadReplica(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleReadReplica}, doc))
+	check.NoError(w.t, created.SaveReadReplica(datadir.Identity{Version: datadir.FormatVersion, Name: "replica", Region: "a", Role: datadir.RoleReadReplica}, doc))
 	markDurable("joining a region", name)
 	check.NoError(w.t, created.Unlock())
 	return created.NodeKey.Public()

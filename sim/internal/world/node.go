@@ -224,8 +224,10 @@ func (g *nodeEnv) OpenDataDir(dir string) (*datadir.DataDir, error) {
 	}
 
 	h := &datadir.DataDir{
-		Dir:      dir,
-		Identity: datadir.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: datadir.RoleReadReplica},
+		Dir: dir,
+		Identity: datadir.Identity{
+			Version: datadir.FormatVersion, Name: n.Name(), Region: n.Region, Role: datadir.RoleReadReplica,
+		},
 		NodeKey:  n.Key,
 		Document: document,
 	}

@@ -74,7 +74,7 @@ func ExitCode(err error) int {
 	if usage.Is(err) {
 		return ExitUsage
 	}
-	if errors.Is(err, datadir.ErrRejected) || errors.Is(err, node.ErrRemoved) {
+	if errors.Is(err, datadir.ErrRejected) || errors.Is(err, datadir.ErrUnusable) || errors.Is(err, node.ErrRemoved) {
 		return ExitRejected
 	}
 	refused := errors.Is(err, cli.ErrDenied) || errors.Is(err, operate.ErrDenied)
