@@ -24,7 +24,6 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/backup"
 )
 
 // backend adapts a [Node] to [api.Backend]. It translates the errors of the node's parts with [toAPIError].
@@ -221,8 +220,7 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 			return nil, err
 		}
 
-		archive := backup.Dir(b.n.cfg.archiveDir())
-		archived, end, err := archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
+		archived, end, err := b.n.state.archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
 
 		// The attachment of a memory stays in the store after its entry is pruned.
 		outlivesEntry := first == last && len(records) > 0

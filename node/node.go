@@ -37,6 +37,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 )
@@ -160,7 +161,7 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 	}
 
 	own := dataDir.Identity.Region
-	node.state = &state{node: node}
+	node.state = &state{node: node, archive: backup.NewArchive(backup.Dir(cfg.archiveDir()))}
 	node.roster = &voters.Roster{
 		Self:     p2p.PeerID(dataDir.NodeKey.Public()),
 		Region:   own,

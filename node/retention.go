@@ -200,6 +200,7 @@ func (p *pruning) addToStatus(status *wire.Status) {
 	status.Retention.KeepDays = 0
 	if p.cfg.Keep.Prunes(p.isVoter()) {
 		status.Retention.KeepDays = max(progress.KeepDays, int(p.cfg.Keep), p.historyDays())
+		status.Retention.RaisedByHistory = p.cfg.Keep > 0 && p.historyDays() > int(p.cfg.Keep)
 	}
 
 	if p.meter == nil {
@@ -214,6 +215,16 @@ func (p *pruning) addToStatus(status *wire.Status) {
 		status.Disk = &wire.DiskStatus{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: -1}
 	}
 	p.meter.Forecast(status.Disk, p.cfg.Env.Wall(), progress.GrowingDays)
+}
+
+// forecastFullDisk returns the date on which the disk will be full, or "". It implements
+// [voters.StatusConfig.DiskFullOn].
+func (p *pruning) forecastFullDisk(freeBytes, minBytes int64) string {
+	disk := wire.DiskStatus{FreeBytes: freeBytes, MinBytes: minBytes}
+	if p.meter != nil {
+		p.meter.Forecast(&disk, p.cfg.Env.Wall(), p.pruner.Progress().GrowingDays)
+	}
+	return disk.FullOn
 }
 
 // ledgersToPrune returns the node's own ledger, followed by its mirrors. It omits those that simulated nodes share
@@ -290,26 +301,20 @@ func (p *pruning) archivedUpTo(ctx context.Context, from, to int64) (int64, erro
 		attachments = voter.AttachmentsFrom
 	}
 
-	dir := p.cfg.archiveDir()
-	if dir == "" {
+	if p.cfg.archiveDir() == "" {
 		return to, nil
 	}
-
-	return backup.Dir(dir).Covers(ctx, p.state, attachments, from, to)
+	return p.state.archive.Covers(ctx, p.state, attachments, from, to)
 }
 
 // findArchive returns the index of the archive's first entry, or an error if the archive is not mounted. It implements
 // [retention.Ledger.FindArchive].
 func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
-	archive := backup.Dir(p.cfg.archiveDir())
-	if archive == "" {
+	if p.cfg.archiveDir() == "" {
 		return 0, nil
 	}
-	if _, err := archive.Mounted(ctx); err != nil {
-		return 0, err
-	}
 
-	start, err := archive.Start()
+	start, err := p.state.archive.Start(ctx)
 	return start.First, err
 }
 

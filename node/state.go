@@ -29,7 +29,8 @@ import (
 type state struct {
 	readindex.Current[readableMachine]
 	node               *Node
-	incomingFirstIndex atomic.Int64 // first entry of the state that verifyIncoming checked last
+	archive            *backup.Archive // read only if the node has an archive directory
+	incomingFirstIndex atomic.Int64    // first entry of the state that verifyIncoming checked last
 }
 
 // sharedMachine wraps a state machine that other goroutines read through [state]. It waits for their reads before it
@@ -104,13 +105,16 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 // machineConfig returns the configuration of the node's own state machine.
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
-	return fsm.Config{
+	cfg := fsm.Config{
 		Region:        n.dataDir.Identity.Region,
 		Own:           n.Document(),
 		Observer:      n.metrics.NewLayerTimer(),
 		StateVersions: n.cfg.StateVersions,
-		Archive:       backup.Dir(n.cfg.archiveDir()).Archive(),
 	}
+	if n.cfg.archiveDir() != "" {
+		cfg.Archive = s.archive
+	}
+	return cfg
 }
 
 // setCurrent makes machine the current one, updates the node's document, certificate and peers from it, and returns it.

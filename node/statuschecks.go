@@ -62,6 +62,7 @@ func (n *Node) startStatusChecks() error {
 		Region:               regionName,
 		Raft:                 n.RaftStatus,
 		Retention:            n.cfg.retentionOptions(),
+		DiskFullOn:           n.pruning.forecastFullDisk,
 		Read:                 n.state.readStale,
 		Changed:              n.feed.Changed,
 		Wall:                 n.cfg.Env.Wall,

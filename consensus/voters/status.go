@@ -62,12 +62,11 @@ type NodeStatus struct {
 	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
 	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
-	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // as leader, it would accept no proofs
+	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // as leader, it would accept only operators' proofs
 	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld seals
 	// Recoveries is how often the region was recovered from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
 	StateVersion int64 `cbor:"13,keyasint,omitempty"` // latest that its program supports
-	FreeBytes    int64 `cbor:"14,keyasint,omitempty"` // on the disk of a voter
 	// Acknowledged is the last committed Raft entry that the requesting node has acknowledged to this one.
 	Acknowledged         uint64       `cbor:"12,keyasint,omitempty"`
 	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the request asked for it
@@ -78,8 +77,17 @@ type NodeStatus struct {
 	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
 	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened its log.
 	LastEntry region.LogPosition `cbor:"21,keyasint,omitzero"`
+	Disk      *DiskReport        `cbor:"22,keyasint,omitempty"` // of a voter
 
-	AttachmentsDamaged bool `cbor:"40,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
+	AttachmentsDamaged bool `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
+}
+
+// DiskReport describes the disk of a voter, so that the status of any node can warn about it.
+type DiskReport struct {
+	FreeBytes int64  `cbor:"1,keyasint,omitempty"`
+	FreeFiles uint64 `cbor:"2,keyasint,omitempty"` // inodes
+	MinBytes  int64  `cbor:"3,keyasint,omitempty"` // see [region.Config.DiskFreeMin]
+	FullOn    string `cbor:"4,keyasint,omitempty"` // see [StatusConfig.DiskFullOn]
 }
 
 // ProbeResult is the result of a test connection back to the node that requested it.
@@ -118,6 +126,8 @@ type StatusConfig struct {
 	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can
 	// measure. It may be nil.
 	CommitLatencyBuckets func() []uint64
+	// DiskFullOn returns the date (YYYY-MM-DD) on which the free space will fall to minBytes, or "". It may be nil.
+	DiskFullOn func(freeBytes, minBytes int64) string
 	// Duplicates responds when other nodes check for duplicate keys. It may be nil.
 	Duplicates *DuplicateDetector
 }
@@ -216,8 +226,11 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 
 		AttachmentsDamaged: raftStatus.AttachmentDamage != nil,
 	}
-	if raftStatus.Free != nil {
-		status.FreeBytes = raftStatus.Free.Bytes
+	if free := raftStatus.Free; free != nil {
+		status.Disk = &DiskReport{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: raftStatus.DiskFreeMin}
+		if c.DiskFullOn != nil {
+			status.Disk.FullOn = c.DiskFullOn(free.Bytes, raftStatus.DiskFreeMin)
+		}
 	}
 	if c.CommitLatencyBuckets != nil {
 		status.CommitLatencyBuckets = c.CommitLatencyBuckets()
@@ -354,8 +367,9 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusLatestSeals+SealsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
+	dateTooLong := s.Disk != nil && len(s.Disk.FullOn) > len(time.DateOnly)
 	unknownPhase := s.Phase > region.PhaseHasCommands
-	if tooManySeals || textTooLong || probeTooLong || unknownPhase {
+	if tooManySeals || textTooLong || probeTooLong || dateTooLong || unknownPhase {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -178,6 +179,34 @@ func TestRetention_ReportsMissingArchiveEarly(t *testing.T) {
 	v.pruneAndExpect("after the first backup", 0, "")
 }
 
+// Opening a named pipe blocks, as opening a file on a dead network mount does.
+func TestRetention_ReportsHungArchive(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "archive")
+	v := startVoter(t, withRetention(2, archive))
+	v.advanceDays(tileWidth)
+	v.backUp(archive)
+	v.advanceDays(1, 1, 1, 1)
+	v.pruneAndExpect("with a backup", tileWidth, "")
+
+	for _, name := range []string{"checkpoint", filepath.Join("tile", "entries", "000")} {
+		path := filepath.Join(archive, name)
+		v.must(errors.Join(os.Remove(path), syscall.Mkfifo(path, 0o600)))
+	}
+
+	region, err := client.New(client.Config{URLs: []string{v.URL}})
+	v.must(err)
+	defer region.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
+	defer cancel()
+	if _, err := region.Bundle(ctx, "100", false); !strings.Contains(fmt.Sprint(err), "from its archive") {
+		t.Errorf("the bundle of a pruned entry gets %v, want an error about the archive", err)
+	}
+
+	v.pruneAndExpect("the archive hangs", tileWidth, wire.WaitsForArchive)
+	v.expectProblem("Pruning is blocked")
+}
+
 func TestRetention_ReportsPeriodBeforeFirstRound(t *testing.T) {
 	check.E2E(t)
 	n, err := nodetest.StartWith(t.Context(), nodetest.Options{Configure: withRetention(2, retention.NoArchive)})
@@ -188,6 +217,9 @@ func TestRetention_ReportsPeriodBeforeFirstRound(t *testing.T) {
 	want := int(n.Document.Constitution.Limits.HistoryDays)
 	if got := v.status().Retention.KeepDays; got != want {
 		t.Errorf("with --keep 2d, the node says that it keeps %d days, want the %d of history_days", got, want)
+	}
+	if text := describe.Retention(v.status()); !strings.Contains(text, "history_days exceeds --keep") {
+		t.Errorf("the status says %q, want the reason for the longer period", text)
 	}
 }
 

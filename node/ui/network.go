@@ -202,14 +202,14 @@ func (p *networkPage) nodeRow(node wire.NodeStatus, peers []wire.Peer) nodeRow {
 
 	if node.NodeKey == p.NodeKey {
 		row.Term = p.Raft.Term
-		voter.FreeBytes = cmp.Or(p.Disk, &wire.DiskStatus{}).FreeBytes
+		voter.Disk = p.Disk
 	} else if voter.Entries > 0 {
 		row.setSkew(voter.ClockMillis)
 	}
 
-	if voter.FreeBytes > 0 {
-		row.Disk = format.Bytes(voter.FreeBytes)
-		row.DiskLow = p.Disk != nil && voter.FreeBytes < p.Disk.WarnBytes()
+	if disk := voter.Disk; disk != nil {
+		row.Disk = format.Bytes(disk.FreeBytes)
+		row.DiskLow = disk.FreeBytes < disk.WarnBytes()
 	}
 	return row
 }

@@ -41,7 +41,7 @@ func newUnhealthySite(t *testing.T, regions, readReplicas int) *site {
 				Suffrage:    "voter",
 				Term:        13,
 				Entries:     99,
-				FreeBytes:   1 << 20,
+				Disk:        &wire.DiskStatus{FreeBytes: 1 << 20, FreeFiles: 1 << 20, MinBytes: 1 << 28},
 				ClockMillis: -9000,
 			},
 			{Name: "eu-3", NodeKey: "k3", Suffrage: "voter", Silent: true},

@@ -210,6 +210,8 @@ type RetentionStatus struct {
 	Reason   string `json:"reason,omitempty"`    // human-readable form of waits_for
 	LateDays int    `json:"late_days,omitempty"` // days with proofs that should have been deleted
 
+	// RaisedByHistory is true if the node retains more than its --keep, because limits.history_days is larger.
+	RaisedByHistory bool `json:"raised_by_history,omitempty"`
 	// ArchiveFirst is the index of the first archived entry. It is nonzero if the archive started from a snapshot.
 	ArchiveFirst int64 `json:"archive_first,omitempty"`
 }
@@ -259,13 +261,16 @@ type VoterStatus struct {
 	Leader    bool     `json:"leader"`
 	Addresses []string `json:"addresses"`
 	Detail    string   `json:"detail,omitempty"` // why a suffrage change is incomplete; set only on the leader
+	// Leaving is true if an operator has removed the voter, but it is still in the Raft configuration.
+	Leaving bool `json:"leaving,omitempty"`
 
 	// Voters also report the last known status of the other voters.
-	Silent      bool   `json:"silent,omitempty"`     // the voter is not responding
-	ClockMillis int64  `json:"clock_ms,omitempty"`   // how far its clock is ahead of this node's
-	Term        uint64 `json:"term,omitempty"`       // its Raft term
-	Entries     int64  `json:"entries,omitempty"`    // ledger size; 0 if unknown
-	FreeBytes   int64  `json:"free_bytes,omitempty"` // free disk space; 0 if unknown
+	Silent      bool   `json:"silent,omitempty"`   // the voter is not responding
+	ClockMillis int64  `json:"clock_ms,omitempty"` // how far its clock is ahead of this node's
+	Term        uint64 `json:"term,omitempty"`     // its Raft term
+	Entries     int64  `json:"entries,omitempty"`  // ledger size; 0 if unknown
+	// Disk is the voter's free space and its forecast, if it has responded.
+	Disk *DiskStatus `json:"disk,omitempty"`
 
 	WriteMillis int64 `json:"write_ms,omitempty"` // median latency of recent Raft log writes; also set for this node
 	// BehindMillis is the age of the oldest entry that this node has and the voter is missing, or 0 if the voter is

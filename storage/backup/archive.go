@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -30,6 +31,62 @@ const (
 	comparedBytesMax   = 8 << 20
 )
 
+// Limits for an archive that is on a network mount.
+const (
+	// readTimeout is for a tile or a small file. It lets a client get the error before its own timeout, after retries.
+	readTimeout     = 5 * time.Second
+	bulkReadTimeout = 30 * time.Second // for bulkReadEntries, or megabytes of attachments
+	bulkReadEntries = 8 * torchwood.TileWidth
+	// archiveReadsMax limits the concurrent reads, because each one that hangs occupies a thread.
+	archiveReadsMax = 256
+)
+
+var errUnresponsive = errors.New("the archive is not responding")
+
+// Archive is a backup from which a running node reads what it has pruned. Every read has a deadline, because a dead
+// network mount blocks system calls forever. It implements [ledger.Archive], and is safe for concurrent use.
+type Archive struct {
+	dir   Dir
+	slots chan struct{}                        // one for each read that has not returned
+	after func(time.Duration) <-chan time.Time // [time.After], except in tests
+}
+
+// NewArchive returns the archive in a directory, which it does not access yet.
+func NewArchive(dir Dir) *Archive {
+	return &Archive{dir: dir, slots: make(chan struct{}, archiveReadsMax), after: time.After}
+}
+
+// readWithin returns the result of read, or an error if the timeout passes or ctx ends first. A system call cannot be
+// interrupted, so read then continues in the background, and the caller must not use what it accesses.
+func readWithin[T any](ctx context.Context, a *Archive, timeout time.Duration, read func() (T, error)) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+
+	var none T
+	done := make(chan result, 1)
+	deadline := a.after(timeout)
+	slots := a.slots
+	for {
+		select {
+		case slots <- struct{}{}:
+			slots = nil // start only one read
+			go func() {
+				value, err := read()
+				<-a.slots
+				done <- result{value, err}
+			}()
+		case r := <-done:
+			return r.value, r.err
+		case <-ctx.Done():
+			return none, context.Cause(ctx)
+		case <-deadline:
+			return none, fmt.Errorf("%w after %v: check the mount of %s", errUnresponsive, timeout, a.dir)
+		}
+	}
+}
+
 // AttachmentReader reads a voter's attachments, as [attachmentstore.Store.ReadRange] does.
 type AttachmentReader func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 
@@ -41,7 +98,7 @@ type AttachmentReader func(first, last, bytesMax int64) (records []attachmentsto
 // is nil for a node that has none.
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
-func (d Dir) Covers(
+func (a *Archive) Covers(
 	ctx context.Context, state fsm.ViewOpener, attachments AttachmentReader, from, to int64,
 ) (reached int64, why error) {
 	from = ledger.TileStart(from)
@@ -50,36 +107,36 @@ func (d Dir) Covers(
 		return to, nil
 	}
 
-	certified, err := d.Mounted(ctx)
+	d := a.dir
+	start, err := a.Start(ctx)
 	if err != nil {
 		return from, err
 	}
-	if err := d.checkSameLedger(ctx, state, certified); err != nil {
+	certified, err := readWithin(ctx, a, bulkReadTimeout, func() (*checkpoint.Checkpoint, error) {
+		return d.verifiedCheckpoint(ctx, state)
+	})
+	if err != nil {
 		return from, err
 	}
 
 	// The archive may have begun with a voter that had pruned more than this one.
-	start, err := d.Start()
-	if err != nil {
-		return from, err
-	}
 	if from < start.First {
 		return from, fmt.Errorf("the archive is missing entries %d to %d, which this node has: run `bizra ledger "+
 			"backup --out %s` with --node set to this node", from, start.First-1, format.Shell(string(d)))
 	}
 
-	reached, err = d.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
+	reached, err = a.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
 	if attachments != nil {
 		var lacking error
-		reached, lacking = d.coversAttachments(ctx, attachments, from, reached)
+		reached, lacking = a.coversAttachments(ctx, attachments, from, reached)
 		err = cmp.Or(lacking, err)
 	}
 
 	switch {
 	case ctx.Err() != nil:
 		return reached, context.Cause(ctx)
-	case errors.Is(err, attachmentstore.ErrDamaged):
-		return reached, err // of the node, not of the archive
+	case errors.Is(err, errUnresponsive), errors.Is(err, attachmentstore.ErrDamaged):
+		return reached, err // the archive needs no repair
 	case err != nil:
 		// The ledger is sound, so the error must not say or match that it is not valid.
 		if invalid, ok := errors.AsType[*audit.InvalidError](err); ok {
@@ -94,17 +151,29 @@ func (d Dir) Covers(
 	return reached, nil
 }
 
-// Mounted returns the unverified checkpoint of an archive. If there is none, the error says what to do.
-func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
+// Start returns where the archive begins. If it has no backup or cannot be read, the error says what to do.
+func (a *Archive) Start(ctx context.Context) (Start, error) {
+	return readWithin(ctx, a, readTimeout, func() (Start, error) {
+		_, err := a.dir.newest(ctx)
+		if errors.Is(err, wire.ErrNotFound) {
+			err = errors.New("the archive has no completed backup")
+		}
+		if err != nil {
+			return Start{}, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`",
+				err, format.Shell(string(a.dir)))
+		}
+
+		return a.dir.Start()
+	})
+}
+
+// verifiedCheckpoint returns the backup's latest checkpoint, if it passes [Dir.checkSameLedger].
+func (d Dir) verifiedCheckpoint(ctx context.Context, state fsm.ViewOpener) (*checkpoint.Checkpoint, error) {
 	certified, err := d.newest(ctx)
-	if errors.Is(err, wire.ErrNotFound) {
-		err = errors.New("the archive has no completed backup")
-	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`",
-			err, format.Shell(string(d)))
+		return nil, err
 	}
-	return certified, nil
+	return certified, d.checkSameLedger(ctx, state, certified)
 }
 
 // checkSameLedger checks that the backup's certificate is valid, and that its root is one of the node's ledger.
@@ -133,6 +202,22 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 			err, format.Shell(string(d)))
 	}
 	return nil
+}
+
+// coversEntries is [Dir.coversEntries] with a deadline for every few tiles, so that a slow archive still passes.
+func (a *Archive) coversEntries(ctx context.Context, certified *checkpoint.Checkpoint, from, to int64) (int64, error) {
+	for from < to {
+		first := from
+		reached, err := readWithin(ctx, a, bulkReadTimeout, func() (int64, error) {
+			return a.dir.coversEntries(ctx, certified, first, min(first+bulkReadEntries, to))
+		})
+
+		from = max(from, reached) // reached is 0 after a timeout
+		if err != nil || ctx.Err() != nil {
+			return from, err
+		}
+	}
+	return from, nil
 }
 
 // coversEntries checks tiles of entries against the certified root. That reads all tiles of hashes above them too.
@@ -179,14 +264,9 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 }
 
 // coversAttachments checks that the backup has an intact copy of each attachment that the node has.
-func (d Dir) coversAttachments(ctx context.Context, attachments AttachmentReader, from, to int64) (int64, error) {
-	files, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
-	if err != nil {
-		return from, err
-	}
-
+func (a *Archive) coversAttachments(ctx context.Context, attachments AttachmentReader, from, to int64) (int64, error) {
 	for from < to && ctx.Err() == nil {
-		copies, end, err := files.ReadRange(from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
+		copies, end, err := a.readAttachments(ctx, nil, from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
 		if err != nil {
 			return ledger.TileStart(from), err
 		}
@@ -209,22 +289,35 @@ func (d Dir) coversAttachments(ctx context.Context, attachments AttachmentReader
 	return ledger.TileStart(from), nil
 }
 
-// Archive returns the backup as the archive of a node's views, or nil if d is "".
-func (d Dir) Archive() ledger.Archive {
-	if d == "" {
-		return nil
+// readAttachments is [attachmentstore.Reader.ReadRange] for the archive.
+func (a *Archive) readAttachments(
+	ctx context.Context, erasures []entry.Erasure, first, last, bytesMax int64,
+) (_ []attachmentstore.Record, next int64, _ error) {
+	type page struct {
+		records []attachmentstore.Record
+		next    int64
 	}
-	return archive{d}
+
+	read, err := readWithin(ctx, a, bulkReadTimeout, func() (page, error) {
+		files, err := attachmentstore.NewReader(a.dir.AttachmentDir(), erasures)
+		if err != nil {
+			return page{}, err
+		}
+		records, next, err := files.ReadRange(first, last, bytesMax)
+		return page{records, next}, err
+	})
+	return read.records, read.next, err
 }
 
-type archive struct{ dir Dir }
-
-func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
+// Tile returns an unverified tile, as [Dir.Tile] does.
+func (a *Archive) Tile(t tlog.Tile) ([]byte, error) {
+	return readWithin(context.Background(), a, readTimeout, func() ([]byte, error) { return a.dir.tile(t) })
+}
 
 // PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.ReadRange]
 // does, but at most those of one tile. It leaves out erased attachments, and those that their entry has not signed. If
 // the node has no archive or cannot read it, the error is a [*ledger.PrunedError].
-func (d Dir) PrunedAttachments(
+func (a *Archive) PrunedAttachments(
 	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {
 	// The entries come first, so that an archive that is not mounted does not look like one without attachments.
@@ -234,11 +327,12 @@ func (d Dir) PrunedAttachments(
 		return nil, 0, err
 	}
 
-	files, err := attachmentstore.NewReader(d.AttachmentDir(), erasures)
-	if err != nil {
-		return nil, 0, err
+	last = first + int64(len(entries)) - 1
+	records, next, err := a.readAttachments(context.Background(), erasures, first, last, bytesMax)
+	if errors.Is(err, errUnresponsive) {
+		firstRetained, _ := view.First() // reading the entries has already read it
+		return nil, 0, &ledger.PrunedError{First: firstRetained, Archive: err}
 	}
-	records, next, err := files.ReadRange(first, first+int64(len(entries))-1, bytesMax)
 	if err != nil {
 		return nil, 0, err
 	}

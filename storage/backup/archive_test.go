@@ -8,7 +8,11 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -23,7 +27,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// writeArchive seals a region, and writes the files that [Dir.Covers] reads.
+// writeArchive seals a region, and writes the files that [Archive.Covers] reads.
 func writeArchive(t *testing.T, r *testregion.Region) Dir {
 	t.Helper()
 	dir := Dir(t.TempDir())
@@ -68,11 +72,11 @@ func TestCovers_RejectsForkedLedger(t *testing.T) {
 	fork := fillTile(testregion.NewShortHistory(t, "a"), "bob")
 	dir := writeArchive(t, archived)
 
-	if reached, err := dir.Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
+	if reached, err := NewArchive(dir).Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
 		t.Errorf("the archive covers %d entries of its own ledger (%v), want %d", reached, err, ledger.TileWidth)
 	}
 
-	reached, err := dir.Covers(t.Context(), fork.Machine, nil, 0, ledger.TileWidth)
+	reached, err := NewArchive(dir).Covers(t.Context(), fork.Machine, nil, 0, ledger.TileWidth)
 	if reached != 0 || !strings.Contains(fmt.Sprint(err), "contains a different ledger") {
 		t.Errorf("the archive covers %d entries of a fork (%v), want 0 and that it has another ledger", reached, err)
 	}
@@ -85,7 +89,7 @@ func TestCovers_RejectsForgedCertificate(t *testing.T) {
 
 	for want, note := range map[int64][]byte{ledger.TileWidth: genuine, 0: fsmtest.ForgeNote(genuine)} {
 		check.NoError(t, put(dir.path(checkpointName), note))
-		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != want || (err == nil) != (want > 0) {
+		if reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != want || (err == nil) != (want > 0) {
 			t.Errorf("the archive covers %d entries (%v), want %d", reached, err, want)
 		}
 	}
@@ -112,7 +116,7 @@ func TestCovers_RequiresReferencedDocuments(t *testing.T) {
 	} {
 		check.NoError(t, put(dir.DocumentPath(first), c.first))
 		check.NoError(t, put(dir.DocumentPath(proposed.Document), c.proposed))
-		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
+		if reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
 			t.Errorf("an archive with %s covers %d entries (%v), want %d", name, reached, err, c.want)
 		}
 	}
@@ -124,7 +128,7 @@ func TestCovers_ExcludesEntriesBeforeArchiveStart(t *testing.T) {
 	dir := writeArchive(t, r)
 	check.NoError(t, put(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
 
-	reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+	reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
 	if reached != 0 || !strings.Contains(fmt.Sprint(err), "is missing entries 0 to 255") {
 		t.Errorf("the archive covers %d entries (%v), want 0 and what it lacks", reached, err)
 	}
@@ -140,16 +144,110 @@ func TestCovers_ReportsNothingWhenCanceled(t *testing.T) {
 		cancel()
 		return nil, first + 1, nil
 	}
-	if reached, err := dir.Covers(ctx, r.Machine, canceling, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+	if reached, err := NewArchive(dir).Covers(ctx, r.Machine, canceling, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled at the first attachment: got %d and %v, want 0 and context.Canceled", reached, err)
 	}
-	if reached, err := dir.Covers(ctx, r.Machine, nil, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+	if reached, err := NewArchive(dir).Covers(ctx, r.Machine, nil, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled before the entries: got %d and %v, want 0 and context.Canceled", reached, err)
 	}
 }
 
 func TestCovers_IgnoresPartialTile(t *testing.T) {
-	if reached, err := Dir(t.TempDir()).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
+	if reached, err := NewArchive(Dir(t.TempDir())).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
 		t.Errorf("Covers with an empty directory returns %d and %v, want 0 and no error", reached, err)
 	}
+}
+
+// hangOn replaces a file with a named pipe, on which open blocks as it does on a dead network mount. It returns an
+// archive whose deadlines pass only when a read has blocked there.
+func hangOn(t *testing.T, dir Dir, path string) *Archive {
+	t.Helper()
+	check.NoError(t, os.RemoveAll(path))
+	check.NoError(t, syscall.Mkfifo(path, 0o600))
+
+	// Opening the pipe for writing returns once it has a reader, which then waits for data.
+	blocked, writer := make(chan time.Time), make(chan *os.File, 1)
+	go func() {
+		file, _ := os.OpenFile(path, os.O_WRONLY, 0)
+		writer <- file
+		close(blocked)
+	}()
+	t.Cleanup(func() {
+		reader := check.Must(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
+		check.NoError(t, errors.Join((<-writer).Close(), reader.Close()))
+	})
+
+	archive := NewArchive(dir)
+	archive.after = func(time.Duration) <-chan time.Time { return blocked }
+	return archive
+}
+
+func TestArchive_ReportsHungMount(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	written := writeArchive(t, r)
+	entries := tlog.Tile{H: torchwood.TileHeight, L: -1, W: torchwood.TileWidth}
+
+	tile := func(d Dir) string { return d.tilePath(entries) }
+	certificate := func(d Dir) string { return d.path(checkpointName) }
+	document := func(d Dir) string { return d.DocumentPath(r.Document()) }
+
+	readTile := func(a *Archive) error { _, err := a.Tile(entries); return err }
+	start := func(a *Archive) error { _, err := a.Start(t.Context()); return err }
+	covers := func(a *Archive) error {
+		reached, err := a.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+		if reached != 0 {
+			t.Errorf("a hung archive covers %d entries, want 0", reached)
+		}
+		return err
+	}
+
+	for name, c := range map[string]struct {
+		hangs func(Dir) string
+		read  func(*Archive) error
+	}{
+		"Tile":                  {tile, readTile},
+		"Start":                 {certificate, start},
+		"Covers, at a tile":     {tile, covers},
+		"Covers, at a document": {document, covers},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := Dir(t.TempDir())
+			check.NoError(t, os.CopyFS(string(dir), os.DirFS(string(written))))
+
+			err := c.read(hangOn(t, dir, c.hangs(dir)))
+			if !errors.Is(err, errUnresponsive) || strings.Contains(err.Error(), "repair") {
+				t.Errorf("got %v, want %v", err, errUnresponsive)
+			}
+		})
+	}
+}
+
+func TestArchive_LimitsHungReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		archive, mount := NewArchive("archive"), make(chan struct{})
+		var started atomic.Int64
+		read := func() (bool, error) {
+			started.Add(1)
+			<-mount
+			return true, nil
+		}
+
+		for range archiveReadsMax + 1 {
+			_, err := readWithin(t.Context(), archive, readTimeout, read)
+			check.ErrorIs(t, err, errUnresponsive)
+		}
+		if started.Load() != archiveReadsMax {
+			t.Errorf("%d reads hang, want %d", started.Load(), archiveReadsMax)
+		}
+
+		// A node that stops does not wait for the deadline.
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		_, err := readWithin(stopped, archive, readTimeout, read)
+		check.ErrorIs(t, err, context.Canceled)
+
+		close(mount)
+		_, err = readWithin(t.Context(), archive, readTimeout, read)
+		check.NoError(t, err)
+	})
 }

@@ -204,13 +204,15 @@ func TestDir_ReadsAllOrFails(t *testing.T) {
 				return contents, err
 			},
 			"PrunedAttachments": func() (any, error) {
-				records, _, err := dir.PrunedAttachments(s.region.View().Ledger(), nil, index, index, math.MaxInt32)
+				records, _, err := NewArchive(dir).PrunedAttachments(s.region.View().Ledger(), nil, index, index, math.MaxInt32)
 				return records, err
 			},
 		}
 		if s.first == 0 {
 			own := check.Must(attachmentstore.NewReader(s.backUp(t, Dir(t.TempDir())).AttachmentDir(), nil))
-			reads["Covers"] = func() (any, error) { return dir.Covers(ctx, s.region.Machine, own.ReadRange, 0, ledger.TileWidth) }
+			reads["Covers"] = func() (any, error) {
+				return NewArchive(dir).Covers(ctx, s.region.Machine, own.ReadRange, 0, ledger.TileWidth)
+			}
 		}
 
 		paths, aside := listPaths(t, dir), filepath.Join(t.TempDir(), "aside")

@@ -24,7 +24,8 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 	if diag.Removed {
 		diag.add(codeRemoved, wire.SeverityFault, diag.Node+" is no longer a voter of region "+diag.Region,
 			"An operator removed it, so it no longer receives ledger entries.",
-			"Stop the node and destroy its disk, which contains the region’s keys.")
+			"It stops by itself once the other voters confirm that they no longer need its vote. Then destroy its "+
+				"disk, which contains the region’s keys.")
 		return diag.found
 	}
 
@@ -34,7 +35,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkTwins,
 		diag.checkReadiness,
 		diag.checkRecovery,
-		diag.checkDisk,
+		diag.checkDisks,
 		diag.checkAttachments,
 		diag.checkHorizon,
 		diag.checkRetention,
@@ -42,6 +43,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkDuties,
 		diag.checkUpkeep,
 		diag.checkVoters,
+		diag.checkRemovals,
 		diag.checkClocks,
 		diag.checkSlowVoters,
 		diag.checkFederation,
@@ -243,10 +245,13 @@ func (d *diagnosis) checkVoters() {
 
 	// A workstation and `bizra dev` listen only on loopback, where more voters would fail together.
 	if voters > 0 && voters < votersAdvised && slices.ContainsFunc(d.Addresses, leavesTheMachine) {
+		advice := fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters)
+		if d.Recovery != nil && d.Recovery.OperatorsOnly {
+			advice = "New voters can join only after `bizra region reopen`. " + advice
+		}
 		d.add("few-voters", wire.SeverityNotice,
 			"Region "+d.Region+" has only "+format.Count(voters, "voter", "voters")+", so it cannot tolerate a failure",
-			"If a voter stops, the region cannot commit proofs.",
-			fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters))
+			"If a voter stops, the region cannot commit proofs.", advice)
 	}
 
 	// Without a leader, checkReadiness has named the voters that are missing.
@@ -270,6 +275,22 @@ func (d *diagnosis) checkVoters() {
 		verb, them = "are", "them"
 	}
 	d.guess("voter-silent", severity, names+" "+verb+" not responding", detail, "Start "+names+" or replace "+them+".")
+}
+
+// checkRemovals finds the removed voters that Raft cannot drop yet.
+func (d *diagnosis) checkRemovals() {
+	for _, v := range d.Voters {
+		if !v.Leaving || v.Suffrage != wire.RoleVoter {
+			continue
+		}
+
+		// Only the leader has a detail.
+		reason := cmp.Or(v.Detail, "the region drops it only when a quorum of the remaining voters is running")
+		d.add("removal-waits", wire.SeverityWarning, "The removal of "+v.Name+" is waiting for a quorum",
+			"It still votes and receives entries, because "+reason+".",
+			"Start or replace the voters that are down or awaited. Keep "+v.Name+" running until then, because "+
+				"the region may need its vote.")
+	}
 }
 
 // checkFutureVoter reports a voter that does not vote yet, if it is down or cannot be added. It outlives the operator

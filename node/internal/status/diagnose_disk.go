@@ -10,7 +10,11 @@ import (
 )
 
 const (
-	fullSoon                = 14 * 24 * time.Hour
+	// A disk that will be full within these periods is a notice, a warning and a fault.
+	fullSoon        = 14 * 24 * time.Hour
+	fullSoonWarning = 3 * 24 * time.Hour
+	fullSoonFault   = 24 * time.Hour
+
 	pruningLateDays         = 2
 	freeFilesLow            = 10_000
 	readReplicaFreeBytesLow = 2 << 30 // as for a voter with the default limit
@@ -20,36 +24,60 @@ const (
 	asideShareOfFree = 4
 )
 
-// checkDisk finds the gravest problem of this node's disk.
-func (d *diagnosis) checkDisk() {
-	disk := d.Disk
+// checkDisks finds the problems of this node's disk, and of those of the voters that have responded.
+func (d *diagnosis) checkDisks() {
+	d.checkDisk(d.Node, d.Role, d.Disk)
+	for _, v := range d.Voters {
+		d.checkDisk(v.Name, wire.RoleVoter, v.Disk)
+	}
+}
+
+// checkDisk finds the gravest problem of a node's disk, which may be nil.
+func (d *diagnosis) checkDisk(node, role string, disk *wire.DiskStatus) {
 	if disk == nil {
 		return
 	}
 
 	const makeRoom = "Free up space, use a larger disk, or shorten the retention period with `--keep`."
-	text := "The disk of " + d.Node
+	const rejects = "the node accepts only operators’ proofs while it is the leader."
+	text := "The disk of " + node
 	left := "It has " + format.Bytes(disk.FreeBytes) + " left"
-	fullOn, err := time.Parse(time.DateOnly, disk.FullOn)
+
+	untilFull := fullSoon
+	if fullOn, err := time.Parse(time.DateOnly, disk.FullOn); err == nil {
+		untilFull = fullOn.Sub(d.now)
+	}
+	severity := severityOfFilling(disk, untilFull)
 
 	switch {
-	case disk.Low && disk.FreeBytes >= disk.MinBytes:
-		detail := fmt.Sprintf("It has only %d free inodes, so the node rejects proofs while it is the leader.",
-			disk.FreeFiles)
+	case disk.Low && disk.FreeFiles < freeFilesLow && disk.FreeBytes >= disk.MinBytes:
+		detail := fmt.Sprintf("It has only %d free inodes, so %s", disk.FreeFiles, rejects)
 		d.add("disk-full", wire.SeverityFault, text+" is full", detail, makeRoom)
 	case disk.Low:
-		d.add("disk-full", wire.SeverityFault, text+" is full",
-			left+", so the node rejects proofs while it is the leader.", makeRoom)
-	case err == nil && fullOn.Sub(d.now) < fullSoon:
-		d.add("disk-full-soon", wire.SeverityNotice, text+" will be full on "+disk.FullOn, left+".", makeRoom)
+		d.add("disk-full", wire.SeverityFault, text+" is full", left+", so "+rejects, makeRoom)
+	case untilFull < fullSoon:
+		d.add("disk-full-soon", severity, text+" will be full on "+disk.FullOn, left+".", makeRoom)
 	case disk.MinBytes > 0 && disk.FreeBytes < disk.WarnBytes():
-		limit := ". Below " + format.Bytes(disk.MinBytes) + ", the node rejects proofs while it is the leader."
-		d.add("disk-low", wire.SeverityNotice, text+" is filling up", left+limit, makeRoom)
-	case d.Role == wire.RoleReadReplica && disk.FreeBytes < readReplicaFreeBytesLow:
-		d.add("disk-low", wire.SeverityNotice, text+" is filling up", left+".", makeRoom)
+		limit := ". Below " + format.Bytes(disk.MinBytes) + ", " + rejects
+		d.add("disk-low", severity, text+" is filling up", left+limit, makeRoom)
+	case role == wire.RoleReadReplica && disk.FreeBytes < readReplicaFreeBytesLow:
+		d.add("disk-low", severity, text+" is filling up", left+".", makeRoom)
 	case disk.FreeFiles < freeFilesLow:
 		detail := fmt.Sprintf("It has only %d free inodes.", disk.FreeFiles)
-		d.add("disk-low", wire.SeverityNotice, text+" is filling up", detail, makeRoom)
+		d.add("disk-low", severity, text+" is filling up", detail, makeRoom)
+	}
+}
+
+// severityOfFilling returns how urgent a disk is that is not full yet. The forecast misses a sudden burst and the files
+// of other programs, so the distance from the limit counts too.
+func severityOfFilling(disk *wire.DiskStatus, untilFull time.Duration) wire.Severity {
+	switch {
+	case untilFull < fullSoonFault, disk.FreeBytes < disk.MinBytes+disk.MinBytes/4:
+		return wire.SeverityFault
+	case untilFull < fullSoonWarning, disk.FreeBytes < 2*disk.MinBytes:
+		return wire.SeverityWarning
+	default:
+		return wire.SeverityNotice
 	}
 }
 

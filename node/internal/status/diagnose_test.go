@@ -306,10 +306,22 @@ func TestDiagnose_ReportsProblemWithAdvice(t *testing.T) {
 		{wire.Status{Expiries: expiry("2026-03-02T12:00:00Z")}, "fault expired", "--tls-cert"},
 		{wire.Status{Expiries: expiry("2026-03-04T12:00:00Z")}, "notice expires", "2026-03-04"},
 		{wire.Status{Twins: []wire.TwinStatus{{Kind: wire.TwinRegion}}}, "fault twin-region", "Region a is running twice"},
-		{wire.Status{Disk: &wire.DiskStatus{Low: true, FreeBytes: 1, MinBytes: 2}}, "fault disk-full", "left, so the node rejects"},
+		{wire.Status{Disk: &wire.DiskStatus{Low: true, FreeBytes: 1, MinBytes: 2}}, "fault disk-full", "left, so the node accepts only"},
 		{
 			wire.Status{Disk: &wire.DiskStatus{FreeBytes: 1 << 30}, SetAside: []wire.SetAside{{Region: "b", Stores: 1, Bytes: 1 << 30}}},
 			"notice set-aside", "purge",
+		},
+		{
+			wire.Status{Voters: []wire.VoterStatus{{Name: "a-2", Suffrage: wire.RoleVoter, Leaving: true}}},
+			"warning removal-waits", "The removal of a-2 is waiting for a quorum",
+		},
+		{
+			wire.Status{
+				Addresses: []string{"/ip4/10.0.0.1/tcp/4420"},
+				Voters:    []wire.VoterStatus{{Name: "a-1", Suffrage: wire.RoleVoter}},
+				Recovery:  &wire.RecoveryStatus{OperatorsOnly: true},
+			},
+			"notice few-voters", "only after `bizra region reopen`",
 		},
 		{wire.Status{Regions: []wire.RegionStatus{{Region: "b", Unverified: "x"}}}, "fault state-unverified", "A state is unverified"},
 		{wire.Status{Regions: []wire.RegionStatus{{Region: "b", Unproven: true}}}, "fault lock-unproven", "do not confirm anything"},
@@ -325,6 +337,37 @@ func TestDiagnose_ReportsProblemWithAdvice(t *testing.T) {
 			return string(f.Severity)+" "+f.Code == c.want && strings.Contains(f.Text+" "+f.Detail+" "+f.Advice, c.says)
 		}) {
 			t.Errorf("the findings are %+v, want %s with %q", found, c.want, c.says)
+		}
+	}
+}
+
+func TestDiagnose_RatesEveryVotersDiskByUrgency(t *testing.T) {
+	const limit = 512 << 20
+	now := time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		disk wire.DiskStatus
+		want string
+	}{
+		{wire.DiskStatus{FreeBytes: 1 << 40, FullOn: "2026-03-02"}, "fault disk-full-soon"},
+		{wire.DiskStatus{FreeBytes: 1 << 40, FullOn: "2026-03-03"}, "fault disk-full-soon"},
+		{wire.DiskStatus{FreeBytes: 1 << 40, FullOn: "2026-03-05"}, "warning disk-full-soon"},
+		{wire.DiskStatus{FreeBytes: 1 << 40, FullOn: "2026-03-06"}, "notice disk-full-soon"},
+		{wire.DiskStatus{FreeBytes: limit + 18e6, FullOn: "2026-03-10"}, "fault disk-full-soon"},
+		{wire.DiskStatus{FreeBytes: limit + 18e6}, "fault disk-low"},
+		{wire.DiskStatus{FreeBytes: 2*limit - 1}, "warning disk-low"},
+		{wire.DiskStatus{FreeBytes: 2 * limit}, "notice disk-low"},
+		{wire.DiskStatus{FreeBytes: 5e6, Low: true}, "fault disk-full"},
+	} {
+		c.disk.MinBytes, c.disk.FreeFiles = limit, 1<<20
+		for name, s := range map[string]*wire.Status{
+			"a-1": {Disk: &c.disk},
+			"a-2": {Voters: []wire.VoterStatus{{Name: "a-2", Suffrage: wire.RoleVoter, Disk: &c.disk}}},
+		} {
+			s.Region, s.Node, s.Role, s.Ready, s.Raft.Leader = "a", "a-1", wire.RoleVoter, true, "a-1"
+			found := status.Diagnose(s, now)
+			if len(found) != 1 || string(found[0].Severity)+" "+found[0].Code != c.want || !strings.Contains(found[0].Text, name) {
+				t.Errorf("the disk %+v of %s has the findings %+v, want %s", c.disk, name, found, c.want)
+			}
 		}
 	}
 }

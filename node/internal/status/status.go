@@ -35,7 +35,9 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -220,6 +222,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an
 // operator can replace one that never does. The leader adds why a change is not done.
 func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, removed bool) []wire.VoterStatus {
+	retired := rp.Roster.Changes().Retired
 	list := []wire.VoterStatus{}
 	for _, srv := range st.Servers {
 		if removed && string(srv.ID) == rp.Host.ID().String() {
@@ -227,6 +230,10 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		}
 		v := names.voter(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
 		v.Leader = srv.ID == st.Leader
+		v.Leaving = slices.ContainsFunc(retired, func(id peer.ID) bool { return id.String() == v.PeerID })
+		if v.Leaving && v.Name == "" {
+			v.Name = rp.formerName(v.NodeKey)
+		}
 		if v.PeerID == rp.Host.ID().String() {
 			v.WriteMillis = st.WriteTime.Milliseconds()
 			v.AttachmentsDamaged = st.AttachmentDamage != nil
@@ -249,6 +256,20 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		list[i].Detail = voters.LastFailure(raft.ServerID(list[i].PeerID))
 	}
 	return list
+}
+
+// formerName returns the name of a voter that joined by invitation and has been removed. Only its grant still has that.
+func (rp *Reporter) formerName(nodeKey string) string {
+	key, err := federation.ParseKey(nodeKey)
+	if err != nil {
+		return ""
+	}
+
+	granted, err := fsm.Query(rp.State, func(v *fsm.View) (*grant.Grant, error) { return v.Registry().GrantByKey(key) })
+	if err != nil {
+		return connect.Fingerprint(key)
+	}
+	return granted.Name
 }
 
 func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
@@ -398,6 +419,20 @@ type vital struct {
 // hasClock reports whether the voter has told its time. It does not tell a voter that was removed.
 func (v vital) hasClock() bool { return v.NodeStatus != nil && v.ClockMillis != 0 }
 
+// diskStatus returns what a voter that has responded says about its disk, or nil.
+func (v vital) diskStatus() *wire.DiskStatus {
+	if v.Disk == nil {
+		return nil
+	}
+	return &wire.DiskStatus{
+		FreeBytes: v.Disk.FreeBytes,
+		FreeFiles: v.Disk.FreeFiles,
+		MinBytes:  v.Disk.MinBytes,
+		Low:       v.DiskLow,
+		FullOn:    v.Disk.FullOn,
+	}
+}
+
 // addVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
 // calls a voter silent only if the leader does.
 func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []vital) {
@@ -417,7 +452,7 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []vital) {
 				v.ClockMillis = is.ahead.Milliseconds()
 				v.Term = is.Term
 				v.Entries = is.Entries
-				v.FreeBytes = is.FreeBytes
+				v.Disk = is.diskStatus()
 				v.WriteMillis = is.WriteMillis
 				v.Retention = is.Retention
 				v.AttachmentsDamaged = is.AttachmentsDamaged

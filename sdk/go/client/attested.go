@@ -113,7 +113,9 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 			}
 		}
 
-		if err != nil && ctx.Err() != nil {
+		// Only a request that waits is expected to time out. If the node has reported a problem, that is the cause.
+		_, hasProblem := errors.AsType[*wire.Problem](err)
+		if wait && err != nil && !hasProblem && ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", ErrFinalityNotReached, err)
 		}
 		return *text, err

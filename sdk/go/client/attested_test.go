@@ -137,3 +137,20 @@ func TestBundle_WaitsForCertificate(t *testing.T) {
 		}
 	})
 }
+
+// A node that hangs, for example on its archive, has not said that a certificate is missing.
+func TestBundle_TimeoutWithoutWaitIsNotMissingCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+
+		hangs := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		}}
+		_, err := newClient(t, hangs, client.Config{}).Bundle(ctx, "100", false)
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, client.ErrFinalityNotReached) {
+			t.Errorf("Bundle returned %v, want only a timeout", err)
+		}
+	})
+}

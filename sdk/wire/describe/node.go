@@ -141,6 +141,9 @@ func Retention(s *wire.Status) string {
 	if s.Retention.KeepDays > 0 {
 		text = format.Count(s.Retention.KeepDays, "day", "days")
 	}
+	if s.Retention.RaisedByHistory {
+		text += " (limits.history_days exceeds --keep)"
+	}
 	if s.Ledger.First > 0 {
 		text += fmt.Sprintf(", from entry %d onward", s.Ledger.First)
 	}
