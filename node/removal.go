@@ -32,11 +32,14 @@ const (
 func (n *Node) checkRemoval() time.Duration {
 	raft := n.voter.raft.Load()
 	isSuspected := n.peers.manager.Refusal() != nil
+
+	// A voter may never get evidence of its own: it may not have caught up yet, or have missed a rotation of the keys
+	// that sign the voter history. But no leader contacts it after its removal.
 	if raft != nil {
-		isSuspected = n.roster.Removed(raft)
+		isSuspected = raft.LeaderID() == ""
 	}
 
-	// A voter's own evidence is signed, but Raft may need its vote until the other voters have completed the change.
+	// Only the other voters know whether Raft still needs this one's vote.
 	if !isSuspected || !n.isRemovalConfirmed() {
 		return removalCheckInterval
 	}
@@ -45,8 +48,9 @@ func (n *Node) checkRemoval() time.Duration {
 		n.failures.failUnlessClosing(fmt.Errorf("%w: its access was revoked. Delete %s. To replace the node, "+
 			"run `bizra invite read-replica`", ErrRemoved, n.dataDir.Dir))
 	} else if periodic.Sleep(n.ctx, removedVoterLinger) == nil {
-		n.failures.failUnlessClosing(fmt.Errorf("%w: it is no longer a voter. Destroy its disk, because %s contains "+
-			"the region's keys", ErrRemoved, n.dataDir.Dir))
+		n.failures.failUnlessClosing(fmt.Errorf("%w: most voters report that it is no longer one of them. If "+
+			"`bizra status` on them confirms that, destroy its disk, because %s contains the region's keys",
+			ErrRemoved, n.dataDir.Dir))
 	}
 	return periodic.Done
 }

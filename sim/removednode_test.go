@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -48,6 +49,45 @@ func TestRemovedNode_Stops(t *testing.T) {
 	})
 }
 
+// A new voter has the region's keys before any Raft configuration on its disk lists it.
+func TestRemovedNode_StopsIfItNeverCaughtUp(t *testing.T) {
+	t.Parallel()
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
+		added := w.Nodes("a")[3]
+		check.NoError(t, world.Refusal(w.Leader("a").Submit(t.Context(), w.voterProof(action.VoterAdd, added, added.Key))))
+		for deadline := time.Now().Add(time.Minute); added.Running().RaftStatus().Role == ""; {
+			if now := <-time.After(100 * time.Microsecond); now.After(deadline) {
+				t.Fatal("the new voter has not started Raft")
+			}
+		}
+		if servers := added.Running().RaftStatus().Servers; len(servers) > 0 {
+			t.Fatalf("the new voter already has the configuration %v: the test tests nothing", servers)
+		}
+
+		check.NoError(t, added.Crash())
+		check.NoError(t, world.Refusal(w.Leader("a").Submit(t.Context(), w.voterProof(action.VoterRemove, added, added.Key))))
+		w.sleepAndAudit(t, time.Minute)
+		check.NoError(t, added.Start(t.Context()))
+		w.wantStopsAsRemoved(t, added)
+	})
+}
+
+// The voter cannot verify the history of its removal, because that is signed with keys that it does not know.
+func TestRemovedNode_StopsAfterMissedKeyRotation(t *testing.T) {
+	t.Parallel()
+	withTestbed(t, oneRegionWithReadReplica, func(t *testing.T, w *testbed) {
+		voter := w.Nodes("a")[2]
+		check.NoError(t, voter.Stop())
+		w.sleepAndAudit(t, 10*time.Second)
+		check.NoError(t, world.Refusal(w.Leader("a").Submit(t.Context(), w.voterProof(action.VoterRemove, voter, voter.Key))))
+		w.rotateKeys(t, "a")
+		w.sleepAndAudit(t, time.Minute)
+
+		check.NoError(t, voter.Start(t.Context()))
+		w.wantStopsAsRemoved(t, voter)
+	})
+}
+
 // While one of three voters is down, Raft cannot drop another, and needs its vote in each election.
 func TestRemovedNode_RunsWhileRaftNeedsIt(t *testing.T) {
 	t.Parallel()
@@ -58,6 +98,14 @@ func TestRemovedNode_RunsWhileRaftNeedsIt(t *testing.T) {
 		check.NoError(t, down.Stop())
 		check.NoError(t, world.Refusal(leader.Submit(t.Context(), w.voterProof(action.VoterRemove, removed, removed.Key))))
 		w.sleepAndAudit(t, 10*time.Second)
+
+		for _, n := range []*world.Node{leader, removed} {
+			voters := check.Must(n.Running().Status()).Voters
+			leaving := slices.DeleteFunc(voters, func(v wire.VoterStatus) bool { return !v.Leaving })
+			if len(leaving) != 1 || leaving[0].Name != removed.Name() {
+				t.Errorf("the status of %s has the leaving voters %+v, want %s", n.Name(), leaving, removed.Name())
+			}
+		}
 
 		check.NoError(t, leader.Crash())
 		<-time.After(3 * time.Minute)
