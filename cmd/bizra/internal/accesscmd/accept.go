@@ -113,6 +113,11 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 		return err
 	}
 
+	// Without a status, only the remark is missing.
+	if status, err := region.Status(cmd.Context()); err == nil {
+		remarkOnReopening(cmd, status, grant.Role(named[0].Role))
+	}
+
 	switch first := &named[0]; {
 	case isInvitation(first):
 		return opts.follow(cmd, operator, first)
@@ -132,6 +137,14 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 		}
 	}
 	return opts.promote(cmd, operator, voters)
+}
+
+// remarkOnReopening explains why a new node will wait, if the region was recovered and has not been reopened.
+func remarkOnReopening(cmd *cobra.Command, status *wire.Status, role grant.Role) {
+	isNode := role == grant.Voter || role == grant.ReadReplica
+	if isNode && status.Recovery != nil && status.Recovery.OperatorsOnly {
+		cli.Remark(cmd, "Region %s was recovered, so new nodes wait until you run `bizra region reopen`.", status.Region)
+	}
 }
 
 // isInvitation reports whether accepting a grant means accepting its newcomers.

@@ -204,6 +204,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		cli.Remark(cmd, "Rotating %s. The old invitation code remains valid until you run `bizra access revoke %s`.",
 			invite.Name, grant.PreviousName(invite.Name))
 	}
+	remarkOnReopening(cmd, status, role)
 	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
 		return err
 	}
