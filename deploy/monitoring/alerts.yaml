@@ -51,6 +51,22 @@ groups:
           summary: "Prometheus cannot scrape node {{ $labels.instance }} in region {{ $labels.region }}."
           runbook: docs/cluster/runbooks.md#a-node-is-down
 
+      - alert: BizraNodeRestarts
+        # Each restart resets the `for` clauses of the rules above, so a crash loop would trigger none of them.
+        expr: changes(process_start_time_seconds{job="bizra"}[15m]) > 2
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} in region {{ $labels.region }} has restarted {{ $value }} times in 15 minutes."
+          runbook: docs/cluster/runbooks.md#a-node-restarts-repeatedly
+
+      - alert: BizraElections
+        # A rolling restart of five voters causes at most five elections. A voter without a quorum keeps its term.
+        expr: max by (region) (changes(bizra_raft_term[15m])) > 5
+        labels: {severity: critical}
+        annotations:
+          summary: "Region {{ $labels.region }} has had at least {{ $value }} elections in 15 minutes."
+          runbook: docs/cluster/runbooks.md#the-leader-changes-frequently
+
       # Availability, NTU latency, the FATE pass rate and the Gini coefficient.
 
       - alert: BizraUnavailable

@@ -45,6 +45,29 @@ tests:
         eval_time: 15m
         exp_samples: []
 
+  - name: a node crashes every two minutes, while another restarts twice
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="bizra", region="eu", instance="eu-1:8420"}', values: '1 1 120 120 240 240 360'}
+      - {series: 'process_start_time_seconds{job="bizra", region="us", instance="us-1:8420"}', values: '1 1 120 120 240 240 240'}
+    promql_expr_test:
+      - expr: group by (alertname, region, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="BizraNodeRestarts", region="eu", instance="eu-1:8420"}', value: 1}
+
+  - name: the leader changes every minute without a restart, while another region has a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'bizra_raft_term{region="eu", instance="eu-1:8420"}', values: '2+1x6'}
+      - {series: 'bizra_raft_term{region="eu", instance="eu-2:8420"}', values: '2+1x6'}
+      - {series: 'bizra_raft_term{region="us", instance="us-1:8420"}', values: '2+1x5 7'}
+    promql_expr_test:
+      - expr: group by (alertname, region, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="BizraElections", region="eu"}', value: 1}
+
   - name: the other severities wait longer
     interval: 1m
     input_series:
