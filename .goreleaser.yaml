@@ -51,6 +51,9 @@ archives:
       - README.md
       - CHANGELOG.md
       - docs # messages and alerts name its pages
+      - deploy/monitoring/alerts.yaml # the manual links to these paths
+      - deploy/monitoring/dashboards/*.json
+      - deploy/systemd/*.service
       - src: dist-files/completions/*
         dst: completions
       - src: dist-files/man/*
@@ -79,6 +82,16 @@ nfpms:
     contents:
       - src: deploy/systemd/bizra.service
         dst: /usr/lib/systemd/system/bizra.service
+      - src: deploy/systemd/bizra-backup.service
+        dst: /usr/lib/systemd/system/bizra-backup.service
+      - src: deploy/monitoring/alerts.yaml
+        dst: /usr/share/bizra/monitoring/alerts.yaml
+      - src: deploy/monitoring/dashboards/*.json
+        dst: /usr/share/bizra/monitoring/dashboards/
+      # The manual links here. The files are elsewhere, because minimal systems omit /usr/share/doc.
+      - src: /usr/share/bizra/monitoring
+        dst: /usr/share/doc/bizra/deploy/monitoring
+        type: symlink
       - src: deploy/systemd/bizra.sysusers
         dst: /usr/lib/sysusers.d/bizra.conf
       - src: dist-files/node.yaml

@@ -2,5 +2,5 @@
 set -e
 # dpkg passes "remove"; rpm passes the number of versions that remain. An upgrade leaves the node running.
 if [ -d /run/systemd/system ] && { [ "$1" = remove ] || [ "$1" = 0 ]; }; then
-	systemctl disable --now bizra.service
+	systemctl disable --now bizra-backup.service bizra.service
 fi

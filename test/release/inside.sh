@@ -109,6 +109,7 @@ unpack() {
 use_archive() {
 	unpack
 	expect '' ls ~/.local/opt/bizra/{docs/cluster/runbooks.md,man/bizra.1,completions/bizra.bash}
+	expect '' ls ~/.local/opt/bizra/deploy/monitoring/{alerts.yaml,dashboards/system-health.json}
 	quickstarts
 	expect "$version" bizra-sim --version
 	expect 'invariants +all [0-9]+ held' bizra-sim --nodes 40
@@ -169,6 +170,7 @@ use_images() {
 check_deb() {
 	DEBIAN_FRONTEND=noninteractive follow 'Debian and Red Hat' apt | cat # without a progress bar
 	expect '' ls /usr/share/doc/bizra/{THIRD_PARTY_NOTICES,docs/cluster/operations.md} /usr/share/man/man1/bizra-node.1
+	expect '' ls /usr/share/{bizra,doc/bizra/deploy}/monitoring/{alerts.yaml,dashboards/system-health.json}
 	as_ada quickstarts
 
 	echo 'init: acme/eu' >>/etc/bizra/node.yaml
@@ -179,11 +181,16 @@ check_deb() {
 	expect '^bizra$' stat --format %U "/proc/$(systemctl show --value --property MainPID bizra)"
 	expect '' systemctl reload bizra
 
+	systemctl enable --now bizra-backup
+	await 'region eu of acme: [0-9]+ entries' journalctl -u bizra-backup
+	expect valid runuser --user bizra -- bizra ledger audit --backup /var/backups/bizra
+
 	# An upgrade keeps the region, and a removal keeps its data.
 	expect '' dpkg --install ./*_"$(dpkg --print-architecture)".deb
 	await 'operator +.*active' as_ada bizra access list
 	expect '' dpkg --remove bizra
 	expect '^inactive$' systemctl show --value --property ActiveState bizra
+	expect '^inactive$' systemctl show --value --property ActiveState bizra-backup
 	expect '' ls /var/lib/bizra/node.key
 }
 
