@@ -30,6 +30,7 @@ TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gat
 # The other modules that `make lint` checks. The linter compiles their dependencies.
 LINT_MODULES ?= storage/lake test/bench deploy/monitoring test/e2e/services
 # `make check-upgrade` starts from the last release. Until there is one, it starts from the oldest commit with today's data formats.
+# Raise datadir.FormatVersion whenever you renew it.
 UPGRADE_FROM ?= d316ccf5
 export TEST_TIMEOUT TEST_FLAGS UPGRADE_FROM
 # The benchmarks that `make bench` runs.
@@ -118,8 +119,10 @@ check-%: ## Run one of the slow or tool-dependent checks listed below
 bench: ## Run benchmarks from the list below (default: WHAT='micro etcd')
 	@for what in $(WHAT); do test/tools/bench.sh $$what $(FLAGS); done
 
+# actionlint would also use shellcheck and pyflakes where they are installed, so its result would depend on the machine.
 .PHONY: lint
 lint: ## Run the linters
+	$(GO) tool -modfile=test/tools/actionlint.mod actionlint -shellcheck= -pyflakes=
 	$(TOOL) golangci-lint run ./...
 	for module in $(LINT_MODULES); do $(GO) -C $$module tool -modfile='$(CURDIR)/test/tools/go.mod' golangci-lint run ./...; done
 	$(GO) run ./test/detlint ./fsm/... ./protocol/... ./governance/... ./internal/enum ./internal/exact ./pci/...
