@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"io"
@@ -35,7 +36,10 @@ func TestStatus_ReportsLowDisk(t *testing.T) {
 
 	awaitReady(t, n)
 	k := &proofSubmitter{t: t, n: n, agent: fed.Operator("a", 0)}
-	k.mustAccept(k.sign("session.open", map[string]any{"region": "a", "session": "of-an-operator"}, ""))
+	k.mustAccept(k.sign("agent.register", map[string]any{
+		"region": "a", "agent_id": "x", "agent_type": "PAT",
+		"public_key": hex.EncodeToString(publicKeyBytes(fed.Agent("x", 0).Key)), "owner": "o",
+	}, ""))
 
 	k.agent = fed.Agent("x", 0)
 	proof := k.sign("session.open", map[string]any{"region": "a", "session": "of-an-agent"}, "")

@@ -270,13 +270,18 @@ func TestLowDisk_ReserveEndsAtFloor(t *testing.T) {
 		{512 << 20, DiskSpace{1 << 40, 255}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			var free atomic.Pointer[DiskSpace]
+			free.Store(&DiskSpace{1 << 50, 1 << 20})
 			voters := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-				cfg.FreeSpace = func(string) (DiskSpace, error) { return c.free, nil }
+				cfg.FreeSpace = func(string) (DiskSpace, error) { return *free.Load(), nil }
 				cfg.DiskFreeMin = c.freeMin
 			})
 			voters.start()
 			defer voters.stop()
 			leader := voters.awaitLeader(10 * time.Second).current()
+
+			free.Store(&c.free)
+			<-time.After(2 * diskInterval)
 
 			if err := leader.CheckDiskSpace(); !errors.Is(err, ErrDiskLow) {
 				t.Errorf("%+v: CheckDiskSpace returned %v, want %v", c, err, ErrDiskLow)
