@@ -60,8 +60,8 @@ groups:
           runbook: docs/cluster/runbooks.md#a-node-restarts-repeatedly
 
       - alert: BizraElections
-        # A rolling restart of five voters causes at most five elections. A voter without a quorum keeps its term.
-        expr: max by (region) (changes(bizra_raft_term[15m])) > 5
+        # A rolling restart of five voters causes at most five elections. The term is 0 until Raft has started.
+        expr: max by (region) (changes((bizra_raft_term > 0)[15m:15s])) > 5
         labels: {severity: critical}
         annotations:
           summary: "Region {{ $labels.region }} has had at least {{ $value }} elections in 15 minutes."

@@ -61,7 +61,8 @@ tests:
     input_series:
       - {series: 'bizra_raft_term{region="eu", instance="eu-1:8420"}', values: '2+1x6'}
       - {series: 'bizra_raft_term{region="eu", instance="eu-2:8420"}', values: '2+1x6'}
-      - {series: 'bizra_raft_term{region="us", instance="us-1:8420"}', values: '2+1x5 7'}
+      - {series: 'bizra_raft_term{region="us", instance="us-1:8420"}', values: '2 0 4 5 6 7 7'}
+      - {series: 'bizra_raft_term{region="us", instance="us-2:8420"}', values: '2+1x5 7'}
     promql_expr_test:
       - expr: group by (alertname, region, instance) (ALERTS{alertstate="firing"})
         eval_time: 6m

@@ -143,7 +143,8 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 func remarkOnReopening(cmd *cobra.Command, status *wire.Status, role grant.Role) {
 	isNode := role == grant.Voter || role == grant.ReadReplica
 	if isNode && status.Recovery != nil && status.Recovery.OperatorsOnly {
-		cli.Remark(cmd, "Region %s was recovered, so new nodes wait until you run `bizra region reopen`.", status.Region)
+		cli.Remark(cmd, "Region %s was recovered, so new nodes wait until you run `bizra region reopen`.",
+			status.Region)
 	}
 }
 
