@@ -222,15 +222,27 @@ func (q *Queue) takeEntryBatch(stampMillis int64, diskErr error) (batch []proofR
 	return batch
 }
 
-// mayUseReserve reports whether a verified proof may be proposed although the disk is nearly full. It must be an
-// operator's, and both current and new, because anybody who can read the ledger can replay an operator's proofs.
+// Limits on the operators' proofs that use the disk reserve.
+const (
+	reserveUsesMax   = 8    // Raft entries for one proof
+	reserveProofsMax = 4096 // whose uses are remembered
+)
+
+// mayUseReserve reports whether a verified proof may be proposed although the disk is nearly full, and counts that use.
+// It must be an operator's, and both current and new, because anybody who can read the ledger can replay an operator's
+// proofs. The caller must hold mu.
 func (q *Queue) mayUseReserve(e *pci.Envelope, stampMillis int64) bool {
 	if !q.isFromOperator(e) || e.CheckTime(stampMillis, q.cfg.Access.Document().Constitution.PCI()) != nil {
 		return false
 	}
+	if _, err := q.cfg.Recorded(e.Digest()); err == nil {
+		return false
+	}
 
-	_, err := q.cfg.Recorded(e.Digest())
-	return err != nil
+	// A proof that is rejected without an entry stays new, so a relay could fill the reserve with its copies.
+	uses, _ := q.reserveUses.Get(e.Digest())
+	q.reserveUses.Add(e.Digest(), uses+1)
+	return uses < reserveUsesMax
 }
 
 // finishWithoutEntry fails a proof with diskErr, unless an operator retries one that is in the ledger. That gets its

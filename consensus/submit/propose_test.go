@@ -311,6 +311,7 @@ func TestPropose_OnlyOperatorsUseDiskReserve(t *testing.T) {
 		} {
 			// The nodes are the leader, two followers and a read replica.
 			for node, q := range c.queues {
+				c.queues[0].reserveUses.Remove(digestOf(t, current)) // the fake region records nothing
 				before := len(leader.proposedEntries())
 				_, err := q.Submit(t.Context(), test.proofs)
 				proposed := slices.Concat(leader.proposedEntries()[before:]...)
@@ -327,5 +328,25 @@ func TestPropose_OnlyOperatorsUseDiskReserve(t *testing.T) {
 		if err != nil || !results[0].Receipt.Repeated || results[0].Receipt.Index != 7 {
 			t.Errorf("an operator's retry gets %+v, %v; want its original receipt", results, err)
 		}
+	})
+}
+
+func TestPropose_CopiesOfOneProofCannotFillDiskReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 0, func(cfg *Config) {
+			cfg.retryTimeout = time.Second
+			cfg.Recorded = func([32]byte) (fsm.Receipt, error) { return fsm.Receipt{}, fsm.ErrNotFound }
+		})
+		c.setLeader(0)
+		leader := c.regions[0]
+		leader.diskErr = &region.OverloadedError{RetryAfter: time.Second, Cause: region.ErrDiskLow}
+
+		proofs := signProofs(c.Fed.Operator("a", startMillis), 1)
+		for range reserveUsesMax {
+			check.Must(c.queues[0].Submit(t.Context(), proofs))
+		}
+
+		_, err := c.queues[0].Submit(t.Context(), proofs)
+		check.ErrorIs(t, err, region.ErrDiskLow)
 	})
 }

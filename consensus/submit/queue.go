@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/lru"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -144,6 +145,8 @@ type Queue struct {
 	inFlightEntries int  // Raft entries that are being committed
 	proposing       bool // proposeEntries is running
 
+	reserveUses lru.Cache[[32]byte, int] // by a proof's digest; see mayUseReserve
+
 	pausedUntil time.Time // earliest time of the next Raft entry; see pace.go
 
 	forwardQueues map[peer.ID]*forwardQueue // submissions to be forwarded, by target node
@@ -168,6 +171,7 @@ func newQueue(cfg Config) *Queue {
 		sources:       make(map[sourceName]*source),
 		forwardQueues: make(map[peer.ID]*forwardQueue),
 		backlog:       newBacklog(),
+		reserveUses:   lru.New[[32]byte, int](reserveProofsMax),
 	}
 	q.scheduler.freeCores = max(q.cfg.workers/2, 1) // the analysis of tool calls may use half of the cores
 	q.sendRequest = q.callNode

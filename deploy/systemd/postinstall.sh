@@ -9,7 +9,7 @@ chgrp bizra /etc/bizra/node.yaml && chmod 0640 /etc/bizra/node.yaml
 if [ ! -e /var/lib/bizra/node.key ]; then
 	echo "Add one line to /etc/bizra/node.yaml: 'init: acme/eu' on the first server, or 'join: CODE' on the others."
 	echo "Then run 'systemctl enable --now bizra'. Run 'journalctl -u bizra' to see what the server is waiting for."
-	echo "To back up the region to /var/backups/bizra, run 'systemctl enable --now bizra-backup' on one voter."
+	echo "For backups, mount a disk at /var/backups/bizra on one voter, and run 'systemctl enable --now bizra-backup'."
 fi
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload

@@ -34,8 +34,11 @@ const (
 // Limits for an archive that is on a network mount.
 const (
 	// readTimeout is for a tile or a small file. It lets a client get the error before its own timeout, after retries.
-	readTimeout     = 5 * time.Second
-	bulkReadTimeout = 30 * time.Second // for bulkReadEntries, or megabytes of attachments
+	readTimeout            = 5 * time.Second
+	attachmentsReadTimeout = 30 * time.Second // for the megabytes of attachments that a client's request may need
+	// bulkReadTimeout is for a step of [Archive.Covers], such as bulkReadEntries. No client waits for that, and a step
+	// that times out is repeated whole, so a slow archive must fit.
+	bulkReadTimeout = 10 * time.Minute
 	bulkReadEntries = 8 * torchwood.TileWidth
 	// archiveReadsMax limits the concurrent reads, because each one that hangs occupies a thread.
 	archiveReadsMax = 256
@@ -266,7 +269,8 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 // coversAttachments checks that the backup has an intact copy of each attachment that the node has.
 func (a *Archive) coversAttachments(ctx context.Context, attachments AttachmentReader, from, to int64) (int64, error) {
 	for from < to && ctx.Err() == nil {
-		copies, end, err := a.readAttachments(ctx, nil, from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
+		last := min(from+comparedEntriesMax, to) - 1
+		copies, end, err := a.readAttachments(ctx, bulkReadTimeout, nil, from, last, comparedBytesMax)
 		if err != nil {
 			return ledger.TileStart(from), err
 		}
@@ -291,14 +295,14 @@ func (a *Archive) coversAttachments(ctx context.Context, attachments AttachmentR
 
 // readAttachments is [attachmentstore.Reader.ReadRange] for the archive.
 func (a *Archive) readAttachments(
-	ctx context.Context, erasures []entry.Erasure, first, last, bytesMax int64,
+	ctx context.Context, timeout time.Duration, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (_ []attachmentstore.Record, next int64, _ error) {
 	type page struct {
 		records []attachmentstore.Record
 		next    int64
 	}
 
-	read, err := readWithin(ctx, a, bulkReadTimeout, func() (page, error) {
+	read, err := readWithin(ctx, a, timeout, func() (page, error) {
 		files, err := attachmentstore.NewReader(a.dir.AttachmentDir(), erasures)
 		if err != nil {
 			return page{}, err
@@ -328,7 +332,7 @@ func (a *Archive) PrunedAttachments(
 	}
 
 	last = first + int64(len(entries)) - 1
-	records, next, err := a.readAttachments(context.Background(), erasures, first, last, bytesMax)
+	records, next, err := a.readAttachments(context.Background(), attachmentsReadTimeout, erasures, first, last, bytesMax)
 	if errors.Is(err, errUnresponsive) {
 		firstRetained, _ := view.First() // reading the entries has already read it
 		return nil, 0, &ledger.PrunedError{First: firstRetained, Archive: err}

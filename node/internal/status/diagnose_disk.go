@@ -17,6 +17,7 @@ const (
 
 	pruningLateDays         = 2
 	freeFilesLow            = 10_000
+	freeFilesFault          = 2_000   // about twice what a leader needs to accept proofs
 	readReplicaFreeBytesLow = 2 << 30 // as for a voter with the default limit
 
 	// A mirror pauses when it takes more than the free space, together with what is set aside of its region. The
@@ -72,7 +73,7 @@ func (d *diagnosis) checkDisk(node, role string, disk *wire.DiskStatus) {
 // of other programs, so the distance from the limit counts too.
 func severityOfFilling(disk *wire.DiskStatus, untilFull time.Duration) wire.Severity {
 	switch {
-	case untilFull < fullSoonFault, disk.FreeBytes < disk.MinBytes+disk.MinBytes/4:
+	case untilFull < fullSoonFault, disk.FreeBytes < disk.MinBytes+disk.MinBytes/4, disk.FreeFiles < freeFilesFault:
 		return wire.SeverityFault
 	case untilFull < fullSoonWarning, disk.FreeBytes < 2*disk.MinBytes:
 		return wire.SeverityWarning

@@ -356,9 +356,14 @@ func TestDiagnose_RatesEveryVotersDiskByUrgency(t *testing.T) {
 		{wire.DiskStatus{FreeBytes: limit + 18e6}, "fault disk-low"},
 		{wire.DiskStatus{FreeBytes: 2*limit - 1}, "warning disk-low"},
 		{wire.DiskStatus{FreeBytes: 2 * limit}, "notice disk-low"},
+		{wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1999}, "fault disk-low"},
+		{wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 2000}, "notice disk-low"},
 		{wire.DiskStatus{FreeBytes: 5e6, Low: true}, "fault disk-full"},
 	} {
-		c.disk.MinBytes, c.disk.FreeFiles = limit, 1<<20
+		c.disk.MinBytes = limit
+		if c.disk.FreeFiles == 0 {
+			c.disk.FreeFiles = 1 << 20
+		}
 		for name, s := range map[string]*wire.Status{
 			"a-1": {Disk: &c.disk},
 			"a-2": {Voters: []wire.VoterStatus{{Name: "a-2", Suffrage: wire.RoleVoter, Disk: &c.disk}}},
