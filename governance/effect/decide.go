@@ -42,11 +42,12 @@ type Decision struct {
 // A denial requires evidence: a rule that would deny a call because of a [Guessed] effect, one inferred from a name
 // alone, requires approval instead, unless the rule names the tool.
 func Decide(rules []Rule, call Call) Decision {
+	tool := newToolName(call.Tool)
 	labels := call.labelsByEffect()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		rule := &rules[i]
-		effectIndex, selected := rule.Match.selectsCall(&call, labels)
+		effectIndex, selected := rule.Match.selectsCall(&call, tool, labels)
 		if !selected || call.isConditionCleared(rule) {
 			continue
 		}
@@ -54,7 +55,7 @@ func Decide(rules []Rule, call Call) Decision {
 		// A guess can be wrong, and nobody can approve a denied call, so require approval instead
 		// (docs/spec/decisions/0049).
 		verdict := rule.Decision
-		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(call.Tool) {
+		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(tool) {
 			decision.Guessed = append(decision.Guessed, i)
 			verdict = Ask
 		}
@@ -103,9 +104,10 @@ func ExplainConflict(rule, other string) string {
 
 // AnySelects reports whether any of the matches selects the call.
 func AnySelects(matches []Match, call Call) bool {
+	tool := newToolName(call.Tool)
 	labels := call.labelsByEffect()
 	for i := range matches {
-		if _, selected := matches[i].selectsCall(&call, labels); selected {
+		if _, selected := matches[i].selectsCall(&call, tool, labels); selected {
 			return true
 		}
 	}

@@ -124,28 +124,37 @@ func (m *Match) selectsAgent(who *Who) bool {
 // ToolMatches is [NameMatches] for a tool. It ignores case and invisible characters, because some clients run refund if
 // a model asks for Refund.
 func ToolMatches(pattern, tool string) bool {
-	if matchesIgnoringCase(pattern, tool) {
+	return newToolName(tool).matchesLoosely(pattern)
+}
+
+// toolName is the name of a tool with its [VisibleName], which takes too long to compute for each pattern.
+type toolName struct{ exact, visible string }
+
+func newToolName(tool string) toolName {
+	return toolName{exact: tool, visible: VisibleName(tool)}
+}
+
+// matchesLoosely implements [ToolMatches].
+func (t toolName) matchesLoosely(pattern string) bool {
+	if matchesIgnoringCase(pattern, t.exact) {
 		return true
 	}
-
-	visible := VisibleName(tool)
-	return len(visible) < len(tool) && matchesIgnoringCase(pattern, visible)
+	return len(t.visible) < len(t.exact) && matchesIgnoringCase(pattern, t.visible)
 }
 
 // selectsTool reports whether tool satisfies m.Tool and m.UnlessTool. Selection ignores case and invisible characters,
 // but an exemption does not, so that a variant spelling can never escape a rule.
-func (m *Match) selectsTool(tool string) bool {
-	matchesLoosely := func(pattern string) bool { return ToolMatches(pattern, tool) }
-	matchesExactly := func(pattern string) bool { return NameMatches(pattern, tool) }
+func (m *Match) selectsTool(tool toolName) bool {
+	matchesExactly := func(pattern string) bool { return NameMatches(pattern, tool.exact) }
 
-	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, matchesLoosely)
+	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, tool.matchesLoosely)
 	return named && !slices.ContainsFunc(m.UnlessTool, matchesExactly)
 }
 
 // namesTool reports whether m.Tool selects tool by its name or a prefix of it. A lone * does not count.
-func (m *Match) namesTool(tool string) bool {
+func (m *Match) namesTool(tool toolName) bool {
 	return slices.ContainsFunc(m.Tool, func(pattern string) bool {
-		return pattern != "*" && ToolMatches(pattern, tool)
+		return pattern != "*" && tool.matchesLoosely(pattern)
 	})
 }
 
@@ -246,9 +255,9 @@ func (m *Match) selectsVerb(e *Effect) bool {
 }
 
 // selectsCall reports whether m selects the call, and returns the index of the matching effect, or -1 if m has no
-// effect selectors or does not match. labels is the result of [Call.labelsByEffect].
-func (m *Match) selectsCall(call *Call, labels [][]string) (effectIndex int, selected bool) {
-	if !m.selectsTool(call.Tool) || !m.selectsAgent(call.Who) {
+// effect selectors or does not match. tool is that of the call, and labels is from [Call.labelsByEffect].
+func (m *Match) selectsCall(call *Call, tool toolName, labels [][]string) (effectIndex int, selected bool) {
+	if !m.selectsTool(tool) || !m.selectsAgent(call.Who) {
 		return -1, false
 	}
 	if !m.NamesEffects() {

@@ -1,6 +1,7 @@
 package effect_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -47,5 +48,16 @@ func TestMatch_ChecksEveryLabel(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
 		}
+	}
+}
+
+// Removing invisible characters allocates, so the allocations count how often that is done.
+func TestDecide_NormalizesToolNameOnce(t *testing.T) {
+	rule := effect.Rule{Decision: effect.Deny, Match: effect.Match{Tool: slices.Repeat([]string{"other"}, 64)}}
+	rules := slices.Repeat([]effect.Rule{rule}, 64)
+	call := effect.Call{Tool: "re\u200bfund"}
+
+	if got := testing.AllocsPerRun(1, func() { effect.Decide(rules, call) }); got > 8 {
+		t.Errorf("%.0f allocations for 4,096 tool patterns, want at most 8", got)
 	}
 }
