@@ -45,7 +45,7 @@ var (
 		"send fewer or simpler calls per request")
 )
 
-// analysisTask is the analysis of one proof. It is zero for a proof that needs none.
+// analysisTask is the analysis of one proof. Except for wantsSeal, it is zero for a proof that needs none.
 type analysisTask struct {
 	policy *constitution.Policy // nil if the analyzer is not to run
 	payer  payer
@@ -54,25 +54,34 @@ type analysisTask struct {
 	// so no call can pass unanalyzed.
 	result *outcome.Analysis
 	bytes  int // of result
+
+	wantsSeal bool // the proof is new, and its registered sender waits for a certificate
 }
 
 // screenBatch decides which verified tool calls in batch the leader must analyze, to derive their effects from their
 // input. Each call gets a task with an empty analysis. If the state machine will evaluate the call, its task also gets
 // the policy, which makes it run, and a payer, whose CPU share it uses. That saves the work for the other calls, such
-// as those of unknown senders.
+// as those of unknown senders. It also decides which proofs of waiting clients trigger a seal.
 func (q *Queue) screenBatch(batch []proofRef) {
-	var calls []proofRef
+	var screened []proofRef
 	var envelopes []*pci.Envelope
 	for _, p := range batch {
 		env := p.sub.envelopes[p.index]
-		isTransition := env != nil && env.Payload.Action == action.SessionTransition
-		if isTransition && q.cfg.Analyzer.Applies(env.Payload.Data, p.sub.attachments[p.index]) {
+		if env == nil {
+			continue
+		}
+
+		isTransition := env.Payload.Action == action.SessionTransition
+		isCall := isTransition && q.cfg.Analyzer.Applies(env.Payload.Data, p.sub.attachments[p.index])
+		if isCall {
 			p.sub.tasks[p.index] = analysisTask{result: &outcome.Analysis{}, bytes: unanalyzedBytes}
-			calls = append(calls, p)
+		}
+		if isCall || p.sub.awaitsCertificate {
+			screened = append(screened, p)
 			envelopes = append(envelopes, env)
 		}
 	}
-	if len(calls) == 0 {
+	if len(screened) == 0 {
 		return
 	}
 
@@ -81,8 +90,17 @@ func (q *Queue) screenBatch(batch []proofRef) {
 		return // the state machine denies an empty analysis as stale, and reanalyzeStale tries again
 	}
 
-	for i, p := range calls {
+	for i, p := range screened {
+		task := &p.sub.tasks[p.index]
 		account := screening.Accounts[i]
+
+		// The seal is proposed before the proof is evaluated, and every other region votes for it. So a stranger must
+		// not trigger one. A client whose proof gets an entry all the same requests its certificate afterward.
+		isRegistered := account != "" && account != selfRegisteredAccount
+		task.wantsSeal = p.sub.awaitsCertificate && isRegistered
+		if task.result == nil {
+			continue // it needs no analysis
+		}
 
 		// Without an account, the call is not expected to be evaluated. But if an earlier attempt was denied only for
 		// its analysis, the state machine knows this sender, such as an operator, or disagrees about the time. Analyze
@@ -91,8 +109,8 @@ func (q *Queue) screenBatch(batch []proofRef) {
 			account = replaysAccount
 		}
 		if account != "" {
-			p.sub.tasks[p.index].policy = screening.Policy
-			p.sub.tasks[p.index].payer = payer{account, string(envelopes[i].Sender.PublicKey[:])}
+			task.policy = screening.Policy
+			task.payer = payer{account, string(envelopes[i].Sender.PublicKey[:])}
 		}
 	}
 }

@@ -100,6 +100,7 @@ func (q *Queue) proposeEntries() {
 		q.mu.Unlock()
 
 		command, decoded, analyses := encodeCommand(stamp, batch)
+		wantsSeal := slices.ContainsFunc(batch, func(p proofRef) bool { return p.sub.tasks[p.index].wantsSeal })
 		start := time.Now()
 		replica.Propose(command, decoded, attachmentsOf(batch), func(result *fsm.Result, err error) {
 			if q.cfg.Traces != nil {
@@ -113,8 +114,7 @@ func (q *Queue) proposeEntries() {
 
 		// If a client waits for other regions to certify its proof, propose a checkpoint (a seal) right behind it,
 		// which saves a Raft round trip.
-		awaitsCertificate := func(p proofRef) bool { return p.sub.awaitsCertificate }
-		if q.cfg.SealAfterProposal != nil && slices.ContainsFunc(batch, awaitsCertificate) {
+		if wantsSeal && q.cfg.SealAfterProposal != nil {
 			q.cfg.SealAfterProposal()
 		}
 	}

@@ -350,3 +350,40 @@ func TestPropose_CopiesOfOneProofCannotFillDiskReserve(t *testing.T) {
 		check.ErrorIs(t, err, region.ErrDiskLow)
 	})
 }
+
+// Every other region votes for each checkpoint, so a stranger must not be able to cause one.
+func TestPropose_SealsOnlyForRegisteredWaitingClient(t *testing.T) {
+	for _, c := range []struct {
+		account   string
+		isWaiting bool
+		want      int64
+	}{
+		{"agent a", true, 1},
+		{"agent a", false, 0},
+		{"", true, 0}, // an unknown sender, or a replay
+		{selfRegisteredAccount, true, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var seals atomic.Int64
+			cluster := newTestCluster(t, 1, 0, func(cfg *Config) {
+				cfg.SealAfterProposal = func() { seals.Add(1) }
+				cfg.Screen = func([]*pci.Envelope) (Screening, error) {
+					return Screening{Accounts: []string{c.account}}, nil
+				}
+			})
+			cluster.setLeader(0)
+
+			ctx := t.Context()
+			if c.isWaiting {
+				ctx = WithWaitingClient(ctx)
+			}
+			_, err := cluster.queues[0].Submit(ctx, cluster.newProofs(1))
+			check.NoError(t, err)
+
+			synctest.Wait()
+			if got := seals.Load(); got != c.want {
+				t.Errorf("account %q, waiting %v: %d seals, want %d", c.account, c.isWaiting, got, c.want)
+			}
+		})
+	}
+}
