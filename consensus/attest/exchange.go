@@ -16,6 +16,9 @@ const (
 	awaitedKinds
 )
 
+// exchangeEvidenceMax limits the evidence that is read from one exchange. The next exchange brings the rest.
+const exchangeEvidenceMax = 4
+
 // awaitedMessage is the oldest missing message of one kind. Each kind has its own schedule, so that steady traffic of
 // one kind neither delays nor speeds up the exchange that recovers another.
 type awaitedMessage struct {
@@ -124,7 +127,7 @@ func (m *Machine) handleExchange(name string, x *Exchange) error {
 		KindCosignature: attestation.LockVotesMax,
 		KindCertificate: 2,
 		KindRefusal:     1,
-		KindEvidence:    ExchangeMessagesMax,
+		KindEvidence:    exchangeEvidenceMax,
 	}
 	for _, data := range x.Messages {
 		if s, err := DecodeMessage(data); err == nil {

@@ -244,3 +244,18 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 		}
 	}
 }
+
+// Forged evidence costs signature checks on the goroutine that handles the messages of all regions.
+func TestExchange_LimitsEvidence(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	b := w.nodes["b-1"]
+	x := &attest.Exchange{Version: 1, Document: w.fed.Document.Version}
+	for range attest.ExchangeMessagesMax {
+		x.Messages = append(x.Messages, attest.EncodeEvidence(x.Document, "a", []byte("forged")))
+	}
+
+	b.step(attest.Exchanged{Region: "a", Exchange: x})
+	if got := b.machine.Status().Counts.Received; got != 4 {
+		t.Errorf("%d of %d pieces of evidence were verified, want 4", got, len(x.Messages))
+	}
+}
