@@ -3,8 +3,10 @@ package follow
 import (
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -126,13 +128,21 @@ func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	return checkpoint.TreeHead{Size: keep, Root: root}, err
 }
 
+const (
+	// fileSizeWithinQuota is in a mirror's directory, and has the last size at which the mirror was within its quota.
+	// It is on disk, or a mirror could grow further after each restart.
+	fileSizeWithinQuota = "size-within-quota"
+	// growthShareOfFree is the divisor of the free space by which a mirror may grow beyond that size.
+	growthShareOfFree = 4
+)
+
 // PauseReason implements [MirrorsConfig.Pause] for the mirror of region in dir. It returns why the mirror must not
 // grow, or "".
 //
 // A mirror is paused if there is evidence that its region has signed conflicting statements, or if it exceeds its disk
-// quota. The mirror and the earlier mirrors of that region, which were set aside instead of deleted and take
-// asideBytes, may together use as much space as is still free. So a region that writes or starts over endlessly cannot
-// stop this region or the other mirrors.
+// quota and has grown. The mirror and the earlier mirrors of that region, which were set aside instead of deleted and
+// take asideBytes, may together use as much space as is still free. So a region that writes or starts over endlessly
+// cannot stop this region or the other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return hasCredibleEvidence(v, region) })
 	if err == nil && hasEvidence {
@@ -145,8 +155,15 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 	}
 
 	used := dirBytes(dir) + dirBytes(syncDirOf(dir))
+	total := used + asideBytes
+	sizeFile := filepath.Join(dir, fileSizeWithinQuota)
 	switch {
-	case used+asideBytes <= free:
+	case total <= free:
+		// Without the file, the mirror only pauses sooner.
+		_ = os.WriteFile(sizeFile, strconv.AppendInt(nil, total, 10), 0o600)
+		return ""
+	// Any region lowers the free space, and so the quota of the others. That must not pause a large, honest mirror.
+	case total-readSize(sizeFile) <= free/growthShareOfFree:
 		return ""
 	case asideBytes == 0:
 		return fmt.Sprintf("the mirror uses %d MiB and only %d MiB is free: free up disk space", used>>20, free>>20)
@@ -154,6 +171,13 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 		return fmt.Sprintf("the mirror uses %d MiB, %d MiB is set aside and only %d MiB is free: free up disk "+
 			"space or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
 	}
+}
+
+// readSize returns the number in a file, or 0 if the file is missing or damaged.
+func readSize(path string) int64 {
+	text, _ := os.ReadFile(path) //nolint:gosec // in the data directory
+	size, _ := strconv.ParseInt(string(text), 10, 64)
+	return size
 }
 
 // hasCredibleEvidence reports whether this node's region, whose state is own, has evidence that region signed

@@ -1,16 +1,15 @@
 package follow
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -70,40 +69,67 @@ func TestEntriesToKeep_CountsEarlierVotesInLaggingMirror(t *testing.T) {
 
 // TestPauseReason_EnforcesDiskQuota checks when the ledger of another region is no longer mirrored.
 func TestPauseReason_EnforcesDiskQuota(t *testing.T) {
-	free := int64(200)
-	aside := map[string]int64{}
+	for name, c := range map[string]struct {
+		before, now, aside, free int64 // before is the size at an earlier check with enough room, or 0
+		want                     bool
+	}{
+		"at its quota":                {now: 1000, free: 1000},
+		"above its quota":             {now: 1001, free: 1000, want: true},
+		"at its quota with a copy":    {now: 500, aside: 500, free: 1000},
+		"above its quota with a copy": {now: 500, aside: 501, free: 1000, want: true},
+		"large, but has not grown":    {before: 2000, now: 2000, free: 1000},
+		"has grown by a quarter":      {before: 2000, now: 2250, free: 1000},
+		"has grown by more":           {before: 2000, now: 2251, free: 1000, want: true},
+		"has started over":            {before: 2000, now: 251, aside: 2000, free: 1000, want: true},
+	} {
+		dir := t.TempDir()
+		isPaused := func(size, aside, free int64) bool {
+			size -= dirBytes(filepath.Join(dir, fileSizeWithinQuota))
+			check.NoError(t, os.WriteFile(filepath.Join(dir, "1"), make([]byte, size), 0o600))
+			return PauseReason("a", dir, aside, noState{}, func() (int64, error) { return free, nil }) != ""
+		}
+
+		isPaused(c.before, 0, 1<<20)
+		if got := isPaused(c.now, c.aside, c.free); got != c.want {
+			t.Errorf("%s: paused is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// TestPauseReason_PausesMirrorThatGrew lets a small mirror fill a disk on which the largest one grows slowly.
+func TestPauseReason_PausesMirrorThatGrew(t *testing.T) {
+	const capacity = 2400
 	dir := t.TempDir()
-	for region, bytes := range map[string]int{"large": 150, "small": 50} {
-		if err := errors.Join(os.MkdirAll(filepath.Join(dir, region), 0o700), os.WriteFile(filepath.Join(dir, region, "1"), make([]byte, bytes), 0o600)); err != nil {
-			t.Fatal(err)
+	sizes := map[string]int{"honest": 1000, "liar": 10}
+	freeBytes := func() (int64, error) { return int64(capacity - sizes["honest"] - sizes["liar"]), nil }
+
+	growUnlessPaused := func(region string, bytes int) (paused bool) {
+		mirror := filepath.Join(dir, region)
+		check.NoError(t, os.MkdirAll(mirror, 0o700))
+		check.NoError(t, os.WriteFile(filepath.Join(mirror, "1"), make([]byte, sizes[region]), 0o600))
+
+		paused = PauseReason(region, mirror, 0, noState{}, freeBytes) != ""
+		if !paused {
+			sizes[region] += bytes
+		}
+		return paused
+	}
+
+	for range 50 {
+		growUnlessPaused("liar", 50)
+		if growUnlessPaused("honest", 1) {
+			t.Fatalf("the honest mirror is paused at the sizes %v", sizes)
 		}
 	}
-
-	stopped := func() (regions []string) {
-		for _, region := range []string{"large", "small"} {
-			freeBytes := func() (int64, error) { return free, nil }
-			if PauseReason(region, filepath.Join(dir, region), aside[region], noState{}, freeBytes) != "" {
-				regions = append(regions, region)
-			}
-		}
-		return regions
-	}
-	if got := stopped(); got != nil {
-		t.Errorf("with enough room, the mirrors of %v stop", got)
+	if !growUnlessPaused("liar", 0) {
+		t.Errorf("the liar's mirror is not paused at the sizes %v", sizes)
 	}
 
-	free = 100
-	if got := stopped(); !slices.Equal(got, []string{"large"}) {
-		t.Errorf("the mirrors of %v stop, want that of the region that takes too much", got)
+	// Once the honest mirror has grown too, it must not fill the disk either.
+	for range 100 {
+		growUnlessPaused("honest", 10)
 	}
-
-	aside["small"] = 50
-	if got := stopped(); !slices.Equal(got, []string{"large"}) {
-		t.Errorf("with a region exactly at its quota, the mirrors of %v stop, want only the large one", got)
-	}
-
-	aside["small"]++
-	if got := stopped(); !slices.Equal(got, []string{"large", "small"}) {
-		t.Errorf("with one more byte set aside, the mirrors of %v stop, want both", got)
+	if free, _ := freeBytes(); free < capacity/10 {
+		t.Errorf("only %d of %d bytes are free at the sizes %v", free, capacity, sizes)
 	}
 }
