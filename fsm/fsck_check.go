@@ -63,7 +63,7 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 			ErrDiverged, er.firstReadable, view.Horizon())
 	}
 
-	visit := func(index int64, data []byte) error { return m.checkEntry(er, index, data) }
+	visit := func(index int64, data []byte) error { return errors.Join(m.checkEntry(er, index, data), m.cfg.Yield()) }
 	report := func(done, total int64) { progress("ledger", done, total) }
 	if err := view.Ledger().Verify(ctx, visit, report); err != nil {
 		return fmt.Errorf("check the ledger: %w", err)
@@ -160,7 +160,7 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 			if !yield(prefixtree.KeyHash(key), prefixtree.ValueHash(value)) {
 				return store.ErrStopScan
 			}
-			return nil
+			return m.cfg.Yield()
 		})
 	})
 	if scanErr != nil {
@@ -199,7 +199,7 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 		}
 
 		unmatchedBits--
-		return m.checkSession(er, key[1:], index)
+		return errors.Join(m.checkSession(er, key[1:], index), m.cfg.Yield())
 	}); err != nil {
 		return err
 	}

@@ -53,6 +53,9 @@ type Config struct {
 	StateVersions []StateVersion
 	// Archive supplies pruned entries and hashes to views. Execution never reads it. It may be nil.
 	Archive ledger.Archive
+	// Yield is called between the entries of [Machine.ApplyParsed], and between the entries and records of [Check]. It
+	// may block, and an error aborts that call. It may be nil.
+	Yield func() error
 }
 
 // Machine is the state machine of one region. Only one goroutine at a time may call Apply, ApplyEntries and ApplySeal.
@@ -160,6 +163,9 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	}
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
+	}
+	if cfg.Yield == nil {
+		cfg.Yield = func() error { return nil }
 	}
 
 	m := &Machine{

@@ -31,6 +31,9 @@ func (m *Machine) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	}
 
 	for i, e := range parsed {
+		if err := m.cfg.Yield(); err != nil {
+			return errors.Join(err, m.rollBack())
+		}
 		if err := m.replayEntry(e, entries[i]); err != nil {
 			return errors.Join(err, m.rollBack())
 		}

@@ -141,8 +141,11 @@ func (m *sharedMachine) activateDocumentIfChanged() {
 func (m *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	start := time.Now()
 	results, err := m.StateMachine.Apply(cmds)
-	m.owner.node.metrics.Apply.Observe(time.Since(start).Seconds())
+	took := time.Since(start)
+
+	m.owner.node.metrics.Apply.Observe(took.Seconds())
 	if err == nil {
+		m.owner.node.voter.recordApplyTime(cmds, results, took)
 		m.activateDocumentIfChanged()
 	}
 	return results, err

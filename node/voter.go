@@ -5,6 +5,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -183,6 +184,25 @@ func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
 		return mirrors.Voters()
 	}
 	return nil
+}
+
+// recordApplyTime tells the mirrors how long this region's proofs took to apply, which determines [voter.commitPace].
+func (v *voter) recordApplyTime(cmds []fsm.Command, results []fsm.Result, took time.Duration) {
+	mirrors := v.mirrors.Load()
+	if mirrors == nil {
+		return
+	}
+
+	var proofs, bytes int
+	for i := range results {
+		// Other regions cause some of the commands without proofs, such as votes. Their time must not count.
+		if len(results[i].Receipts) == 0 {
+			return
+		}
+		proofs += len(results[i].Receipts)
+		bytes += len(cmds[i].Data)
+	}
+	mirrors.RecordOwnProofs(proofs, bytes, took)
 }
 
 // commitPace returns how many entries per second the leader may commit so that mirrors keep up, or 0 for no limit. It

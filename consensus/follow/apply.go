@@ -100,6 +100,7 @@ func (f *Follower) newRequest() *requestBody {
 // and verifies its signatures. An idle stream therefore needs only one goroutine.
 func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Stream, isVoter bool) error {
 	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.ParseEntries, frames: f.cfg.Frames}
+	reader.cpu = f.cfg.cpu
 	reader.watchdog = startWatchdog(stream)
 	defer reader.watchdog.stop()
 	f.reader.Store(reader) // lets Mirror.checkSilence interrupt the stream
@@ -191,6 +192,12 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 	if f.cfg.singlePass && received.frame.Kind == frameHeartbeat {
 		return errCaughtUp
 	}
+
+	// Frames are read outside of turns, so another region could keep a core busy with heartbeats.
+	isIdle := received.frame.Kind != frameEntries && received.frame.Kind != frameSeal
+	if f.cfg.Foreign && isIdle {
+		return f.idleFrames.Wait(ctx)
+	}
 	return nil
 }
 
@@ -198,7 +205,11 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 // timestamp is slightly too far in the future, it waits and then applies the rest of the frame.
 func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receivedFrame) error {
 	for {
-		advanced, err := f.applyFrame(received)
+		var advanced bool
+		err := f.cfg.cpu.run(func() (err error) {
+			advanced, err = f.applyFrame(received)
+			return err
+		})
 		if advanced {
 			f.cfg.OnAdvance(f.pos.size, received.frame.Kind == frameSeal)
 		}
@@ -390,6 +401,9 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 	err = f.cfg.Replica.ApplyParsed(parsed, entries)
 	if err == nil {
 		return true, f.advancePosition(parsed, entries)
+	}
+	if errors.Is(err, context.Canceled) {
+		return false, err // the mirror is being closed
 	}
 	if err := f.checkReplicaHealth(); err != nil {
 		return false, err

@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
@@ -81,6 +82,7 @@ type Config struct {
 	Metrics      prometheus.Registerer
 	Logger       *slog.Logger
 
+	cpu         *cpuShare                                            // set by a mirror
 	checkpoints *checkpointTracker                                   // set by a mirror that follows its region
 	openStream  func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor    time.Duration                                        // changed by tests
@@ -108,6 +110,10 @@ const (
 	retryMin    = 200 * time.Millisecond // before a failed peer is retried; doubled after each failure
 	retryMax    = 10 * time.Second
 	avoidFor    = 5 * time.Minute // how long a peer is avoided after it sent invalid data
+
+	// The rate at which a mirror reads frames without entries or a seal. The burst covers a federation document.
+	idleFramesPerSecond = 20
+	idleFramesBurst     = 64
 )
 
 // withDefaults returns c with defaults for the unexported fields that are not set, and with the region added to the
@@ -135,6 +141,8 @@ type Follower struct {
 	metrics *followerMetrics
 	history *peerHistory
 	pos     replicaPosition
+
+	idleFrames *rate.Limiter // see idleFramesPerSecond
 
 	document            incomingDocument // from the current stream
 	firstStreamAt       time.Time        // when the first stream was opened
@@ -179,6 +187,7 @@ func New(cfg Config) (*Follower, error) {
 		history:     newPeerHistory(cfg.avoidFor),
 		suspects:    map[peer.ID]struct{}{},
 		pruneSurvey: pruneSurvey{},
+		idleFrames:  rate.NewLimiter(idleFramesPerSecond, idleFramesBurst),
 	}
 	f.edgeAttempts = map[peer.ID]int{}
 

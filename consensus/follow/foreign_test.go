@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -511,4 +512,23 @@ func TestForeignFollower_RejectsBadOrUnsolicitedRoot(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMirror_ReadsHeartbeatFloodSlowly(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		var sent atomic.Int64
+		n.add("a1", relay(handlerFor(newOriginNow(t, openFed()).server()), func(f *frame, out io.Writer) bool {
+			for f.Kind == frameHeartbeat && sent.Load() < 5000 && f.writeTo(out) == nil {
+				sent.Add(1)
+			}
+			return true
+		}))
+		s := startMirrors(t, newMirrorStores(openFed()), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1"}})
+		defer closeMirrors(t, s)
+
+		advanceClock(heartbeatInterval + time.Second)
+		if got := sent.Load(); got < 10 || got > 100 {
+			t.Errorf("the mirror read %d heartbeats in a second, want 10 to 100", got)
+		}
+	})
 }

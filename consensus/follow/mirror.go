@@ -35,6 +35,7 @@ var (
 type Mirror struct {
 	region      string
 	parent      *Mirrors
+	cpu         *cpuShare
 	feed        *Feed
 	metrics     *instrument.Set
 	rebuilt     prometheus.Counter
@@ -57,7 +58,9 @@ type Mirror struct {
 	lacksSignedSince time.Time               // since when [Mirror.lacksSignedCheckpoint] has been true
 	silenceLimit     time.Duration           // see [checkpointSilenceMax]
 
-	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
+	// The fields below belong to the goroutine of run. For a standby, they belong to that of its update while
+	// isUpdating is set, and otherwise to that of [Mirrors.updateStandbys].
+	isUpdating       atomic.Bool
 	updatedAt        time.Time // last update as a standby; before the first, when it became one
 	retryAt          time.Time // no update as a standby before this time
 	voters           []registry.Voter
@@ -102,6 +105,7 @@ func (s *MirrorStatus) Staleness() time.Duration {
 // metrics and starts the task that detects a silent peer, both of which [Mirrors.Close] undoes.
 func newMirror(parent *Mirrors, region string) *Mirror {
 	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
+	m.cpu = parent.scheduler.shareOf(region)
 	m.status.Region = region
 	m.status.Created = time.Now()
 	if parent.cfg.Sync != nil {
@@ -138,10 +142,16 @@ func (m *Mirror) Status() MirrorStatus {
 	return st
 }
 
-// Read calls fn with a view of the mirror's current state. It returns [ErrNoMirror] if the mirror is closed.
+// Read calls fn with a view of the mirror's current state. It returns [ErrNoMirror] if the mirror is closed, or
+// is being opened or closed.
 func (m *Mirror) Read(fn func(*fsm.View) error) error {
-	m.replicaMu.RLock()
+	// Closing waits for open views, such as that of a large snapshot, and blocks new readers meanwhile. They must not
+	// wait, because one goroutine reads all mirrors for attestation.
+	if !m.replicaMu.TryRLock() {
+		return fmt.Errorf("region %q: %w", m.region, ErrNoMirror)
+	}
 	defer m.replicaMu.RUnlock()
+
 	if m.replica == nil {
 		return fmt.Errorf("region %q: %w", m.region, ErrNoMirror)
 	}
@@ -309,7 +319,8 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	return Config{
 		Host:               cfg.Host,
 		Region:             m.region,
-		Replica:            limitedReplica{replica, m.region, m.parent.limiter},
+		Replica:            replica,
+		cpu:                m.cpu,
 		Foreign:            true,
 		Sync:               m.sync,
 		attestationLock:    m.attestationLock,
@@ -322,7 +333,7 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 		OnExecuted:         m.handleSeal,
 		avoidFor:           cfg.avoidFor,
 		Wall:               cfg.Wall,
-		ParseEntries:       m.parent.limiter.wrapParser(m.region, cfg.ParseEntries),
+		ParseEntries:       cfg.ParseEntries,
 		Frames:             cfg.Frames,
 		Metrics:            cfg.Metrics,
 		Logger:             cfg.Logger,
@@ -435,14 +446,6 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 		return nil, m.haltErr
 	}
 
-	// Limit how many mirrors are opened or checked at the same time.
-	select {
-	case m.parent.openSlots <- struct{}{}:
-		defer func() { <-m.parent.openSlots }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-
 	if m.discardReason != nil {
 		if err := m.parent.cfg.Discard(m.region); err != nil {
 			return nil, fmt.Errorf("discard the mirror of region %q: %w", m.region, err)
@@ -465,13 +468,23 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 	}
 
 	var replica MirrorReplica
-	err := catchPanic(func() (err error) {
+	open := func() (err error) {
 		replica, err = m.parent.cfg.Open(m.region)
 		return err
-	})
-	if err != nil {
+	}
+	if err := catchPanic(func() error { return m.cpu.run(open) }); err != nil {
 		return nil, fmt.Errorf("open the mirror of region %q: %w", m.region, err)
 	}
+
+	// One frame can take minutes. It must not keep its turn, or delay a change of mode or of the federation document,
+	// for which all mirrors are closed.
+	if stored, hasStore := replica.(*storedMirror); hasStore {
+		stored.yield = func() error {
+			m.cpu.yield()
+			return ctx.Err()
+		}
+	}
+
 	if m.needsCheck {
 		if err := m.checkReplica(ctx, replica); err != nil {
 			return nil, errors.Join(err, replica.Close())
@@ -485,7 +498,8 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 // checkReplica verifies all data of replica, and records the size at which it was intact. If it is damaged, the error
 // wraps [ErrMirrorUnusable].
 func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error {
-	err := catchPanic(func() error { return replica.Check(ctx) })
+	check := func() error { return replica.Check(ctx) }
+	err := catchPanic(func() error { return m.cpu.run(check) })
 	switch {
 	case isPanic(err):
 		return err

@@ -28,8 +28,6 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-const concurrentOpensMax = 4 // mirrors that are opened or checked at the same time
-
 // ErrMirrorUnusable is wrapped by errors of [MirrorsConfig.Open] if the data can't be used, because it is damaged or
 // from another program. The mirror is then discarded and rebuilt. After other errors, it is reopened later.
 var ErrMirrorUnusable = errors.New("this mirror cannot be used")
@@ -47,11 +45,17 @@ type MirrorReplica interface {
 // closes the store after an error, and otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the
 // state machine can't continue from the data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
+	mirror := &storedMirror{yield: func() error { return nil }}
+	cfg.Yield = func() error { return mirror.yield() }
+
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
 		return nil, errors.Join(markUnusable(err), st.Close())
 	}
-	return &storedMirror{fsm.Stored{Machine: m, Store: st}, cfg}, nil
+
+	mirror.Stored = fsm.Stored{Machine: m, Store: st}
+	mirror.cfg = cfg
+	return mirror, nil
 }
 
 // ReadStore calls read with the ledger in a store that nobody follows, and then closes the store. A panic becomes an
@@ -95,7 +99,8 @@ func StoreError(err error) error {
 // storedMirror is the [MirrorReplica] that [OpenMirror] returns: a state machine with its store.
 type storedMirror struct {
 	fsm.Stored
-	cfg fsm.Config
+	cfg   fsm.Config
+	yield func() error // implements [fsm.Config.Yield]; set by [Mirror.openReplica]
 }
 
 // Check implements [MirrorReplica] with [fsm.Check], without progress reports.
@@ -174,9 +179,8 @@ const (
 type Mirrors struct {
 	cfg          MirrorsConfig
 	mirrors      map[string]*Mirror
-	limiter      *replayLimiter
+	scheduler    *scheduler
 	mergedVoters atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // cached result of Voters; nil if outdated
-	openSlots    chan struct{}                                // semaphore for opening mirrors
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
 	standby      atomic.Bool
@@ -193,8 +197,7 @@ func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ms := &Mirrors{
 		cfg:            cfg,
 		mirrors:        make(map[string]*Mirror),
-		limiter:        newReplayLimiter(runtime.GOMAXPROCS(0)),
-		openSlots:      make(chan struct{}, concurrentOpensMax),
+		scheduler:      newScheduler(runtime.GOMAXPROCS(0)),
 		cancel:         cancel,
 		modeChanged:    make(chan struct{}, 1),
 		votersByRegion: make(map[string]map[peer.ID]p2p.ForeignVoter),

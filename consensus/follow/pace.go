@@ -4,79 +4,89 @@ import "time"
 
 const (
 	pacePeriod = 2 * time.Second // of one measurement
-	paceMin    = 100             // entries per second that a region may commit whatever the others send
-	busyShare  = 1.0 / 3         // there is no limit while mirrors use less than this share of their slots' time
-	workBytes  = 4 << 10         // count as an extra entry, so that large entries do not make this node look slow
+	paceMin    = 100             // entries per second that a region may commit whatever they cost
+	busyShare  = 1.0 / 3         // there is no limit while mirrors use less than this share of their cores
+	// idleShare is the part of the average mirror's time below which a region does not count as writing.
+	idleShare = 0.1
+	workBytes = 4 << 10 // count as an extra entry
+	// replayFactor is how much longer a mirror takes for an entry than a voter of the entry's region takes to apply it.
+	// The mirror also parses the entry, and verifies its signature.
+	replayFactor = 2
 )
 
 // Pace returns how many entries per second this region should commit at most, or 0 if there is no limit. Every 4 KiB
 // count as an extra entry.
 //
 // Every region replays the entries of all others, so together they must not commit more than one node can replay. While
-// its mirrors of their ledgers keep this node busy, it divides its own replay speed equally among the regions that
-// write, including its own. An equally fast node does not mirror its own ledger, so it has one share left to catch up
-// with.
+// its mirrors of their ledgers keep this node busy, it divides the mirrors' cores equally among the regions that write,
+// including its own. The pace is how many of this region's entries can be replayed with one share. An equally fast node
+// does not mirror its own ledger, so it has one share left to catch up with.
 //
-// Only work that this node has done counts. The lag of a mirror would be a worse signal: a peer can claim any lag, and
-// the region that writes most sees the least.
+// Another region can only decide whether it takes a share. It chooses what its entries cost, and can claim any lag, so
+// neither counts.
 func (ms *Mirrors) Pace() float64 {
-	limiter := ms.limiter
-	limiter.mu.Lock()
-	defer limiter.mu.Unlock()
+	s := ms.scheduler
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	limiter.endPeriodIfDue()
-	return limiter.pace
+	s.endPeriodIfDue()
+	return s.pace.limit
 }
 
-// usage is the load of all mirrors in one measurement period.
-type usage struct {
-	since          time.Time
-	busy           time.Duration   // total time for which slots were held
-	work           float64         // applied entries; see workBytes
-	writingRegions map[string]bool // the regions of those entries
+// RecordOwnProofs tells [Mirrors.Pace] how long this node took to apply proofs of its own region, of this total size.
+func (ms *Mirrors) RecordOwnProofs(proofs, bytes int, took time.Duration) {
+	s := ms.scheduler
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.pace.ownWork += float64(proofs) + float64(bytes)/workBytes
+	s.pace.ownTime += took
+	s.endPeriodIfDue()
 }
 
-func newUsage() usage {
-	return usage{since: time.Now(), writingRegions: map[string]bool{}}
+// paceMeter measures this region's entries for [Mirrors.Pace].
+type paceMeter struct {
+	since   time.Time // start of the current period, to which the next two fields belong
+	ownWork float64   // applied proofs; see workBytes
+	ownTime time.Duration
+
+	ownSpeed float64 // entries per second that one core replays, from the last period with proofs; 0 before the first
+	limit    float64 // from the last period
 }
 
-// pace returns how many entries per second this region should commit at most, so that other regions can keep up with
-// replaying them. That is the speed at which this node replayed other regions' entries in this period, divided among
-// those regions and this one. It returns 0 if no limit is needed. slots is how many replays can run at once.
-func (u *usage) pace(slots int) float64 {
-	seconds := time.Since(u.since).Seconds()
-	busySeconds := u.busy.Seconds() / float64(slots)
-
-	hasSpareCapacity := busySeconds < busyShare*seconds
-	tooFewToMeasure := u.work < paceMin*seconds // a single disk stall would dominate the result
-	if hasSpareCapacity || tooFewToMeasure {
-		return 0
+// endPeriodIfDue recomputes the pace and starts a new period if the current one is over. The caller must hold mu.
+func (s *scheduler) endPeriodIfDue() {
+	period := time.Since(s.pace.since)
+	if period < pacePeriod {
+		return
 	}
 
-	speed := u.work / busySeconds
-	return max(paceMin, speed/float64(len(u.writingRegions)+1))
+	next := paceMeter{since: time.Now(), ownSpeed: s.pace.ownSpeed}
+	if s.pace.ownTime > 0 {
+		next.ownSpeed = s.pace.ownWork / (replayFactor * s.pace.ownTime.Seconds())
+	}
+
+	busy, writers := s.collectBusyTime()
+	isBusy := busy.Seconds() >= busyShare*s.cores*period.Seconds()
+	if isBusy && next.ownSpeed > 0 {
+		next.limit = max(paceMin, next.ownSpeed*s.cores/float64(writers+1))
+	}
+	s.pace = next
 }
 
-// recordUsage adds to the current measurement period that replaying the ledger of region held a CPU slot for took, and
-// applied the entries in executed. [Mirrors.Pace] derives this node's replay speed from that.
-func (l *replayLimiter) recordUsage(region string, executed [][]byte, took time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.usage.busy += took
-	if len(executed) > 0 {
-		// Every workBytes count as an extra entry, so that large entries do not make this node look slow.
-		l.usage.work += float64(len(executed)) + float64(entryBytes(executed))/workBytes
-		l.usage.writingRegions[region] = true
+// collectBusyTime returns the time of all turns since the last call, and the number of regions that took more than a
+// trace of it. The caller must hold mu.
+func (s *scheduler) collectBusyTime() (total time.Duration, writers int) {
+	for _, share := range s.shares {
+		share.updateLoad(time.Now())
+		total += share.busy
 	}
-	l.endPeriodIfDue()
-}
 
-// endPeriodIfDue recomputes the pace, the limit on this region's commit rate, and starts a new measurement period if
-// the current one is over. The caller must hold mu.
-func (l *replayLimiter) endPeriodIfDue() {
-	if time.Since(l.usage.since) >= pacePeriod {
-		l.pace = l.usage.pace(cap(l.slots))
-		l.usage = newUsage()
+	for _, share := range s.shares {
+		if share.busy.Seconds() > idleShare*total.Seconds()/float64(len(s.shares)) {
+			writers++
+		}
+		share.busy = 0
 	}
+	return total, writers
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,50 +12,106 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/protocol/entry"
 )
 
-// timedReplica takes a fixed time for each entry.
-type timedReplica struct {
-	MirrorReplica
-	each time.Duration
+// replayFor takes one turn of a region's mirror.
+func replayFor(mirrors *Mirrors, region string, took time.Duration) {
+	_ = mirrors.scheduler.shareOf(region).run(func() error {
+		<-time.After(took)
+		return nil
+	})
 }
 
-func (r timedReplica) ApplyParsed(_ []*entry.Entry, entries [][]byte) error {
-	<-time.After(time.Duration(len(entries)) * r.each)
-	return nil
+// recordOwnEntries records entries of this region, each of which takes a mirror the given time.
+func recordOwnEntries(mirrors *Mirrors, entries, bytes int, each time.Duration) {
+	mirrors.RecordOwnProofs(entries, entries*bytes, time.Duration(entries)*each/replayFactor)
 }
 
-func TestPace_LimitsOnlyUnderFlood(t *testing.T) {
+func TestPace_DependsOnlyOnOwnEntries(t *testing.T) {
+	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		entries, bytes int // of each frame, and of each entry
-		each, between  time.Duration
+		frame, between time.Duration // of the other region
+		ownBytes       int           // of each entry of this region
+		ownEach        time.Duration
 		want           int
 	}{
-		"dead or paused":               {between: time.Second},
-		"slow, whatever lag it claims": {entries: 200, each: time.Millisecond, between: time.Second},
-		"a few entries that take long": {entries: 1, each: time.Second},
-		"a flood, or a new mirror":     {entries: 100, each: time.Millisecond, want: 500},
-		"a flood of large entries":     {entries: 10, bytes: 9 * workBytes, each: 10 * time.Millisecond, want: 500},
-		"a flood of costly entries":    {entries: 10, each: 8 * time.Millisecond, want: paceMin},
+		"dead or paused":               {between: time.Second, ownEach: ms},
+		"slow, whatever lag it claims": {frame: 200 * ms, between: time.Second, ownEach: ms},
+		"a flood of cheap entries":     {frame: ms, ownEach: ms, want: 500},
+		"a flood of costly entries":    {frame: 100 * ms, ownEach: ms, want: 500},
+		"an entry that takes long":     {frame: time.Minute, ownEach: ms, want: 500},
+		"large own entries":            {frame: ms, ownBytes: 9 * workBytes, ownEach: 10 * ms, want: 500},
+		"costly own entries":           {frame: ms, ownEach: 8 * ms, want: paceMin},
+		"no own entries yet":           {frame: ms},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			mirrors := &Mirrors{limiter: newReplayLimiter(2)}
-			replica := limitedReplica{timedReplica{each: c.each}, "b", mirrors.limiter}
-			entries := slices.Repeat([][]byte{make([]byte, c.bytes)}, c.entries)
-			for range 100 {
-				_ = replica.ApplyParsed(nil, entries)
-				<-time.After(c.between)
-			}
-			if got := int(mirrors.Pace()); got != c.want {
-				t.Errorf("%s: the pace is %d, want %d", name, got, c.want)
+			mirrors := &Mirrors{scheduler: newScheduler(2)}
+			recordOwnEntries(mirrors, 100, c.ownBytes, c.ownEach)
+			replayFor(mirrors, "idle", time.Microsecond)
+
+			ctx, cancel := context.WithTimeout(t.Context(), 3*pacePeriod)
+			defer cancel()
+			var replaying sync.WaitGroup
+			replaying.Go(func() {
+				for periodic.Sleep(ctx, c.between) == nil && ctx.Err() == nil {
+					replayFor(mirrors, "b", c.frame)
+				}
+			})
+
+			for range 2 {
+				<-time.After(pacePeriod)
+				if got := int(math.Round(mirrors.Pace())); got != c.want {
+					t.Errorf("%s: the pace is %d, want %d", name, got, c.want)
+				}
 			}
 
+			replaying.Wait()
+			mirrors.Pace()
 			<-time.After(5 * pacePeriod)
 			if got := mirrors.Pace(); got != 0 {
 				t.Errorf("%s: the pace is still %.0f after the load, want no limit", name, got)
 			}
 		})
+	}
+}
+
+// At its pace, an honest region must not outrun its mirror on a voter that the liars keep busy.
+func TestPace_KeepsHonestMirrorCaughtUpBesideLiars(t *testing.T) {
+	const each = time.Millisecond
+	for _, liars := range []int{1, 5} {
+		for _, cost := range []time.Duration{5 * time.Millisecond, 40 * time.Millisecond, 10 * time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+				defer cancel()
+				leader := &Mirrors{scheduler: newScheduler(1)}
+				cosigner := &Mirrors{scheduler: newScheduler(1)}
+				recordOwnEntries(leader, 1, 0, each)
+
+				var running sync.WaitGroup
+				defer running.Wait()
+				for liar := range liars {
+					for _, mirrors := range []*Mirrors{leader, cosigner} {
+						running.Go(func() {
+							for ctx.Err() == nil {
+								replayFor(mirrors, fmt.Sprint(liar), cost)
+							}
+						})
+					}
+				}
+
+				var size atomic.Int64
+				running.Go(func() {
+					for periodic.Sleep(ctx, time.Second/4) == nil {
+						size.Add(int64(leader.Pace() / 4))
+					}
+				})
+
+				lag := executeUntilDone(ctx, cosigner, "honest", each, &size)
+				if lag > paceMin || size.Load() < 1500 {
+					t.Errorf("%d liars, %v each: the mirror lacks %d of %d entries", liars, cost, lag, size.Load())
+				}
+			})
+		}
 	}
 }
 
@@ -76,7 +132,8 @@ func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
 			var running sync.WaitGroup
 
 			for own, rate := range offered {
-				mirrors := &Mirrors{limiter: newReplayLimiter(2)}
+				mirrors := &Mirrors{scheduler: newScheduler(2)}
+				recordOwnEntries(mirrors, 1, 0, time.Second/speed)
 				running.Go(func() {
 					for periodic.Sleep(ctx, time.Second/4) == nil {
 						allowed := min(rate, cmp.Or(mirrors.Pace(), rate))
@@ -88,9 +145,8 @@ func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
 					if other == own {
 						continue
 					}
-					replica := limitedReplica{timedReplica{each: time.Second / speed}, fmt.Sprint(other), mirrors.limiter}
 					running.Go(func() {
-						lag := executeUntilDone(ctx, replica, &sizes[other])
+						lag := executeUntilDone(ctx, mirrors, fmt.Sprint(other), time.Second/speed, &sizes[other])
 						if lag > 3*speed {
 							t.Errorf("%s: region %d ends %d entries behind region %d", name, own, lag, other)
 						}
@@ -111,7 +167,9 @@ func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
 }
 
 // executeUntilDone follows a fake ledger that has only a size. It returns the lag at the end.
-func executeUntilDone(ctx context.Context, replica Replica, size *atomic.Int64) int64 {
+func executeUntilDone(
+	ctx context.Context, mirrors *Mirrors, region string, each time.Duration, size *atomic.Int64,
+) int64 {
 	var executed int64
 	for ctx.Err() == nil {
 		next := min(size.Load()-executed, 200)
@@ -119,7 +177,7 @@ func executeUntilDone(ctx context.Context, replica Replica, size *atomic.Int64) 
 			<-time.After(100 * time.Millisecond)
 			continue
 		}
-		_ = replica.ApplyParsed(nil, make([][]byte, next))
+		replayFor(mirrors, region, time.Duration(next)*each)
 		executed += next
 	}
 

@@ -54,6 +54,7 @@ type frameReader struct {
 	verify   bool      // whether to verify the signatures in entries
 	parse    EntryParser
 	frames   *FrameCache // may be nil
+	cpu      *cpuShare   // for parse; may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
 	applying     atomic.Bool  // a frame of this stream is being applied
@@ -114,7 +115,10 @@ func (r *frameReader) readAndParse() *receivedFrame {
 
 	received := &receivedFrame{frame: shared.frame, arrivedAt: time.Now()}
 	if received.frame.Kind == frameEntries {
-		received.parseResult = shared.parseOnce(r.parse, r.verify)
+		received.err = r.cpu.run(func() error {
+			received.parseResult = shared.parseOnce(r.parse, r.verify)
+			return nil
+		})
 	}
 	return received
 }

@@ -21,8 +21,9 @@ type sender struct {
 	stream             Stream
 	watchdog           *watchdog // of stream; set before the task starts
 	src                Source
-	foreign            bool // the follower is in another region
-	singlePass         bool // end the stream when there is nothing more to send
+	cpu                *cpuShare // nil within the region
+	foreign            bool      // the follower is in another region
+	singlePass         bool      // end the stream when there is nothing more to send
 	task               periodic.Task
 	lastSendNanos      atomic.Int64  // when the last run that sent data began, in Unix nanoseconds
 	sentSize           atomic.Int64  // number of entries that the follower has
@@ -44,6 +45,7 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 		srv:         srv,
 		stream:      stream,
 		src:         src,
+		cpu:         srv.shareOf(from),
 		foreign:     srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region,
 		singlePass:  req.EntriesMax > 0,
 		ended:       make(chan struct{}),
@@ -110,7 +112,12 @@ func (s *sender) sendPending() time.Duration {
 		// The feed wakes this sender for a new certificate only if this flag is set. Set it before reading the ledger,
 		// so that a certificate that arrives after the read is not missed.
 		s.certificatePending.Store(s.pos.sparse.owesCertificate)
-		f, err := s.nextFrame()
+
+		var f *frame
+		err := s.cpu.run(func() (err error) {
+			f, err = s.nextFrame()
+			return err
+		})
 		if err != nil {
 			err = s.srv.sendIfRefusal(s.stream, f, err)
 			return s.finish(err)

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"runtime"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -95,10 +97,11 @@ type Stream interface {
 
 // Server serves a region's ledger until it is closed.
 type Server struct {
-	cfg     ServerConfig
-	metrics *serverMetrics
-	streams *p2p.Server // nil in some tests
-	cache   sendCache
+	cfg       ServerConfig
+	metrics   *serverMetrics
+	streams   *p2p.Server // nil in some tests
+	cache     sendCache
+	scheduler *scheduler // for the frames that other regions request
 }
 
 // Serve serves a region's ledger to peers with access to the protocol.
@@ -115,7 +118,22 @@ func Serve(cfg ServerConfig) *Server {
 
 func newServer(cfg ServerConfig) *Server {
 	cfg.writeTimeout = cmp.Or(cfg.writeTimeout, writeTimeout)
-	return &Server{cfg: cfg, metrics: newServerMetrics(&cfg)}
+	return &Server{cfg: cfg, metrics: newServerMetrics(&cfg), scheduler: newScheduler(runtime.GOMAXPROCS(0))}
+}
+
+// shareOf returns the CPU share with which frames are built for a peer, or nil if the peer belongs to this region.
+func (srv *Server) shareOf(from peer.ID) *cpuShare {
+	if srv.cfg.Access == nil {
+		return nil
+	}
+
+	place := srv.cfg.Access.Place(from)
+	if place.Role != p2p.Foreign {
+		return nil
+	}
+
+	// Any region can list another's voter as its own. That voter must not pay for the streams of such a region.
+	return srv.scheduler.shareOf(strings.Join(place.Regions, " "))
 }
 
 // Close ends all streams and waits for them.
@@ -183,7 +201,7 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 	case req.Snapshot != nil:
 		return srv.sendIfRefusal(stream, &frame{}, srv.sendSnapshot(stream, &src, *req.Snapshot))
 	case req.Batches != nil:
-		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, *req.Batches))
+		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, srv.shareOf(from), *req.Batches))
 	case req.PrefersSnapshot:
 		// Respond as if the entries that the latest snapshot replaces were pruned, so that the follower starts state
 		// sync.

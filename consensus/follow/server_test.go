@@ -4,12 +4,14 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
@@ -268,6 +270,46 @@ func TestServer_ContinuesAfterStateIsReplaced(t *testing.T) {
 		}
 		if err := <-done; err != nil {
 			t.Fatal(err)
+		}
+	})
+}
+
+// Another region's voters can request the whole ledger again and again, on four streams each.
+func TestServer_BuildsOneFrameAtATimeForOtherRegion(t *testing.T) {
+	useOneCore(t)
+	synctest.Test(t, func(t *testing.T) {
+		o := newOriginNow(t, openFed()).grow(20)
+		cfg := o.serverConfig()
+		cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: o.region, Logger: discardLogger()})
+		check.NoError(t, cfg.Access.SetDocument(o.fed.Document))
+
+		var work costlyFederation
+		read := cfg.Read
+		cfg.Read = func(fn func(*fsm.View) error) error {
+			work.spend(20 * time.Millisecond)
+			return read(fn)
+		}
+		srv := newServer(cfg)
+
+		var streams sync.WaitGroup
+		for _, voter := range cfg.Access.ForeignVoters("b") {
+			for _, req := range []*requestBody{
+				{Region: "a", EntriesMax: 5},
+				{Region: "a", Batches: &fsm.BatchRequest{Size: o.machine.Size()}},
+			} {
+				client, server := newPipe()
+				streams.Go(func() {
+					defer func() { _ = server.Reset() }()
+					_ = srv.handleStream(t.Context(), voter, server)
+				})
+				check.NoError(t, writeRequest(client, req))
+				streams.Go(func() { _, _ = io.Copy(io.Discard, client) })
+			}
+		}
+		streams.Wait()
+
+		if built, most := work.steps.Load(), work.workingMax.Load(); built < 6 || most != 1 {
+			t.Errorf("%d frames were built, up to %d at a time; want at least 6, one at a time", built, most)
 		}
 	})
 }

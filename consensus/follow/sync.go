@@ -170,8 +170,12 @@ func (a *syncAttempt) buildStore(ctx context.Context) error {
 		return err
 	}
 
-	err = a.importer.Finish(ctx, func(_ string, done, total int64) { a.reportProgress(stepVerify, done, total) })
-	if err != nil {
+	cpu := a.follower.cfg.cpu
+	afterStep := func(_ string, done, total int64) {
+		a.reportProgress(stepVerify, done, total)
+		cpu.yield()
+	}
+	if err := cpu.run(func() error { return a.importer.Finish(ctx, afterStep) }); err != nil {
 		return markUnusable(err)
 	}
 	return a.reverifyCertificate(ctx)
@@ -345,7 +349,7 @@ func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
 // importBatch passes a batch to the importer, which verifies it, and reports the progress. An invalid batch is the
 // peer's fault. Any other error concerns the new store.
 func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
-	err := a.importer.Add(batch)
+	err := a.follower.cfg.cpu.run(func() error { return a.importer.Add(batch) })
 	if errors.Is(err, fsm.ErrBatch) {
 		return &peerFault{reason: reasonEntry, err: err}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
@@ -30,7 +31,9 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	err = a.beginImport(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
+	cpu := a.follower.cfg.cpu
+	content := progress.Reader(io.NewSectionReader(file, 0, snapshot.BytesMax), func(time.Duration) { cpu.yield() })
+	err = cpu.run(func() error { return a.beginImport(ctx, content) })
 	isUnsuitable := errors.Is(err, errOutdated) || errors.Is(err, errNoSpace)
 
 	// The import has started, or has failed for a local reason. Either way, stop counting p among the peers that offer

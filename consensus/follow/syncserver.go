@@ -78,14 +78,15 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 
 // sendBatches sends the hashes and entries that a follower needs to complete the import of a snapshot, in batches that
 // each have a proof against the snapshot's root.
-func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.BatchRequest) error {
+func (srv *Server) sendBatches(stream Stream, src *Source, cpu *cpuShare, want fsm.BatchRequest) error {
 	for {
 		// Open a new view for each batch, so that a slow reader never delays pruning.
 		var batch *fsm.Batch
-		err := src.Read(func(v *fsm.View) (err error) {
+		readBatch := func(v *fsm.View) (err error) {
 			batch, err = fsm.ReadBatch(v.Ledger().Local(), want, frameEntriesBytes)
 			return err
-		})
+		}
+		err := cpu.run(func() error { return src.Read(readBatch) })
 		if errors.Is(err, merkle.ErrPruned) {
 			return &refusalError{refusedPruned, "this node has pruned entries that this " +
 				"snapshot requires; use a newer snapshot"}
@@ -95,7 +96,7 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.BatchRequest
 		}
 
 		fr := batchFrame(batch)
-		if err := fr.compress(); err != nil {
+		if err := cpu.run(fr.compress); err != nil {
 			return err
 		}
 		if err := srv.writeFrame(stream, fr); err != nil {
