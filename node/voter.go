@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -55,6 +56,15 @@ func (v *voter) notifyApplied(res *fsm.Result) {
 	}
 	if driver := v.attester.Load(); driver != nil {
 		driver.Applied(res)
+	}
+
+	if mirrors := v.mirrors.Load(); mirrors != nil {
+		if res.Seal != nil {
+			mirrors.RecordOwnSeal(res.Seal.Size)
+		}
+		if a := res.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
+			mirrors.RecordOwnCertificate(a.Size)
+		}
 	}
 
 	if membership := v.membership.Load(); membership != nil {

@@ -1,92 +1,155 @@
 package follow
 
-import "time"
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/protocol/federation"
+)
 
 const (
-	pacePeriod = 2 * time.Second // of one measurement
-	paceMin    = 100             // entries per second that a region may commit whatever they cost
-	busyShare  = 1.0 / 3         // there is no limit while mirrors use less than this share of their cores
-	// idleShare is the part of the average mirror's time below which a region does not count as writing.
-	idleShare = 0.1
+	paceMin   = 100     // entries per second that a region may commit whatever they cost
 	workBytes = 4 << 10 // count as an extra entry
 	// replayFactor is how much longer a mirror takes for an entry than a voter of the entry's region takes to apply it.
 	// The mirror also parses the entry, and verifies its signature.
 	replayFactor = 2
+	speedPeriod  = 2 * time.Second // of one measurement
+	speedPeriods = 30              // the best of this many counts, because other work can only slow a measurement
+
+	// A certificate is late after twice the usual latency plus lateMargin, and at most after lateMax.
+	lateMargin        = 500 * time.Millisecond
+	lateMax           = 1800 * time.Millisecond
+	latencyDrift      = 5 * time.Millisecond // by which one certificate can raise the usual latency
+	lateCheckInterval = 100 * time.Millisecond
+
+	// Lifting the pace at once would make the certificates late again.
+	paceDoubling = 10 * time.Second
+	paceDuration = time.Minute // since the last late certificate
 )
+
+// pacer holds the measurements for [Mirrors.Pace].
+type pacer struct {
+	mu sync.Mutex // guards the fields below
+
+	periods []applyPeriod // the latest ones with proofs, oldest first
+
+	uncertified []timedSeal   // oldest first; the state machine limits their number
+	latency     time.Duration // the usual time from a seal to its certificate
+	checkedAt   time.Time
+	lateAt      time.Time // when a certificate was last late
+}
+
+// applyPeriod measures how fast this node applies the proofs of its own region.
+type applyPeriod struct {
+	began time.Time
+	work  float64 // proofs; see workBytes
+	took  time.Duration
+}
+
+type timedSeal struct {
+	size     int64
+	sealedAt time.Time
+}
 
 // Pace returns how many entries per second this region should commit at most, or 0 if there is no limit. Every 4 KiB
 // count as an extra entry.
 //
-// Every region replays the entries of all others, so together they must not commit more than one node can replay. While
-// its mirrors of their ledgers keep this node busy, it divides the mirrors' cores equally among the regions that write,
-// including its own. The pace is how many of this region's entries can be replayed with one share. An equally fast node
-// does not mirror its own ledger, so it has one share left to catch up with.
+// Every region replays the entries of all others. A certificate is late if this region writes faster than its cosigners
+// replay, which this node's own mirrors cannot show. The pace is then how many of its entries a mirror replays with an
+// equal share of the mirrors' cores. A cosigner does not mirror its own ledger, so it has one share left to catch up
+// with. The pace rises again while certificates are on time.
 //
-// Another region can only decide whether it takes a share. It chooses what its entries cost, and can claim any lag, so
-// neither counts.
+// The share does not depend on what other regions write or claim.
 func (ms *Mirrors) Pace() float64 {
-	s := ms.scheduler
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	p := &ms.pacer
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	s.endPeriodIfDue()
-	return s.pace.limit
+	if time.Since(p.checkedAt) >= lateCheckInterval {
+		p.checkedAt = time.Now()
+
+		// Without a quorum, no pace would bring the certificate sooner.
+		if p.isCertificateLate() && ms.isQuorumConnected() {
+			p.lateAt = time.Now()
+		}
+	}
+
+	onTimeFor := time.Since(p.lateAt)
+	if onTimeFor >= paceDuration || len(p.periods) == 0 {
+		return 0
+	}
+
+	// One mirror cannot use much more than one core.
+	cores := min(1, ms.scheduler.cores/float64(len(ms.cfg.Regions)+1))
+	share := max(paceMin, cores*p.replaySpeed())
+	return share * math.Exp2(onTimeFor.Seconds()/paceDoubling.Seconds())
+}
+
+// isQuorumConnected reports whether this node is connected to enough regions for a certificate.
+func (ms *Mirrors) isQuorumConnected() bool {
+	connected := 1 // this region
+	for _, region := range ms.cfg.Regions {
+		if slices.ContainsFunc(ms.cfg.Peers(region), ms.cfg.Connected) {
+			connected++
+		}
+	}
+	return connected >= federation.Quorum(len(ms.cfg.Regions)+1)
 }
 
 // RecordOwnProofs tells [Mirrors.Pace] how long this node took to apply proofs of its own region, of this total size.
 func (ms *Mirrors) RecordOwnProofs(proofs, bytes int, took time.Duration) {
-	s := ms.scheduler
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	if took <= 0 {
+		return // the clock is coarse or simulated
+	}
 
-	s.pace.ownWork += float64(proofs) + float64(bytes)/workBytes
-	s.pace.ownTime += took
-	s.endPeriodIfDue()
+	p := &ms.pacer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if len(p.periods) == 0 || time.Since(p.periods[len(p.periods)-1].began) >= speedPeriod {
+		p.periods = append(p.periods, applyPeriod{began: time.Now()})
+		p.periods = p.periods[max(0, len(p.periods)-speedPeriods):]
+	}
+
+	current := &p.periods[len(p.periods)-1]
+	current.work += float64(proofs) + float64(bytes)/workBytes
+	current.took += took
 }
 
-// paceMeter measures this region's entries for [Mirrors.Pace].
-type paceMeter struct {
-	since   time.Time // start of the current period, to which the next two fields belong
-	ownWork float64   // applied proofs; see workBytes
-	ownTime time.Duration
+// RecordOwnSeal tells [Mirrors.Pace] that this region has sealed its ledger at size.
+func (ms *Mirrors) RecordOwnSeal(size int64) {
+	p := &ms.pacer
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	ownSpeed float64 // entries per second that one core replays, from the last period with proofs; 0 before the first
-	limit    float64 // from the last period
+	p.uncertified = append(p.uncertified, timedSeal{size, time.Now()})
 }
 
-// endPeriodIfDue recomputes the pace and starts a new period if the current one is over. The caller must hold mu.
-func (s *scheduler) endPeriodIfDue() {
-	period := time.Since(s.pace.since)
-	if period < pacePeriod {
-		return
-	}
+// RecordOwnCertificate tells [Mirrors.Pace] that this region's ledger is certified up to size.
+func (ms *Mirrors) RecordOwnCertificate(size int64) {
+	p := &ms.pacer
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	next := paceMeter{since: time.Now(), ownSpeed: s.pace.ownSpeed}
-	if s.pace.ownTime > 0 {
-		next.ownSpeed = s.pace.ownWork / (replayFactor * s.pace.ownTime.Seconds())
+	for len(p.uncertified) > 0 && p.uncertified[0].size <= size {
+		// The usual latency rises slowly, or a growing backlog would soon count as usual.
+		p.latency = min(time.Since(p.uncertified[0].sealedAt), p.latency+latencyDrift)
+		p.uncertified = p.uncertified[1:]
 	}
-
-	busy, writers := s.collectBusyTime()
-	isBusy := busy.Seconds() >= busyShare*s.cores*period.Seconds()
-	if isBusy && next.ownSpeed > 0 {
-		next.limit = max(paceMin, next.ownSpeed*s.cores/float64(writers+1))
-	}
-	s.pace = next
 }
 
-// collectBusyTime returns the time of all turns since the last call, and the number of regions that took more than a
-// trace of it. The caller must hold mu.
-func (s *scheduler) collectBusyTime() (total time.Duration, writers int) {
-	for _, share := range s.shares {
-		share.updateLoad(time.Now())
-		total += share.busy
-	}
+// isCertificateLate reports whether a seal has waited too long for its certificate. The caller must hold mu.
+func (p *pacer) isCertificateLate() bool {
+	limit := min(2*p.latency+lateMargin, lateMax)
+	return len(p.uncertified) > 0 && time.Since(p.uncertified[0].sealedAt) > limit
+}
 
-	for _, share := range s.shares {
-		if share.busy.Seconds() > idleShare*total.Seconds()/float64(len(s.shares)) {
-			writers++
-		}
-		share.busy = 0
+// replaySpeed returns how many of this region's entries one core replays per second. The caller must hold mu.
+func (p *pacer) replaySpeed() (best float64) {
+	for _, period := range p.periods {
+		best = max(best, period.work/(replayFactor*period.took.Seconds()))
 	}
-	return total, writers
+	return best
 }

@@ -11,8 +11,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/internal/periodic"
 )
+
+// newPacedMirrors returns the mirrors of a voter that is connected to all other regions.
+func newPacedMirrors(regions, processors int) *Mirrors {
+	cfg := MirrorsConfig{
+		Regions:   make([]string, regions-1),
+		Peers:     func(string) []peer.ID { return []peer.ID{"voter"} },
+		Connected: func(peer.ID) bool { return true },
+	}
+	return &Mirrors{cfg: cfg, scheduler: newScheduler(processors), pacer: pacer{latency: lateMax}}
+}
 
 // replayFor takes one turn of a region's mirror.
 func replayFor(mirrors *Mirrors, region string, took time.Duration) {
@@ -27,159 +39,204 @@ func recordOwnEntries(mirrors *Mirrors, entries, bytes int, each time.Duration) 
 	mirrors.RecordOwnProofs(entries, entries*bytes, time.Duration(entries)*each/replayFactor)
 }
 
-func TestPace_DependsOnlyOnOwnEntries(t *testing.T) {
+// certifyAfter seals and certifies the ledger, and returns the pace just before the certificate.
+func certifyAfter(mirrors *Mirrors, latency time.Duration) int {
+	mirrors.RecordOwnSeal(1)
+	<-time.After(latency)
+	defer mirrors.RecordOwnCertificate(1)
+	return int(math.Round(mirrors.Pace()))
+}
+
+func TestPace_IsEqualShareWhileCertificateIsLate(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		frame, between time.Duration // of the other region
-		ownBytes       int           // of each entry of this region
-		ownEach        time.Duration
-		want           int
+		usual, latency      time.Duration // 100 ms and 1 s by default
+		regions, processors int           // 4 and 2 by default
+		bytes               int           // of each entry of this region
+		each                time.Duration
+		isCutOff            bool
+		want                int
 	}{
-		"dead or paused":               {between: time.Second, ownEach: ms},
-		"slow, whatever lag it claims": {frame: 200 * ms, between: time.Second, ownEach: ms},
-		"a flood of cheap entries":     {frame: ms, ownEach: ms, want: 500},
-		"a flood of costly entries":    {frame: 100 * ms, ownEach: ms, want: 500},
-		"an entry that takes long":     {frame: time.Minute, ownEach: ms, want: 500},
-		"large own entries":            {frame: ms, ownBytes: 9 * workBytes, ownEach: 10 * ms, want: 500},
-		"costly own entries":           {frame: ms, ownEach: 8 * ms, want: paceMin},
-		"no own entries yet":           {frame: ms},
+		"on time":            {latency: 700 * ms, each: ms},
+		"late":               {latency: 701 * ms, each: ms, want: 250},
+		"distant regions":    {usual: 600 * ms, latency: 1600 * ms, each: ms},
+		"distant and late":   {usual: 1600 * ms, latency: 1801 * ms, each: ms, want: 250},
+		"stalled":            {latency: time.Hour, each: ms, want: 250},
+		"no quorum":          {latency: time.Hour, each: ms, isCutOff: true},
+		"five regions":       {regions: 5, each: ms, want: 200},
+		"many processors":    {processors: 64, each: ms, want: 1000},
+		"large own entries":  {bytes: 9 * workBytes, each: 10 * ms, want: 250},
+		"costly own entries": {each: 8 * ms, want: paceMin},
+		"no own entries yet": {},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			mirrors := &Mirrors{scheduler: newScheduler(2)}
-			recordOwnEntries(mirrors, 100, c.ownBytes, c.ownEach)
-			replayFor(mirrors, "idle", time.Microsecond)
+			mirrors := newPacedMirrors(cmp.Or(c.regions, 4), cmp.Or(c.processors, 2))
+			mirrors.cfg.Connected = func(peer.ID) bool { return !c.isCutOff }
+			recordOwnEntries(mirrors, 100, c.bytes, c.each)
+			certifyAfter(mirrors, cmp.Or(c.usual, 100*ms))
 
-			ctx, cancel := context.WithTimeout(t.Context(), 3*pacePeriod)
-			defer cancel()
-			var replaying sync.WaitGroup
-			replaying.Go(func() {
-				for periodic.Sleep(ctx, c.between) == nil && ctx.Err() == nil {
-					replayFor(mirrors, "b", c.frame)
-				}
-			})
-
-			for range 2 {
-				<-time.After(pacePeriod)
-				if got := int(math.Round(mirrors.Pace())); got != c.want {
-					t.Errorf("%s: the pace is %d, want %d", name, got, c.want)
-				}
+			if got := certifyAfter(mirrors, cmp.Or(c.latency, time.Second)); got != c.want {
+				t.Errorf("%s: the pace is %d, want %d", name, got, c.want)
+			}
+			if got := certifyAfter(mirrors, 0); got != c.want {
+				t.Errorf("%s: the pace is %d right after the certificate, want %d", name, got, c.want)
 			}
 
-			replaying.Wait()
-			mirrors.Pace()
-			<-time.After(5 * pacePeriod)
+			<-time.After(paceDuration)
 			if got := mirrors.Pace(); got != 0 {
-				t.Errorf("%s: the pace is still %.0f after the load, want no limit", name, got)
+				t.Errorf("%s: the pace is still %.0f after a minute, want no limit", name, got)
 			}
 		})
 	}
 }
 
-// At its pace, an honest region must not outrun its mirror on a voter that the liars keep busy.
-func TestPace_KeepsHonestMirrorCaughtUpBesideLiars(t *testing.T) {
-	const each = time.Millisecond
-	for _, liars := range []int{1, 5} {
-		for _, cost := range []time.Duration{5 * time.Millisecond, 40 * time.Millisecond, 10 * time.Second} {
-			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-				defer cancel()
-				leader := &Mirrors{scheduler: newScheduler(1)}
-				cosigner := &Mirrors{scheduler: newScheduler(1)}
-				recordOwnEntries(leader, 1, 0, each)
+func TestPace_IgnoresCostOfOtherRegions(t *testing.T) {
+	for _, cost := range []time.Duration{time.Millisecond, 200 * time.Millisecond, 900 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			mirrors := newPacedMirrors(4, 2)
+			recordOwnEntries(mirrors, 100, 0, time.Millisecond)
 
-				var running sync.WaitGroup
-				defer running.Wait()
-				for liar := range liars {
-					for _, mirrors := range []*Mirrors{leader, cosigner} {
-						running.Go(func() {
-							for ctx.Err() == nil {
-								replayFor(mirrors, fmt.Sprint(liar), cost)
-							}
-						})
-					}
-				}
-
-				var size atomic.Int64
-				running.Go(func() {
-					for periodic.Sleep(ctx, time.Second/4) == nil {
-						size.Add(int64(leader.Pace() / 4))
-					}
-				})
-
-				lag := executeUntilDone(ctx, cosigner, "honest", each, &size)
-				if lag > paceMin || size.Load() < 1500 {
-					t.Errorf("%d liars, %v each: the mirror lacks %d of %d entries", liars, cost, lag, size.Load())
-				}
-			})
-		}
+			// The liar takes the core while this region's entries are applied.
+			for range 20 {
+				<-time.After(speedPeriod)
+				replayFor(mirrors, "liar", cost)
+				recordOwnEntries(mirrors, 100, 0, time.Millisecond+cost/100)
+			}
+			if got := certifyAfter(mirrors, 2*time.Second); got != 250 {
+				t.Errorf("beside entries of %v, the pace is %d, want 250", cost, got)
+			}
+		})
 	}
 }
 
-// TestPace_KeepsMirrorsCaughtUpUnderOverload offers load for five minutes to regions that each execute 1,000 entries a
-// second.
+// The liars flood only the cosigner, so the leader's own mirrors are idle. The honest region offers 0.6 cores of work.
+func TestPace_KeepsCertificatesOnTimeBesideLiars(t *testing.T) {
+	for _, c := range []struct {
+		liars   int
+		cost    time.Duration
+		waitMax time.Duration
+	}{
+		{0, 0, time.Second},
+		{1, 5 * time.Millisecond, 2 * time.Second},
+		{1, 40 * time.Millisecond, 2 * time.Second},
+		{1, 10 * time.Second, 2 * time.Second},
+		{2, 5 * time.Millisecond, 2 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const offered, seconds = 600, 90
+			ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
+			defer cancel()
+			regions := max(4, 3*c.liars+1)
+			honest := &pacedRegion{name: "honest", mirrors: newPacedMirrors(regions, 1)}
+			cosigner := newPacedMirrors(regions, 1)
+
+			var running sync.WaitGroup
+			for liar := range c.liars {
+				running.Go(func() {
+					for ctx.Err() == nil {
+						replayFor(cosigner, fmt.Sprint(liar), c.cost)
+					}
+				})
+			}
+			honest.run(ctx, offered, cosigner)
+			running.Wait()
+
+			rate := honest.size.Load() / seconds
+			isSlowed := rate < offered-10
+			if honest.waitMax > c.waitMax || rate < paceMin || (c.liars == 0 && isSlowed) {
+				t.Errorf("%d liars, %v each: %d entries a second waited up to %v", c.liars, c.cost, rate, honest.waitMax)
+			}
+		})
+	}
+}
+
 func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
-	const speed, seconds = 1000, 300
+	const seconds = 60
 	for name, offered := range map[string][]float64{
 		"four regions":  {700, 700, 700, 700},
 		"unequal loads": {1000, 700, 300, 100},
-		"two of four":   {1000, 1000, 0, 0},
-		"seven regions": {400, 400, 400, 400, 400, 400, 400},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
 			defer cancel()
-			sizes := make([]atomic.Int64, len(offered))
+			regions := make([]pacedRegion, len(offered))
+			for i := range regions {
+				regions[i].name = fmt.Sprint(i)
+				regions[i].mirrors = newPacedMirrors(len(offered), 2)
+			}
+
 			var running sync.WaitGroup
-
-			for own, rate := range offered {
-				mirrors := &Mirrors{scheduler: newScheduler(2)}
-				recordOwnEntries(mirrors, 1, 0, time.Second/speed)
-				running.Go(func() {
-					for periodic.Sleep(ctx, time.Second/4) == nil {
-						allowed := min(rate, cmp.Or(mirrors.Pace(), rate))
-						sizes[own].Add(int64(allowed / 4))
-					}
-				})
-
-				for other := range offered {
-					if other == own {
-						continue
-					}
-					running.Go(func() {
-						lag := executeUntilDone(ctx, mirrors, fmt.Sprint(other), time.Second/speed, &sizes[other])
-						if lag > 3*speed {
-							t.Errorf("%s: region %d ends %d entries behind region %d", name, own, lag, other)
-						}
-					})
+			for i := range regions {
+				var cosigners []*Mirrors
+				for step := 1; step < len(regions); step++ {
+					cosigners = append(cosigners, regions[(i+step)%len(regions)].mirrors)
 				}
+				running.Go(func() { regions[i].run(ctx, offered[i], cosigners...) })
 			}
 			running.Wait()
 
-			for i, rate := range offered {
-				fair := min(rate, speed/float64(len(offered)))
-				got := float64(sizes[i].Load()) / seconds
-				if got < 0.9*fair {
-					t.Errorf("%s: region %d committed %.0f entries a second, want %.0f", name, i, got, fair)
+			for i := range regions {
+				fair := min(offered[i], 1000/float64(len(offered)))
+				rate := float64(regions[i].size.Load()) / seconds
+				if wait := regions[i].waitMax; rate < 0.9*fair || wait > 5*time.Second {
+					t.Errorf("%s: region %d committed %.0f entries a second, want %.0f; they waited up to %v",
+						name, i, rate, fair, wait)
 				}
 			}
 		})
 	}
 }
 
-// executeUntilDone follows a fake ledger that has only a size. It returns the lag at the end.
-func executeUntilDone(
-	ctx context.Context, mirrors *Mirrors, region string, each time.Duration, size *atomic.Int64,
-) int64 {
-	var executed int64
-	for ctx.Err() == nil {
-		next := min(size.Load()-executed, 200)
-		if next == 0 {
-			<-time.After(100 * time.Millisecond)
-			continue
-		}
-		replayFor(mirrors, region, time.Duration(next)*each)
-		executed += next
+// pacedRegion has a fake ledger with only a size. Each entry takes a mirror a millisecond.
+type pacedRegion struct {
+	name    string
+	mirrors *Mirrors
+	size    atomic.Int64
+	waitMax time.Duration // of a seal for its certificate
+}
+
+// run commits the offered rate, or the pace if that is lower, until ctx ends. It seals once per second, and certifies
+// what all cosigners have replayed.
+func (r *pacedRegion) run(ctx context.Context, offered float64, cosigners ...*Mirrors) {
+	const ticksPerSecond = 10
+	recordOwnEntries(r.mirrors, 1, 0, time.Millisecond)
+	certifyAfter(r.mirrors, time.Second/ticksPerSecond)
+
+	var replaying sync.WaitGroup
+	defer replaying.Wait()
+	replayed := make([]atomic.Int64, len(cosigners))
+	for i, cosigner := range cosigners {
+		replaying.Go(func() { r.replayOn(ctx, cosigner, &replayed[i]) })
 	}
 
-	return size.Load() - executed
+	for tick := 1; periodic.Sleep(ctx, time.Second/ticksPerSecond) == nil; tick++ {
+		if waiting := r.mirrors.pacer.uncertified; len(waiting) > 0 {
+			r.waitMax = max(r.waitMax, time.Since(waiting[0].sealedAt))
+		}
+
+		certified := r.size.Load()
+		for i := range replayed {
+			certified = min(certified, replayed[i].Load())
+		}
+		r.mirrors.RecordOwnCertificate(certified)
+
+		allowed := min(offered, cmp.Or(r.mirrors.Pace(), offered))
+		size := r.size.Add(int64(allowed / ticksPerSecond))
+		if tick%ticksPerSecond == 0 {
+			r.mirrors.RecordOwnSeal(size)
+		}
+	}
+}
+
+func (r *pacedRegion) replayOn(ctx context.Context, cosigner *Mirrors, replayed *atomic.Int64) {
+	for ctx.Err() == nil {
+		next := min(r.size.Load()-replayed.Load(), 20)
+		if next == 0 {
+			<-time.After(50 * time.Millisecond)
+			continue
+		}
+
+		replayFor(cosigner, r.name, time.Duration(next)*time.Millisecond)
+		replayed.Add(next)
+	}
 }

@@ -28,7 +28,6 @@ type scheduler struct {
 	mu        sync.Mutex // guards the fields below, and those of the shares
 	shares    map[string]*cpuShare
 	turnEnded chan struct{} // closed and replaced at the end of each turn
-	pace      paceMeter
 }
 
 // cpuShare is the account of one region in a [scheduler].
@@ -37,9 +36,8 @@ type cpuShare struct {
 
 	running, waiting int // turns
 	turnBeganAt      time.Time
-	updatedAt        time.Time // of the next two fields
+	updatedAt        time.Time // of load
 	load             float64
-	busy             time.Duration // in the current period of the pace
 }
 
 func newScheduler(processors int) *scheduler {
@@ -48,7 +46,6 @@ func newScheduler(processors int) *scheduler {
 		turnsMax:  max(1, processors/2),
 		shares:    map[string]*cpuShare{},
 		turnEnded: make(chan struct{}),
-		pace:      paceMeter{since: time.Now()},
 	}
 }
 
@@ -117,7 +114,6 @@ func (c *cpuShare) endTurn() {
 
 	c.updateLoad(time.Now())
 	c.running--
-	s.endPeriodIfDue()
 
 	close(s.turnEnded)
 	s.turnEnded = make(chan struct{})
@@ -150,6 +146,5 @@ func (c *cpuShare) updateLoad(now time.Time) {
 	kept := math.Exp(-elapsed.Seconds() / loadWindow.Seconds())
 
 	c.load = kept*c.load + (1-kept)*float64(c.running)
-	c.busy += time.Duration(c.running) * elapsed
 	c.updatedAt = now
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-// The pace is backpressure that keeps this region from outrunning its mirrors of other regions (docs/architecture.md,
+// The pace is backpressure that keeps this region from outrunning other regions' mirrors of it (docs/architecture.md,
 // "Overload"). While [Config.Pace] sets a limit, the leader pauses between Raft entries, and admits only what it can
 // commit soon.
 const (
@@ -16,11 +16,10 @@ const (
 	pacedPauseMax  = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
 )
 
-var errPaced = errors.New("the region is throttling proofs while it replays other regions' ledgers")
+var errPaced = errors.New("the region is throttling proofs while other regions catch up with its ledger")
 
 // currentPace returns the pace: the total [proofCost], roughly the number of proofs, that this node may commit per
-// second, or 0 if there is no limit. Only the leader has one, as backpressure while replaying other regions' ledgers
-// takes too much of its CPU.
+// second, or 0 if there is no limit. Only the leader has one, as backpressure after a late certificate.
 func (q *Queue) currentPace() float64 {
 	if q.cfg.Pace == nil || !q.isLeader() {
 		return 0
