@@ -46,6 +46,8 @@ func (s *stores) retireStore(region, dir string) error {
 	if err := s.setAside(region, dir); err != nil {
 		return err
 	}
+
+	_ = os.Remove(follow.LimitPathOf(dir)) // only a mirror has that file
 	return errors.Join(s.newStateSync(region, dir, true).Abandon(), s.cfg.Env.RemoveStore(snapshot.PathOf(dir)))
 }
 

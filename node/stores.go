@@ -66,7 +66,8 @@ func (s *stores) machineConfig(region string) fsm.Config {
 // mirrorPauseReason returns why a region's mirror must not grow now, such as its disk quota, or "". It implements
 // [follow.MirrorsConfig.Pause].
 func (s *stores) mirrorPauseReason(region string) string {
-	return follow.PauseReason(region, s.mirrorDir(region), s.aside.Bytes(region), s.state, s.freeBytes)
+	regions := len(s.document().Regions)
+	return follow.PauseReason(region, s.mirrorDir(region), regions, s.aside.Bytes(region), s.state, s.freeBytes)
 }
 
 func (s *stores) freeBytes() (int64, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -128,22 +129,21 @@ func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	return checkpoint.TreeHead{Size: keep, Root: root}, err
 }
 
-const (
-	// fileSizeWithinQuota is in a mirror's directory, and has the last size at which the mirror was within its quota.
-	// It is on disk, or a mirror could grow further after each restart.
-	fileSizeWithinQuota = "size-within-quota"
-	// growthShareOfFree is the divisor of the free space by which a mirror may grow beyond that size.
-	growthShareOfFree = 4
-)
+// LimitPathOf returns the file with the size limit of the mirror in storeDir. It is on disk, or a mirror could grow
+// further after each restart, and it is outside of the store, which can be replaced.
+func LimitPathOf(storeDir string) string { return storeDir + ".limit" }
 
 // PauseReason implements [MirrorsConfig.Pause] for the mirror of region in dir. It returns why the mirror must not
 // grow, or "".
 //
-// A mirror is paused if there is evidence that its region has signed conflicting statements, or if it exceeds its disk
-// quota and has grown. The mirror and the earlier mirrors of that region, which were set aside instead of deleted and
-// take asideBytes, may together use as much space as is still free. So a region that writes or starts over endlessly
-// cannot stop this region or the other mirrors.
-func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
+// A mirror is paused if there is evidence that its region has signed conflicting statements, or if it exceeds its size
+// limit. Its size includes its snapshots and the earlier mirrors of that region, which were set aside instead of
+// deleted and take asideBytes. A mirror that is larger than the free space may grow only by an equal share of that
+// space, among all regions of the federation. So a region that writes or starts over endlessly cannot stop this region
+// or the other mirrors.
+func PauseReason(
+	region, dir string, regions int, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error),
+) string {
 	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return hasCredibleEvidence(v, region) })
 	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two conflicting statements"
@@ -154,16 +154,23 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 		return "" // the disk monitor reports this
 	}
 
-	used := dirBytes(dir) + dirBytes(syncDirOf(dir))
+	used := dirBytes(dir) + dirBytes(syncDirOf(dir)) + dirBytes(snapshot.PathOf(dir))
 	total := used + asideBytes
-	sizeFile := filepath.Join(dir, fileSizeWithinQuota)
-	switch {
-	case total <= free:
+	oldLimit := readSize(LimitPathOf(dir))
+	limit := total + free/int64(regions)
+
+	// Any region lowers the free space. That reduces the room that this mirror has left, but never puts the limit below
+	// its size, so only its own growth pauses it.
+	if total > free {
+		limit = min(limit, oldLimit)
+	}
+	if limit != oldLimit {
 		// Without the file, the mirror only pauses sooner.
-		_ = os.WriteFile(sizeFile, strconv.AppendInt(nil, total, 10), 0o600)
-		return ""
-	// Any region lowers the free space, and so the quota of the others. That must not pause a large, honest mirror.
-	case total-readSize(sizeFile) <= free/growthShareOfFree:
+		_ = os.WriteFile(LimitPathOf(dir), strconv.AppendInt(nil, limit, 10), 0o600)
+	}
+
+	switch {
+	case total <= limit:
 		return ""
 	case asideBytes == 0:
 		return fmt.Sprintf("the mirror uses %d MiB and only %d MiB is free: free up disk space", used>>20, free>>20)

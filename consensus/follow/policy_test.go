@@ -3,10 +3,12 @@ package follow
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/check"
@@ -82,54 +84,108 @@ func TestPauseReason_EnforcesDiskQuota(t *testing.T) {
 		"has grown by more":           {before: 2000, now: 2251, free: 1000, want: true},
 		"has started over":            {before: 2000, now: 251, aside: 2000, free: 1000, want: true},
 	} {
-		dir := t.TempDir()
+		dir := filepath.Join(t.TempDir(), "a")
 		isPaused := func(size, aside, free int64) bool {
-			size -= dirBytes(filepath.Join(dir, fileSizeWithinQuota))
-			check.NoError(t, os.WriteFile(filepath.Join(dir, "1"), make([]byte, size), 0o600))
-			return PauseReason("a", dir, aside, noState{}, func() (int64, error) { return free, nil }) != ""
+			writeZeros(t, dir, size)
+			return PauseReason("a", dir, 4, aside, noState{}, func() (int64, error) { return free, nil }) != ""
 		}
 
-		isPaused(c.before, 0, 1<<20)
+		if c.before > 0 {
+			isPaused(c.before, 0, c.before)
+			isPaused(c.before, 0, c.free)
+		}
 		if got := isPaused(c.now, c.aside, c.free); got != c.want {
 			t.Errorf("%s: paused is %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-// TestPauseReason_PausesMirrorThatGrew lets a small mirror fill a disk on which the largest one grows slowly.
-func TestPauseReason_PausesMirrorThatGrew(t *testing.T) {
-	const capacity = 2400
-	dir := t.TempDir()
-	sizes := map[string]int{"honest": 1000, "liar": 10}
-	freeBytes := func() (int64, error) { return int64(capacity - sizes["honest"] - sizes["liar"]), nil }
-
-	growUnlessPaused := func(region string, bytes int) (paused bool) {
-		mirror := filepath.Join(dir, region)
-		check.NoError(t, os.MkdirAll(mirror, 0o700))
-		check.NoError(t, os.WriteFile(filepath.Join(mirror, "1"), make([]byte, sizes[region]), 0o600))
-
-		paused = PauseReason(region, mirror, 0, noState{}, freeBytes) != ""
-		if !paused {
-			sizes[region] += bytes
-		}
-		return paused
+// The honest mirror has used most of its allowance when the liar starts to write.
+func TestPauseReason_IgnoresPastGrowthWhenOthersWrite(t *testing.T) {
+	disk := newMirrorDisk(t, 200_000)
+	disk.grow("honest", 99_000)
+	for range 16 {
+		disk.grow("honest", 1000)
 	}
 
-	for range 50 {
-		growUnlessPaused("liar", 50)
-		if growUnlessPaused("honest", 1) {
-			t.Fatalf("the honest mirror is paused at the sizes %v", sizes)
+	for disk.grow("liar", 1000) {
+		if !disk.grow("honest", 10) {
+			t.Fatalf("the honest mirror is paused before the liar's, at the sizes %v", disk.sizes)
 		}
 	}
-	if !growUnlessPaused("liar", 0) {
-		t.Errorf("the liar's mirror is not paused at the sizes %v", sizes)
+	if !disk.grow("honest", 10) {
+		t.Errorf("the honest mirror is paused with the liar's, at the sizes %v", disk.sizes)
+	}
+}
+
+func TestPauseReason_LeavesSpaceWhenAllMirrorsGrow(t *testing.T) {
+	disk := newMirrorDisk(t, 100_000)
+	disk.regions = 10
+	for range 40 {
+		for region := range disk.regions - 1 {
+			disk.grow(strconv.Itoa(region), 300)
+		}
 	}
 
-	// Once the honest mirror has grown too, it must not fill the disk either.
-	for range 100 {
-		growUnlessPaused("honest", 10)
+	if free, _ := disk.freeBytes(); free <= 0 || free > 10_000 {
+		t.Errorf("%d bytes are free at the sizes %v, want some, and at most a tenth", free, disk.sizes)
 	}
-	if free, _ := freeBytes(); free < capacity/10 {
-		t.Errorf("only %d of %d bytes are free at the sizes %v", free, capacity, sizes)
+}
+
+func TestPauseReason_CountsSnapshots(t *testing.T) {
+	disk := newMirrorDisk(t, 1000)
+	writeZeros(t, snapshot.PathOf(filepath.Join(disk.dir, "a")), 1001)
+
+	if disk.grow("a", 0) {
+		t.Error("a mirror whose snapshots exceed the free space is not paused")
 	}
+}
+
+func TestPauseReason_KeepsLimitWhenStoreIsReplaced(t *testing.T) {
+	disk := newMirrorDisk(t, 2000)
+	disk.grow("a", 990)
+	disk.grow("a", 100)
+	check.NoError(t, os.RemoveAll(filepath.Join(disk.dir, "a")))
+
+	if !disk.grow("a", 0) {
+		t.Error("the mirror is paused after a store of the same size has replaced its own")
+	}
+}
+
+// mirrorDisk is a disk that holds only mirrors.
+type mirrorDisk struct {
+	t        *testing.T
+	dir      string
+	capacity int64
+	regions  int
+	sizes    map[string]int64
+}
+
+func newMirrorDisk(t *testing.T, capacity int64) *mirrorDisk {
+	return &mirrorDisk{t: t, dir: t.TempDir(), capacity: capacity, regions: 4, sizes: map[string]int64{}}
+}
+
+func (d *mirrorDisk) freeBytes() (int64, error) {
+	free := d.capacity
+	for _, size := range d.sizes {
+		free -= size
+	}
+	return free, nil
+}
+
+// grow adds bytes to the mirror of a region unless it is paused, and reports whether it did.
+func (d *mirrorDisk) grow(region string, bytes int64) bool {
+	mirror := filepath.Join(d.dir, region)
+	writeZeros(d.t, mirror, d.sizes[region])
+	if PauseReason(region, mirror, d.regions, 0, noState{}, d.freeBytes) != "" {
+		return false
+	}
+
+	d.sizes[region] += bytes
+	return true
+}
+
+func writeZeros(t *testing.T, dir string, bytes int64) {
+	check.NoError(t, os.MkdirAll(dir, 0o700))
+	check.NoError(t, os.WriteFile(filepath.Join(dir, "1"), make([]byte, bytes), 0o600))
 }
