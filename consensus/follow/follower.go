@@ -93,7 +93,7 @@ type Config struct {
 	retainedHead func(*fsm.View) (checkpoint.TreeHead, error)
 	// prepareLightClient gives the light client of state sync the documents and vouchers that the node knows from
 	// elsewhere. It may be nil.
-	prepareLightClient func(context.Context, *certificate.Client) error
+	prepareLightClient func(ctx context.Context, client *certificate.Client, turn *cpuShare) error
 	// awaitOwnRegion is [MirrorsConfig.AwaitOwn]. It may be nil.
 	awaitOwnRegion func(context.Context) error
 	// afterFrame is called after each frame with the size of the last seal, and may change the replica. It may be nil.

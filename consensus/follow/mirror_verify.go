@@ -154,7 +154,7 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 	// Trust only doc. Do not let the client advance to later federation documents from mirrors, because retired keys
 	// can forge a chain of documents to any version.
 	client := certificate.NewClient(doc)
-	if err := v.mirror.allowVouchers(ctx, client); err != nil {
+	if err := v.mirror.allowVouchers(ctx, client, nil /* turn */); err != nil {
 		return 0, err
 	}
 

@@ -4,11 +4,13 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
-// Another region chooses how much work it causes, and how long each step takes. So all of that work runs in turns. A
-// turn goes to the region with the lowest load, which is the number of cores that it has recently kept busy. An honest
-// region therefore goes before one that costs more.
+// Another region chooses how much work it causes, and how long each step takes. So its mirror and its requests run in
+// turns. A turn goes to the region with the lowest load, which is the number of cores that it has recently kept busy.
+// An honest region therefore goes before one that costs more.
 //
 // A turn holds no lock. The load of a region grows during its turn, so the others pass a step that does not end. That
 // step continues beside them, and Go's scheduler shares the core.
@@ -32,7 +34,8 @@ type scheduler struct {
 
 // cpuShare is the account of one region in a [scheduler].
 type cpuShare struct {
-	scheduler *scheduler
+	scheduler     *scheduler
+	snapshotParts *rate.Limiter // sent to the region
 
 	running, waiting int // turns
 	turnBeganAt      time.Time
@@ -55,7 +58,7 @@ func (s *scheduler) shareOf(region string) *cpuShare {
 	defer s.mu.Unlock()
 
 	if s.shares[region] == nil {
-		s.shares[region] = &cpuShare{scheduler: s}
+		s.shares[region] = &cpuShare{scheduler: s, snapshotParts: rate.NewLimiter(snapshotPartsPerSecond, 1)}
 	}
 	return s.shares[region]
 }
@@ -84,6 +87,15 @@ func (c *cpuShare) yield() {
 		c.endTurn()
 		c.beginTurn()
 	}
+}
+
+// awaitOutsideTurn gives up the current turn while wait blocks, and then waits for the next one.
+func (c *cpuShare) awaitOutsideTurn(wait func()) {
+	if c != nil {
+		c.endTurn()
+		defer c.beginTurn()
+	}
+	wait()
 }
 
 func (c *cpuShare) beginTurn() {

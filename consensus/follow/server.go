@@ -44,8 +44,10 @@ type ServerConfig struct {
 }
 
 const (
-	streamsMax        = 256              // open streams, besides the reserved ones. Each needs up to 1 MiB
-	streamsPerPeerMax = 4                // open streams of one peer
+	streamsMax        = 256 // open streams, besides the reserved ones. Each needs up to 1 MiB
+	streamsPerPeerMax = 4   // open streams of one peer
+	streamsPerSecond  = 20  // new streams of one peer
+	streamsBurst      = 64
 	writeTimeout      = 10 * time.Second // for one frame, plus its transfer time on a slow link
 	requestTimeout    = 5 * time.Second
 	heartbeatInterval = 5 * time.Second // when idle
@@ -97,11 +99,14 @@ type Stream interface {
 
 // Server serves a region's ledger until it is closed.
 type Server struct {
-	cfg       ServerConfig
-	metrics   *serverMetrics
-	streams   *p2p.Server // nil in some tests
-	cache     sendCache
-	scheduler *scheduler // for the frames that other regions request
+	cfg     ServerConfig
+	metrics *serverMetrics
+	streams *p2p.Server // nil in some tests
+	cache   sendCache
+
+	// scheduler is for the frames that other regions request. With the mirrors' scheduler, a long step in a region's
+	// mirror would withhold this ledger from that region, and so delay its cosignatures.
+	scheduler *scheduler
 }
 
 // Serve serves a region's ledger to peers with access to the protocol.
@@ -110,7 +115,13 @@ func Serve(cfg ServerConfig) *Server {
 
 	// A new read replica can get the ledger only from a voter, because it needs the ledger to recognize other replicas.
 	// So a voter reserves one stream for each read replica that is connected to it.
-	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, ReadReplicaReserved: 1}
+	limits := p2p.Limits{
+		ConcurrentMax:       streamsMax,
+		PerPeerMax:          streamsPerPeerMax,
+		PerPeerPerSecond:    streamsPerSecond,
+		PerPeerBurst:        streamsBurst,
+		ReadReplicaReserved: 1,
+	}
 	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handleStream(ctx, from, s) })
 	return srv
@@ -197,15 +208,16 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 
 	// Most requests are for the ledger's entries. These are from followers that start from a snapshot instead: for its
 	// file, or for the batches of hashes and entries that belong to it.
+	cpu := srv.shareOf(from)
 	switch {
 	case req.Snapshot != nil:
-		return srv.sendIfRefusal(stream, &frame{}, srv.sendSnapshot(stream, &src, *req.Snapshot))
+		return srv.sendIfRefusal(stream, &frame{}, srv.sendSnapshot(ctx, stream, &src, cpu, *req.Snapshot))
 	case req.Batches != nil:
-		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, srv.shareOf(from), *req.Batches))
+		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, cpu, *req.Batches))
 	case req.PrefersSnapshot:
 		// Respond as if the entries that the latest snapshot replaces were pruned, so that the follower starts state
 		// sync.
-		if first := src.firstEntryWithSnapshot(); first > req.From {
+		if first := src.firstEntryWithSnapshot(cpu); first > req.From {
 			return srv.sendIfRefusal(stream, &frame{First: first},
 				&refusalError{refusedPruned, "start from a snapshot"})
 		}

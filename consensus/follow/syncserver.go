@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,19 +12,23 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
+// snapshotPartsPerSecond limits what one other region downloads, to 16 MiB per second. A tiny request fetches a whole
+// snapshot, and encrypting it happens outside of turns.
+const snapshotPartsPerSecond = 64
+
 // listSnapshots returns the snapshots that can be imported together with the ledger's entries, oldest first. It returns
 // none if the ledger or the directory cannot be read.
-func (src *Source) listSnapshots() []snapshot.Info {
+func (src *Source) listSnapshots(cpu *cpuShare) []snapshot.Info {
 	if src.Snapshots == nil {
 		return nil
 	}
 
 	var list []snapshot.Info
-	err := src.Read(func(v *fsm.View) (err error) {
+	readList := func(v *fsm.View) (err error) {
 		list, err = src.Snapshots().Compatible(v.Ledger())
 		return err
-	})
-	if err != nil {
+	}
+	if err := cpu.run(func() error { return src.Read(readList) }); err != nil {
 		return nil
 	}
 	return list
@@ -31,8 +36,8 @@ func (src *Source) listSnapshots() []snapshot.Info {
 
 // firstEntryWithSnapshot returns the index of the first entry that a replica still needs if it starts from the latest
 // snapshot, or 0 if there is no snapshot. A snapshot has the state, but execution also reads recent entries.
-func (src *Source) firstEntryWithSnapshot() int64 {
-	list := src.listSnapshots()
+func (src *Source) firstEntryWithSnapshot(cpu *cpuShare) int64 {
+	list := src.listSnapshots(cpu)
 	if len(list) == 0 {
 		return 0
 	}
@@ -41,8 +46,8 @@ func (src *Source) firstEntryWithSnapshot() int64 {
 
 // sendSnapshot sends a snapshot's file from the position at to its end. If this node no longer has that snapshot, it
 // sends the latest one from its start.
-func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) error {
-	list := src.listSnapshots()
+func (srv *Server) sendSnapshot(ctx context.Context, stream Stream, src *Source, cpu *cpuShare, at filePosition) error {
+	list := src.listSnapshots(cpu)
 	if len(list) == 0 {
 		return &refusalError{refusedSnapshot, "this node has no snapshot yet; try another node"}
 	}
@@ -65,8 +70,18 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 	rest := io.NewSectionReader(file, at.Offset, total-at.Offset)
 	buffer := make([]byte, min(rest.Size(), frameEntriesBytes))
 	for {
+		if cpu != nil {
+			if err := cpu.snapshotParts.Wait(ctx); err != nil {
+				return err
+			}
+		}
+
 		part := &filePart{At: at, Total: total, Data: buffer[:min(total-at.Offset, frameEntriesBytes)]}
-		if _, err := io.ReadFull(rest, part.Data); err != nil {
+		readPart := func() error {
+			_, err := io.ReadFull(rest, part.Data)
+			return err
+		}
+		if err := cpu.run(readPart); err != nil {
 			return fmt.Errorf("read the snapshot of %d entries: %w", at.Size, err)
 		}
 		if err := srv.writeFrame(stream, &frame{Kind: frameSnapshot, Part: part}); err != nil || part.end() == total {

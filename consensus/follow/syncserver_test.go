@@ -2,10 +2,15 @@ package follow
 
 import (
 	"errors"
+	"io"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -51,6 +56,50 @@ func TestServer_RefusesSnapshotThatItLacks(t *testing.T) {
 		check.NoError(t, writeRequest(stream, &requestBody{Region: "a", Snapshot: &filePosition{}}))
 		if f := mustReadFrame(t, stream, frameRefusal); f.Code != refusedSnapshot {
 			t.Errorf("the refusal has the code %q, want %q", f.Code, refusedSnapshot)
+		}
+	})
+}
+
+// A tiny request fetches a whole snapshot, and another region's voters can repeat it on four streams each.
+func TestServer_LimitsSnapshotDownloadsOfOtherRegion(t *testing.T) {
+	useOneCore(t)
+	synctest.Test(t, func(t *testing.T) {
+		o := newAgingOrigin(t).addDays(1)
+		cfg := o.serverConfig()
+		cfg.Snapshots = func() *snapshot.Dir { return o.snapshots }
+		cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: o.region, Logger: discardLogger()})
+		check.NoError(t, cfg.Access.SetDocument(o.fed.Document))
+
+		var work costlyFederation
+		read := cfg.Read
+		cfg.Read = func(fn func(*fsm.View) error) error {
+			work.spend(time.Microsecond)
+			return read(fn)
+		}
+		srv := newServer(cfg)
+
+		const downloads = 100
+		began := time.Now()
+		voters := cfg.Access.ForeignVoters("b")
+		var streams sync.WaitGroup
+		for i := range downloads {
+			client, server := newPipe()
+			streams.Go(func() {
+				defer func() { _ = server.Reset() }()
+				if err := srv.handleStream(t.Context(), voters[i%len(voters)], server); err != nil {
+					t.Errorf("download %d: %v", i, err)
+				}
+			})
+			check.NoError(t, writeRequest(client, &requestBody{Region: "a", Snapshot: &filePosition{}}))
+			streams.Go(func() { _, _ = io.Copy(io.Discard, client) })
+		}
+		streams.Wait()
+
+		if most := work.workingMax.Load(); most != 1 {
+			t.Errorf("up to %d requests read the ledger at a time, want one", most)
+		}
+		if took := time.Since(began); took < time.Second {
+			t.Errorf("%d downloads took %v, want at least a second", downloads, took)
 		}
 	})
 }

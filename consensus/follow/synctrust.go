@@ -15,8 +15,9 @@ import (
 
 // newLightClient returns the light client that verifies the certificates of snapshots, with the regions' keys from a
 // federation document. It advances the client to the latest document in any of this node's ledgers, which may be ahead
-// of the node's own. With an earlier document, the client would accept retired keys.
-func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, error) {
+// of the node's own. With an earlier document, the client would accept retired keys. turn is the share in
+// whose turn the client is used, or nil.
+func (a *syncAttempt) newLightClient(ctx context.Context, turn *cpuShare) (*certificate.Client, error) {
 	cfg := &a.follower.cfg
 	client := certificate.NewClient(a.Machine().Own)
 
@@ -29,13 +30,13 @@ func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, 
 	if cfg.prepareLightClient == nil {
 		return client, nil
 	}
-	return client, cfg.prepareLightClient(ctx, client)
+	return client, cfg.prepareLightClient(ctx, client, turn)
 }
 
 // prepareLightClient readies client to verify a snapshot for this mirror. It advances the client to the latest
 // federation document, and so to the latest keys, in this region's ledger and in the mirrors of all others. It also
 // lets the client ask other regions to vouch for a snapshot from before a key change.
-func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Client) error {
+func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Client, turn *cpuShare) error {
 	cfg := &m.parent.cfg
 	if err := fsm.WithView(cfg.Own, followDocumentsWith(client)); err != nil {
 		return err
@@ -46,12 +47,12 @@ func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Cli
 		_ = m.parent.Of(region).Read(followDocumentsWith(client))
 	}
 
-	return m.allowVouchers(ctx, client)
+	return m.allowVouchers(ctx, client, turn)
 }
 
 // allowVouchers lets client accept a certificate from before the last key change, if enough regions send vouchers:
 // signed statements that its state is correct. See [certificate.Client.ForVote].
-func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
+func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client, turn *cpuShare) error {
 	cfg := &m.parent.cfg
 
 	// Find the version of the federation document under which this region last voted for (cosigned) the mirrored
@@ -68,7 +69,7 @@ func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) 
 	}
 
 	fetchVouchers := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
-		cfg.Vouchers(ctx, version, point, take)
+		turn.awaitOutsideTurn(func() { cfg.Vouchers(ctx, version, point, take) })
 	}
 	client.ForVote(cfg.OwnRegion, vote.Document, fetchVouchers)
 	return nil
@@ -84,7 +85,7 @@ func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 		}
 	}
 
-	client, err := a.newLightClient(ctx)
+	client, err := a.newLightClient(ctx, nil /* turn */)
 	if err != nil {
 		return err
 	}

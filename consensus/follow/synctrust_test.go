@@ -13,7 +13,9 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -82,6 +84,30 @@ func TestStateSync_ReportsSnapshotWithoutVouchersAsUnproven(t *testing.T) {
 		v.start(voucherGrace + time.Minute)
 		if alarms := v.recorder.refusals(); len(alarms) == 0 || alarms[0].Code != RefusedUnproven {
 			t.Errorf("a snapshot under retired keys raises the alarms %+v, want %q", alarms, RefusedUnproven)
+		}
+	})
+}
+
+func TestStateSync_HoldsNoTurnWhileWaitingForVouchers(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		own := testregion.New(t, o.fed, "b")
+		own.AdoptNewKeys("b")
+		v.own.machine = own.Machine
+		o.advanceHorizon().prune()
+
+		asked := make(chan struct{}, 1)
+		respond := make(chan struct{})
+		defer close(respond)
+		v.vouchers = func(int64, *checkpoint.Checkpoint, func(certificate.Voucher) bool) {
+			periodic.Wake(asked)
+			<-respond
+		}
+
+		cpu := v.start(time.Minute).cpu
+		cpu.scheduler.mu.Lock()
+		defer cpu.scheduler.mu.Unlock()
+		if len(asked) == 0 || cpu.running > 0 {
+			t.Errorf("%d requests for vouchers hold %d turns, want one request and no turn", len(asked), cpu.running)
 		}
 	})
 }
