@@ -55,7 +55,7 @@ type analysisTask struct {
 	result *outcome.Analysis
 	bytes  int // of result
 
-	wantsSeal bool // the proof is new, and its registered sender waits for a certificate
+	wantsSeal bool // the proof is new, its client waits, and an operator registered or invited its agent
 }
 
 // screenBatch decides which verified tool calls in batch the leader must analyze, to derive their effects from their
@@ -95,7 +95,8 @@ func (q *Queue) screenBatch(batch []proofRef) {
 		account := screening.Accounts[i]
 
 		// The seal is proposed before the proof is evaluated, and every other region votes for it. So a stranger must
-		// not trigger one. A client whose proof gets an entry all the same requests its certificate afterward.
+		// not trigger one, nor an agent that registered itself. An operator has no account either. If their proofs get
+		// entries, their clients request certificates afterward, which takes one more Raft round trip.
 		isRegistered := account != "" && account != selfRegisteredAccount
 		task.wantsSeal = p.sub.awaitsCertificate && isRegistered
 		if task.result == nil {

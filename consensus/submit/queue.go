@@ -72,8 +72,8 @@ type Config struct {
 	// one more entry. It may be nil.
 	Pace func() float64
 
-	// SealAfterProposal is called on the leader right after it has proposed a registered agent's proof from
-	// [WithWaitingClient]. It may be nil.
+	// SealAfterProposal is called on the leader right after it has proposed a proof from [WithWaitingClient], if an
+	// operator registered or invited its agent. It may be nil.
 	SealAfterProposal func()
 
 	// The next three are for metrics.
