@@ -335,9 +335,7 @@ func TestChain_RecoveryKeyCannotRemoveTrustedRegion(t *testing.T) {
 	refresh(t, home, honest)
 	wantRules(t, home, "after joining", "strict")
 
-	alone := two.Next(func(d *federation.Document) {
-		d.Regions = d.Regions[:1]
-	})
+	alone := two.Without("b")
 	proof := honest.sign("recovery", action.FederationAdopt, alone.Restarts())
 
 	reported := refresh(t, home, honest.withAdoption(alone, proof))

@@ -482,7 +482,7 @@ func (f *forger) addChangedRegionCases() {
 		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	})
-	left := joined.Next(func(d *federation.Document) { d.Regions = d.Regions[:1] })
+	left := joined.Without("b")
 	removed := func(a entry.Adoption) *certificate.Bundle {
 		return f.newStepBundle(left, firstDocument(first), adoptionByKey(joined, "a-operator", adopt, joined.Adopts()), a)
 	}
@@ -492,19 +492,33 @@ func (f *forger) addChangedRegionCases() {
 	f.add("a restart, with its document", "", left, b)
 	f.add("a restart without its field", "document", left, removed(adoptionByKey(left, "a-recovery", adopt, left.Adopts())))
 	f.add("a restart by an operator", "document", left, removed(adoptionByKey(left, "a-operator", adopt, left.Restarts())))
-	f.add("a newcomer agrees to leave", "", joined, removed(adoptionByVotes(joined, left, 1, true, "a", "b")))
+	f.add("a restart that the regions vote for", "document", joined, removed(adoptionByVotes(joined, left, 1, true, "a", "b")))
+
+	agreed := joined.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	f.add("a newcomer agrees to leave", "", joined,
+		f.newStepBundle(agreed, firstDocument(joined), adoptionByVotes(joined, agreed, 1, true, "a", "b")))
 
 	four := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	restarted := func(next *fsmtest.Federation) *certificate.Bundle {
 		return f.newStepBundle(next, firstDocument(four), adoptionByKey(next, "a-recovery", adopt, next.Restarts()))
 	}
-	halved := four.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
+	halved := four.Without("c", "d")
 	f.add("a restart without two regions, with the document before it", "document", four, restarted(halved))
 	f.add("a restart without two regions, with its document", "", halved, restarted(halved))
 
 	amended := four.Next(func(d *federation.Document) {
-		d.Regions = d.Regions[:2]
+		*d = *four.Document.Without("c", "d")
 		fsmtest.Stricter(d)
 	})
 	f.add("a restart that changes the constitution", "document", amended, restarted(amended))
+
+	unrecorded := four.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
+	f.add("a restart that its document does not record", "document", unrecorded, restarted(unrecorded))
+
+	voted := func(next *fsmtest.Federation) *certificate.Bundle {
+		return f.newStepBundle(next, firstDocument(halved), adoptionByVotes(halved, next, 1, true, "a", "b"))
+	}
+	f.add("a version that keeps the record of a restart", "", halved, voted(halved.Next(fsmtest.Stricter)))
+	f.add("a version that drops the record of a restart", "document", halved,
+		voted(halved.Next(func(d *federation.Document) { d.LastRestart = 0 })))
 }

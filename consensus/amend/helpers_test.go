@@ -115,7 +115,7 @@ func (c *cluster) mustAdopt(next *fsmtest.Federation) {
 func (c *cluster) restart(lost ...string) {
 	c.t.Helper()
 	was := c.fed
-	c.fed = was.Next(func(d *federation.Document) { *d = *was.Document.Without(lost...) })
+	c.fed = was.Without(lost...)
 
 	for _, name := range c.fed.Document.RegionNames() {
 		l, data := c.regions[name], c.fed.Restarts()

@@ -97,9 +97,7 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return fmt.Errorf("read the previous federation document: %w", err)
 	}
 	h := newHandover(before, doc)
-	if h.isRestart, err = ledgers.isRestart(doc); err != nil {
-		return err
-	}
+	h.isRestart = doc.LastRestart == doc.Version
 
 	// 1. Report.
 	if ownReport.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
@@ -175,21 +173,6 @@ func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federatio
 		earlier = append(earlier, doc)
 	}
 	return earlier
-}
-
-// isRestart reports whether this region adopted the federation document doc by a restart, in which operators remove
-// lost regions without a quorum; see "Restarts" in docs/spec/safety.md.
-func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error) {
-	err = l.Read(l.Region, func(v *fsm.View) error {
-		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
-			if a.Version == doc.Version {
-				// An operator's proof activated the document instead of the regions' vote, and it removes regions.
-				restarted = a.Proof != nil && doc.LastRemoval == doc.Version
-			}
-			return a.Version > doc.Version // continue with earlier versions
-		})
-	})
-	return restarted, err
 }
 
 // wasBootstrappedWith reports whether the federation was bootstrapped with the federation document doc, which may have

@@ -213,7 +213,7 @@ func TestAdopt_SingleRegionMayUseUnlistedKey(t *testing.T) {
 func TestAdopt_DeniesRestart(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	takeOver := func(c fsmrig.Child) *pci.Envelope {
-		next := c.Next(fsmrig.RemoveRegion("b"))
+		next := c.Without("b")
 		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.Now).Sign(action.FederationAdopt, next.Restarts(), "")
 		return c.AdoptProof("a", &entry.Adoption{Document: next.Document.Canonical(), Proof: proof})
 	}

@@ -335,6 +335,7 @@ func TestRestart_OnlyRemovesOtherRegions(t *testing.T) {
 		{"by an operator", "a-operator", halve, "only the region's recovery key"},
 		{"no region", "a-recovery", func(*federation.Document) {}, changesMore},
 		{"its own region", "a-recovery", func(d *federation.Document) { d.Regions = d.Regions[1:] }, changesMore},
+		{"no record of it", "a-recovery", func(d *federation.Document) { halve(d); d.LastRestart = 0 }, changesMore},
 		{"another constitution", "a-recovery", func(d *federation.Document) { halve(d); fsmtest.Stricter(d) }, changesMore},
 		{
 			"other keys of a remaining region", "a-recovery",
@@ -347,7 +348,11 @@ func TestRestart_OnlyRemovesOtherRegions(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := testregion.New(t, fsmtest.New(4, 1, fsmrig.WithRecoveryKey), "a")
-			next := r.Fed.Next(c.change)
+			next := r.Fed.Next(func(d *federation.Document) {
+				d.LastRemoval = d.Version
+				d.LastRestart = d.Version
+				c.change(d)
+			})
 
 			rec := submitAdoptDataAs(r, c.key, next, next.Restarts())
 			if rec.Accepted() != (c.refusal == "") || !strings.Contains(rec.Reason, c.refusal) {
@@ -385,16 +390,16 @@ func replayWithoutCertificates(t *testing.T, r *testregion.Region) {
 // Nodes accept a restart only on their local socket, and recognize it by its field.
 func TestRestart_NeedsItsFieldAndAttachedDocument(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(2, 1, fsmrig.WithRecoveryKey), "a")
-	next := r.Fed.Next(fsmrig.KeepOnlyRegionA)
+	next := r.Fed.Without("b")
 	if rec := submitAdoptAs(r, "a-recovery", next); rec.Reason != "needs-quorum" {
 		t.Errorf("an adoption without the field got %v %q, want needs-quorum", rec.Code, rec.Reason)
 	}
 
-	// An approval stores the text, which an ordinary submission must not find.
+	// No region may vote for the document of a restart, so an approval cannot store its text either.
 	recovery := r.Fed.Keyholder(fsmtest.Key("a-recovery"), r.Now)
 	approval := recovery.Sign(action.FederationApprove, next.Adopts(), "")
-	if rec := r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
-		t.Fatalf("approve: %v %s", rec.Code, rec.Message())
+	if rec := r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), next.Document.Canonical())).Receipts[0]; rec.Accepted() {
+		t.Error("the approval of a restart was accepted")
 	}
 	restart := recovery.Sign(action.FederationAdopt, next.Restarts(), "")
 	if rec := r.Apply(fsm.EncodeProofs(r.Now, [][]byte{restart.Canonical()})).Receipts[0]; rec.Accepted() {
@@ -424,7 +429,7 @@ func TestRestart_LetsRecoveryKeyRemoveStolenOperator(t *testing.T) {
 		t.Fatalf("the operator cannot add a region: %s", rec.Reason)
 	}
 
-	third := second.Next(fsmrig.KeepOnlyRegionA)
+	third := second.Without("b")
 	r.Fed = second
 	if rec := submitAdoptDataAs(r, "a-recovery", third, third.Restarts()); !rec.Accepted() {
 		t.Fatalf("each change now needs the thief's region, and the recovery key cannot remove it: %s", rec.Reason)

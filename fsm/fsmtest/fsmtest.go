@@ -280,6 +280,13 @@ func (f *Federation) Next(change func(*federation.Document)) *Federation {
 	return &next
 }
 
+// Without returns the federation after a restart without some regions.
+func (f *Federation) Without(regions ...string) *Federation {
+	next := *f
+	next.Document = f.Document.Without(regions...)
+	return &next
+}
+
 // Adopts returns payload.data of the proof with which region a adopts the federation's document.
 func (f *Federation) Adopts() map[string]any {
 	return map[string]any{

@@ -60,7 +60,7 @@ func TestAdopt_ActivatesAndRevokesRegionGrant(t *testing.T) {
 	wantGrantState(r, grant.Active, "b")
 	wantGrantState(r, grant.Pending, "impostor")
 
-	next := r.Fed.Next(fsmrig.KeepOnlyRegionA)
+	next := r.Fed.Without("b")
 	proof := r.OperatorProofBy(action.FederationAdopt, next.Restarts(), "a-recovery")
 	if rec := r.SubmitWithDocument(proof, next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("remove region b: %s", rec.Message())

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
@@ -21,6 +22,8 @@ type FsckReport struct {
 	DataDir string
 	Dir     string // the folder that was checked
 	Applied uint64 // last Raft index; 0 on a read replica
+	// Document is the data directory's federation document, or nil if it has none yet.
+	Document *federation.Document
 	fsm.Rederived
 
 	MissingInputs audit.MissingInputs // zero on a read replica, which stores none
@@ -37,6 +40,7 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	}
 
 	report.DataDir = dir
+	report.Document = h.Document
 	report.Dir = stateDir
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
 	if err != nil || !h.Votes() {
@@ -112,6 +116,7 @@ func FsckMirror(
 	}
 
 	report.DataDir = dir
+	report.Document = h.Document
 	report.Dir = h.Path(datadir.MirrorDir(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err

@@ -165,7 +165,7 @@ func TestClient_FollowsRestartOnlyFromLaterPin(t *testing.T) {
 	key := fsmtest.Key("recovery")
 	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = key.Public() })
 	pair := withNewRegion(first)
-	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	aloneAgain := pair.Without("b")
 	removal := pair.Keyholder(key, testregion.GenesisMillis).Sign(action.FederationAdopt, aloneAgain.Restarts(), "")
 	history := adoptionList{newOperatorAdoption(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
 

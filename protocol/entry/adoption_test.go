@@ -15,7 +15,7 @@ import (
 func TestCheckStep_RejectsForgedProof(t *testing.T) {
 	one, two := fsmtest.New(1, 1), fsmtest.New(2, 1, fsmtest.TwoOperators)
 	amended := one.Next(fsmtest.Stricter)
-	restarted := two.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	restarted := two.Without("b")
 	recoveryKey := two.Keyholder(fsmtest.Key("a-recovery"), nowMillis)
 
 	for name, c := range map[string]struct {

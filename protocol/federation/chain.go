@@ -25,6 +25,7 @@ func (d *Document) Next() *Document {
 		Constitution: d.Constitution,
 		Regions:      slices.Clone(d.Regions),
 		LastRemoval:  d.LastRemoval,
+		LastRestart:  d.LastRestart,
 	}
 
 	for i := range next.Regions {
@@ -84,6 +85,10 @@ func (d *Document) CheckSuccessor(next *Document) error {
 		return fmt.Errorf("it follows the federation document with digest %x, but the active one has digest %x: "+
 			"amend the active document",
 			next.Previous, d.Digest())
+	// Verifiers learn of a restart from this field, so no later version may drop it.
+	case next.LastRestart != d.LastRestart:
+		return fmt.Errorf("last_restart is %d, but must stay %d: only a restart changes it",
+			next.LastRestart, d.LastRestart)
 	}
 
 	// renewed lists the regions that join, start a new generation or get new keys.
@@ -276,14 +281,16 @@ func (d *Document) CheckRecovery(next *Document) error {
 		Constitution: next.Constitution,
 		Regions:      []Region{region},
 		LastRemoval:  next.LastRemoval,
+		LastRestart:  next.LastRestart,
 	})
 }
 
-// Without returns the next version of the federation document with the named regions removed and nothing else changed.
-// The remaining regions restart with it if too many are lost to form a quorum. Its digest does not depend on the order
-// of the names.
+// Without returns the next version of the federation document, with which the remaining regions restart if too many are
+// lost to form a quorum. It removes the named regions, records the restart, and changes nothing else. Its digest does
+// not depend on the order of the names.
 func (d *Document) Without(regions ...string) *Document {
 	next := d.Next()
+	next.LastRestart = next.Version
 	for _, name := range regions {
 		next.RemoveRegion(name)
 	}

@@ -195,3 +195,31 @@ func TestCheckRecovery(t *testing.T) {
 		}
 	}
 }
+
+func TestSuccessor_KeepsRecordOfRestart(t *testing.T) {
+	restarted := fsmtest.New(2, 1).Without("b").Document
+	recovery := func(d *federation.Document) {
+		d.Regions[0].Generation = d.Version
+		d.Regions[0].LogKey = fsmtest.Key("log").Public()
+		d.Regions[0].CosignKey = fsmtest.Key("cosign").Public()
+	}
+
+	for name, c := range map[string]struct {
+		change func(*federation.Document)
+		check  func(*federation.Document) error
+	}{
+		"an amendment": {fsmtest.Stricter, restarted.CheckSuccessor},
+		"a recovery":   {recovery, restarted.CheckRecovery},
+	} {
+		next := restarted.Next()
+		c.change(next)
+		if err := c.check(next); err != nil || next.LastRestart != 2 {
+			t.Errorf("%s has last_restart %d and the error %v, want 2 and none", name, next.LastRestart, err)
+		}
+
+		next.LastRestart = 0
+		if c.check(next) == nil {
+			t.Errorf("%s that drops last_restart was accepted", name)
+		}
+	}
+}

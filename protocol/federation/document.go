@@ -132,6 +132,7 @@ type Document struct {
 	Constitution constitution.Constitution
 	Regions      []Region        // sorted by name
 	LastRemoval  int64           // the last version that removed a region; 0 if none did. See [Document.KeysSince]
+	LastRestart  int64           // the last version that did so without a quorum; 0 if none did
 	cache        *canonicalCache // nil unless the document was parsed
 }
 
@@ -275,6 +276,13 @@ func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
 		fields.Int("last_removal", &d.LastRemoval)
 		if d.LastRemoval < 2 {
 			fields.Failf("last_removal must be at least 2, or omitted if no region has ever been removed")
+		}
+	}
+
+	if d.LastRestart != 0 || fields.Has("last_restart") {
+		fields.Int("last_restart", &d.LastRestart)
+		if d.LastRestart < 2 {
+			fields.Failf("last_restart must be at least 2, or omitted if the federation has never been restarted")
 		}
 	}
 
@@ -458,6 +466,9 @@ func (d *Document) checkExceptConstitution() error {
 	if d.LastRemoval > d.Version {
 		return fmt.Errorf("federation document: last_removal is %d, which is later than its own version %d",
 			d.LastRemoval, d.Version)
+	}
+	if d.LastRestart > d.LastRemoval {
+		return fmt.Errorf("federation document: last_restart is %d, which is later than last_removal", d.LastRestart)
 	}
 	if !IsName(d.Name) {
 		return fmt.Errorf("federation document: name %q: "+nameRuleFormat, d.Name, nameBytesMax)

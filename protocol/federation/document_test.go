@@ -285,6 +285,8 @@ func TestParse_ExplainsInvalidHistoryAndLogins(t *testing.T) {
 	for want, change := range map[string]func(*document, *region){
 		"must set previous":               func(d *document, _ *region) { d.Previous = [32]byte{} },
 		"last_removal must be at least 2": func(d *document, _ *region) { d.LastRemoval = 1 },
+		"last_restart must be at least 2": func(d *document, _ *region) { d.LastRestart = 1 },
+		"later than last_removal":         func(d *document, _ *region) { d.LastRestart = 2 },
 		"later than its own version":      func(d *document, _ *region) { d.LastRemoval = 3 },
 		"generation 1: must be":           func(_ *document, r *region) { r.Generation = 1 },
 		"keeps must include":              func(_ *document, r *region) { r.Keeps.Entries = 1 },

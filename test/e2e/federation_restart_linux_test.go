@@ -109,9 +109,14 @@ func TestRestart_ResumesAttestationAndBackups(t *testing.T) {
 	}
 
 	admin.mustRun("login", "--pin", digest)
-	admin.mustRun("verify", bundle)
 	admin.mustRun("ledger", "backup", "--out", backup)
-	admin.mustRun("ledger", "audit", "--backup", backup)
+	for _, args := range [][]string{
+		{"verify", bundle}, {"ledger", "audit"}, {"ledger", "audit", "--backup", backup},
+	} {
+		if out, said, code := admin.run(args...); code != 0 || !strings.Contains(out, "restarted without a quorum") {
+			t.Errorf("%v ended with %d and printed %q %q, want it to report the restart", args, code, out, said)
+		}
+	}
 
 	// Workstations and containers keep recording under their last verified rules.
 	workstation.call("c1", "go test ./...")

@@ -120,7 +120,10 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
       holds(`the certificate references version ${top.version}, which had the same regions and keys`);
     } else {
       const isEarlier = top.origin.startsWith(d.name + "/") && top.version < d.version;
-      need(!isEarlier, `the regions or their keys have changed since version ${top.version}: export a new bundle`);
+      const advice = top.version < (d.last_restart ?? 0n)
+        ? `the federation was restarted without a quorum in version ${d.last_restart}, so the ledger may now have another entry at this index. Keep this bundle`
+        : "export a new bundle";
+      need(!isEarlier, `the regions or their keys have changed since version ${top.version}: ${advice}`);
       need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under a different federation document: version ${top.version}, digest ${top.digest}`);
       holds(`the certificate references ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
     }

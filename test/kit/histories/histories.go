@@ -41,10 +41,11 @@ func Table(t testing.TB) []Case {
 	four := with(three, "d", "")
 	stricter := four.Next(fsmtest.Stricter)
 	rekeyed := withNewKeys(one, "new")
-	alone := two.Next(func(d *federation.Document) { d.RemoveRegion("b") })
-	halved := four.Next(func(d *federation.Document) { *d = *four.Document.Without("c", "d") })
+	alone := two.Without("b")
+	halved := four.Without("c", "d")
 	seized := withNewKeys(one, "thief")
 	captured := four.Next(func(d *federation.Document) { d.RemoveRegion("d") })
+	overthrown := four.Without("d")
 
 	// The initial region invents regions, and so has all keys of these versions.
 	puppets := []*fsmtest.Federation{one}
@@ -89,7 +90,7 @@ func Table(t testing.TB) []Case {
 			"a version that invented regions decided", four.Document, Document,
 		},
 		{
-			claim(four, captured, signed(four, captured, "a-recovery")),
+			claim(four, overthrown, signed(four, overthrown, "a-recovery")),
 			"a version of four regions that one recovery key signed", four.Document, Document,
 		},
 		{

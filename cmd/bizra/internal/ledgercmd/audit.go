@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/storage/backup"
 )
 
@@ -136,6 +137,8 @@ type auditReport struct {
 
 	// Trusted is set if the document is the auditor's own, or a successor of it.
 	Trusted bool `json:"document_trusted"`
+	// Restart is set if the federation has ever been restarted without a quorum.
+	Restart *verify.Restart `json:"restart,omitempty"`
 
 	// If the replay began at a snapshot, it lacks the entries before FirstEntry, and executed none before ReplayedFrom.
 	FirstEntry   int64 `json:"first_entry,omitempty"`
@@ -230,6 +233,7 @@ func newAuditReport(found *audit.Report, contents *backup.Contents, own *federat
 		Resumed:      found.Resumed,
 		Certificates: found.Certificates,
 		Trusted:      own != nil,
+		Restart:      verify.LastRestart(own, found.Document),
 		Backup:       contents,
 		Calls:        found.Calls,
 
@@ -273,6 +277,9 @@ func (r auditReport) writeTo(w io.Writer) {
 			whose = "matches or succeeds your trusted document"
 		}
 		fmt.Fprintf(w, "federation document: version %d, digest %s, %s\n", r.Document, r.DocumentDigest, whose)
+	}
+	if r.Restart != nil {
+		fmt.Fprintln(w, r.Restart)
 	}
 
 	if r.Calls != nil {

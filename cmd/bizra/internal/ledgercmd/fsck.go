@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -72,6 +73,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Root     string `json:"root"`
 		State    string `json:"state"`
 
+		Restart       *verify.Restart     `json:"restart,omitempty"`
 		MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 	}{
 		Home:     opts.dataDir,
@@ -83,6 +85,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Applied:  report.Applied,
 		Root:     hex.EncodeToString(report.Root[:]),
 		State:    hex.EncodeToString(report.State[:]),
+		Restart:  verify.LastRestart(report.Document),
 
 		MissingInputs: report.MissingInputs,
 	}
@@ -100,9 +103,14 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	if report.MissingInputs.Count > 0 {
 		cli.Note(cmd, "%v.", report.MissingInputs)
 	}
+
+	restart := ""
+	if result.Restart != nil {
+		restart = result.Restart.String() + "\n"
+	}
 	return cli.Showf(cmd, result,
-		"ledger and state of %s are correct: %s replayed, %s, %s, %s\nroot   %s\nstate  %s\n",
+		"ledger and state of %s are correct: %s replayed, %s, %s, %s\nroot   %s\nstate  %s\n%s",
 		checked, describe.Entries(report.Entries-report.From),
 		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
-		format.Count(report.Seals, "checkpoint", "checkpoints"), result.Root, result.State)
+		format.Count(report.Seals, "checkpoint", "checkpoints"), result.Root, result.State, restart)
 }

@@ -151,9 +151,17 @@ var (
 )
 
 func adviseOnEarlierKeys(data []byte, doc *federation.Document) string {
+	dropped := verify.FindDrop(data, doc)
+	restart := verify.FindRestart(data, doc)
+
 	advice := "Export a new bundle for the same entry with `bizra bundle`"
-	if dropped := verify.FindDrop(data, doc); dropped != nil {
+	switch {
+	case dropped != nil:
 		advice = format.Capitalize(dropped.String())
+	// A new bundle for the same index could be that of a replacement.
+	case restart != nil && restart.Earlier:
+		advice = format.Capitalize(restart.String()) +
+			". Keep this bundle, and check that the ledger still has its proof with `bizra bundle DIGEST`"
 	}
 	return advice + ". --allow-earlier accepts the old bundle, but it could have been forged with keys that have " +
 		"since been replaced"
@@ -229,6 +237,8 @@ type verifyReport struct {
 	Approval *certificate.Approval `json:"approval,omitempty"`
 	// Readmission is set for a valid bundle of an entry that a readmission of its region did not keep.
 	Readmission *verify.Readmission `json:"readmission,omitempty"`
+	// Restart is set for a valid bundle if the federation has ever been restarted without a quorum.
+	Restart *verify.Restart `json:"restart,omitempty"`
 	// Call is set for a valid bundle of a tool call.
 	Call *callReport `json:"call,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
@@ -269,6 +279,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 	if found.Valid() {
 		report.Approval = found.Approval
 		report.Readmission = verify.FindReadmission(data, found, trusted)
+		report.Restart = verify.FindRestart(data, trusted[0])
 	}
 
 	for i, l := range found.Path {
@@ -369,6 +380,9 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 	}
 	if v.Readmission != nil {
 		fmt.Fprintln(w, v.Readmission)
+	}
+	if v.Restart != nil {
+		fmt.Fprintln(w, v.Restart)
 	}
 	if v.Earlier {
 		fmt.Fprintln(w,

@@ -16,11 +16,13 @@ class Document:
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
         self.last_removal: int = value.get("last_removal", 0)
+        self.last_restart: int = value.get("last_restart", 0)
         self.constitution: Object = value["constitution"]
         self.digest = hash_without(b"bizra-federation-v1:", value)
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
         need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous are inconsistent")
         need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal is inconsistent with the version")
+        need(self.last_restart != 1 and self.last_restart <= self.last_removal, "last_restart is inconsistent with last_removal")
         need(value["format"] == 1 + any("market" in r for r in value["regions"]), "the federation document has the wrong format")
         need([r["name"] for r in value["regions"]] == sorted(self.regions), "regions must be sorted and unique")
         voters = [voter for r in value["regions"] for voter in r["voters"]]
@@ -88,7 +90,9 @@ def _chain(trusted: Document, adoptions: list[Object]) -> list[Document]:
         need((new.name, new.version, new.previous) == (was.name, was.version + 1, was.digest), "the document chain is broken")
         removes = bool(was.regions.keys() - new.regions.keys())
         need(new.last_removal == (new.version if removes else was.last_removal), "last_removal specifies the wrong version")
-        if "proof" in adoption and len(was.regions) > 1:
+        restarts = "proof" in adoption and len(was.regions) > 1
+        need(new.last_restart == (new.version if restarts else was.last_restart), "last_restart specifies the wrong version")
+        if restarts:
             _check_restart(was, new, adoption["proof"])
             need(trusted.version >= new.version, "the federation was restarted: get its new document from a trusted source")
             continue

@@ -146,6 +146,7 @@ DOCUMENT = {
     "format version": FROM_1,
     "previous?": KEY,
     "last_removal?": FROM_1,
+    "last_restart?": FROM_1,
     "name": NAME,
     "constitution": is_object,
     "regions": Many(_REGION, 149, 1),

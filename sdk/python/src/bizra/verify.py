@@ -290,6 +290,9 @@ def _check_current_keys(level: _Checkpoint, trusted: Document) -> None:
     name, version, _ = level.document
     if name == trusted.name and version < trusted.version and not trusted.has_keys_of(name, version):
         advice = "export a new bundle, or check this one with `bizra verify --allow-earlier`"
+        if version < trusted.last_restart:
+            restart = f"the federation was restarted without a quorum in version {trusted.last_restart}"
+            advice = f"{restart}, so the ledger may now have another entry at this index. Keep this bundle"
         raise EarlierKeys("document", f"the regions or their keys have changed since version {version}: {advice}")
 
 

@@ -25,7 +25,7 @@ const region = object({
     resources: where(object(all(optional(offer), resources)), "not empty", (offers) => Object.values(offers).some(Boolean)) })),
 });
 const members = object({ format: int(1n, 2n), name, version: int(1n, exactMax), previous: optional(where(key, "a digest", (k) => k !== noKey)),
-  last_removal: optional(int(2n)), constitution: anyObject, regions: list(region, 149, 1) });
+  last_removal: optional(int(2n)), last_restart: optional(int(2n)), constitution: anyObject, regions: list(region, 149, 1) });
 type Region = ReturnType<typeof region>;
 export type Document = ReturnType<typeof readDocument>;
 
@@ -40,6 +40,7 @@ export function readDocument(input: string | Uint8Array) {
   need((d.format === 2n) === d.regions.some((r) => r.market), "a federation document must use format 2 if and only if a region has a market");
   need((d.version === 1n) === !d.previous, "every version but the first must reference the previous one");
   need((d.last_removal ?? 0n) <= d.version, "last_removal is after the document's own version");
+  need((d.last_restart ?? 0n) <= (d.last_removal ?? 0n), "last_restart is after last_removal");
   need(ascending(d.regions.map((r) => r.name)), "the regions must be sorted by name and unique");
   need(distinct(keys) && distinct(voters.map((v) => v.name)), "a key or voter name is duplicated, or a key is empty");
   for (const r of d.regions) {
@@ -71,6 +72,7 @@ function checkSuccessor(was: Document, next: Document) {
   const removed = was.regions.filter((r) => !regionOf(next, r.name)).length;
   const changed = next.regions.filter((r) => checkRegion(was, r, next.version)).length + removed;
   need(next.last_removal === (removed ? next.version : was.last_removal), `version ${next.version} has the wrong last_removal`);
+  need(next.last_restart === was.last_restart, `version ${next.version} has the wrong last_restart`);
   need(changed <= 1, `version ${next.version} changes more than one region`);
 }
 
@@ -87,7 +89,7 @@ function checkRestart(was: Document, next: Document) {
   const remaining = was.regions.filter((r) => regionOf(next, r.name));
   need(remaining.length < was.regions.length && next.last_removal === next.version, `the restart in version ${next.version} removes no region`);
   need(same(remaining, next.regions) && canonical(was.constitution) === canonical(next.constitution), `the restart in version ${next.version} must only remove regions`);
-  checkSuccessor({ ...was, regions: remaining, last_removal: next.version }, next);
+  checkSuccessor({ ...was, regions: remaining, last_removal: next.version, last_restart: next.version }, next);
 }
 
 const removal = where(object({ operator: key, grants: oneOf("keep", "revoke"), successor: optional(key), as_of: optional(int(1n)) }), "with successor and as_of if and only if grants is keep",

@@ -1,0 +1,33 @@
+package ledgercmd
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/audit"
+)
+
+func TestAudit_ReportsRestart(t *testing.T) {
+	before := fsmtest.New(4, 1)
+	after := before.Without("c", "d").Next(fsmtest.Stricter)
+
+	for name, c := range map[string]struct {
+		trusted, active *federation.Document
+		fault           error
+		isReported      bool
+	}{
+		"no restart":                 {before.Document, before.Document, nil, false},
+		"the latest document":        {after.Document, after.Document, nil, true},
+		"no trusted document":        {nil, after.Document, nil, true},
+		"a conflict with past audit": {after.Document, nil, errors.New("a different ledger"), true},
+	} {
+		var out strings.Builder
+		newAuditReport(&audit.Report{Document: c.active}, nil, c.trusted, c.fault).writeTo(&out)
+		if strings.Contains(out.String(), "restarted without a quorum in version 2") != c.isReported {
+			t.Errorf("%s: got %q, want a restart: %t", name, out.String(), c.isReported)
+		}
+	}
+}
