@@ -61,23 +61,18 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, e
 	b.n.http.trackTrace(ctx, results)
 	converted := make([]api.ProofResult, len(results))
 	for i := range results {
-		converted[i] = b.toProofResult(&results[i])
+		converted[i] = toProofResult(&results[i])
 	}
 	return converted, nil
 }
 
-// toProofResult converts the queue's result into the API's, which includes the receipt's finality.
-func (b backend) toProofResult(result *submit.Result) api.ProofResult {
+// toProofResult converts the queue's result into the API's. The receipt comes from the leader, so it is at most
+// committed: only a view that contains the proof can tell whether it is attested.
+func toProofResult(result *submit.Result) api.ProofResult {
 	if result.Reject != nil {
 		return api.ProofResult{Err: result.Reject}
 	}
-
-	// A resent proof gets its original receipt, whose entry may be attested by now.
-	attested := int64(0)
-	if result.Receipt.Repeated {
-		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // after an error, "committed" is still true
-	}
-	return api.ProofResult{Receipt: result.Receipt.Public(attested)}
+	return api.ProofResult{Receipt: result.Receipt.Public(0)}
 }
 
 func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error) {
@@ -85,7 +80,7 @@ func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*outcome
 	if err != nil {
 		return nil, toAPIError(err)
 	}
-	converted := b.toProofResult(&result)
+	converted := toProofResult(&result)
 	return converted.Receipt, converted.Err
 }
 

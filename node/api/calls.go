@@ -15,7 +15,7 @@ import (
 
 // listCalls handles GET /v1/calls. It returns a page of the calls in the call index that match the filters.
 func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
-	return s.queryIndex(r, func(ctx context.Context, attested int64) (any, error) {
+	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
 		page, err := s.cfg.CallIndex.List(ctx, a.callQuery())
 		if err != nil {
 			return nil, err
@@ -29,7 +29,7 @@ func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
 		}
 
 		for i := range page.Calls {
-			markAttested(&page.Calls[i], attested)
+			v.markAttested(&page.Calls[i], attested)
 		}
 		if len(page.Calls) > 0 {
 			logAttachmentAccess(r, "first", page.Calls[0].ID, "last", page.Calls[len(page.Calls)-1].ID)
@@ -44,7 +44,7 @@ type agentList struct {
 
 // listCallingAgents handles GET /v1/calls/agents. It lists the agents that made matching calls, with counts.
 func (s *Server) listCallingAgents(r *http.Request, a args) (*reply, error) {
-	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
+	return s.queryIndex(r, func(ctx context.Context) (any, error) {
 		agents, err := s.cfg.CallIndex.Agents(ctx, a.callQuery())
 		return agentList{append([]wire.AgentCalls{}, agents...)}, err
 	})
@@ -72,11 +72,9 @@ func (a args) callQuery() wire.CallQuery {
 }
 
 // queryIndex is [Server.queryIndexWithView] for a query that needs no view.
-func (s *Server) queryIndex(
-	r *http.Request, read func(ctx context.Context, attested int64) (any, error),
-) (*reply, error) {
-	return s.queryIndexWithView(r, func(ctx context.Context, _ view, attested int64) (any, error) {
-		return read(ctx, attested)
+func (s *Server) queryIndex(r *http.Request, read func(ctx context.Context) (any, error)) (*reply, error) {
+	return s.queryIndexWithView(r, func(ctx context.Context, _ view, _ int64) (any, error) {
+		return read(ctx)
 	})
 }
 
@@ -180,9 +178,9 @@ func lagHeaders(lag *wire.IndexLag) map[string]string {
 
 const indexRebuildRetryAfter = 5 * time.Second // for clients, while the index is being rebuilt
 
-// markAttested sets c.Attested if the call's entry is among the first attested entries of the ledger.
-func markAttested(c *wire.Call, attested int64) {
-	c.Attested = c.Entry != nil && *c.Entry < attested
+// markAttested sets c.Attested if the call's proof is among the first attested entries of the view's ledger.
+func (v view) markAttested(c *wire.Call, attested int64) {
+	c.Attested = c.Entry != nil && v.attestedEntry(*c.Entry, c.Digest, attested) != nil
 }
 
 // getCall handles GET /v1/calls/{id}. It returns one call from the call index.
@@ -192,7 +190,7 @@ func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
-		markAttested(c, attested)
+		v.markAttested(c, attested)
 		logAttachmentAccess(r)
 		return c, nil
 	})
@@ -240,7 +238,7 @@ func (s *Server) getAverageScores(r *http.Request, a args) (*reply, error) {
 
 // getModelUse handles GET /v1/calls/models. It summarizes recent model responses and audits.
 func (s *Server) getModelUse(r *http.Request, _ args) (*reply, error) {
-	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.CallIndex.Models(ctx) })
+	return s.queryIndex(r, func(ctx context.Context) (any, error) { return s.cfg.CallIndex.Models(ctx) })
 }
 
 // queryTimeBuckets parses the parameters since, until and step, and passes them to read, which aggregates the call
@@ -264,7 +262,7 @@ func (s *Server) queryTimeBuckets(
 			format.Truncate(a[stepParam], 40))
 	}
 
-	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
+	return s.queryIndex(r, func(ctx context.Context) (any, error) {
 		sums, err := read(ctx, since, until, step)
 		if errors.Is(err, callindex.ErrTooMany) {
 			err = failf(http.StatusBadRequest,

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -138,4 +139,27 @@ func TestCalls_LaggingIndexReportsLag(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After a read replica has rebuilt a forged ledger, its call index has the forged calls until it notices.
+func TestCalls_AreAttestedOnlyIfCertifiedLedgerHasProof(t *testing.T) {
+	for digest, want := range map[string]bool{knownDigest: true, strings.Repeat("cd", 32): false} {
+		synctest.Test(t, func(t *testing.T) {
+			x := check.Must(callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db")))
+			defer func() { check.NoError(t, x.Close()) }()
+
+			call := wire.Call{At: outcome.Time(time.Now().UnixMilli()).String(), Entry: new(int64(7)), Digest: digest}
+			check.NoError(t, x.Write(t.Context(), func(w *callindex.Writer) error {
+				return w.Add(time.Now(), &callindex.Row{Row: calls.Row{Call: call}})
+			}))
+
+			server, _ := newServer(t, &fakeBackend{certifiedSize: 8}, api.Config{CallIndex: x, Open: true})
+			for _, target := range []string{"/v1/calls", "/v1/calls/7"} {
+				body := doRequest(server, "GET", target, "").Body.String()
+				if !strings.Contains(body, digest) || strings.Contains(body, `"attested":true`) != want {
+					t.Errorf("%s: got %s, want the call with attested: %t", target, body, want)
+				}
+			}
+		})
+	}
 }

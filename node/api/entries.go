@@ -370,7 +370,7 @@ func (s *Server) countEntriesByGate(r *http.Request, a args) (*reply, error) {
 
 // listActiveSessions handles GET /v1/entries/sessions. It lists sessions with their state, most recently active first.
 func (s *Server) listActiveSessions(r *http.Request, a args) (*reply, error) {
-	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
+	return s.queryIndex(r, func(ctx context.Context) (any, error) {
 		list, err := s.cfg.CallIndex.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
 			a.limit()+1)
 		if err != nil {

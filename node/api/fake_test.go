@@ -179,6 +179,7 @@ func resultWithReceipt(code pci.Code, digest string) api.ProofResult {
 	return api.ProofResult{Receipt: &outcome.Receipt{
 		Version: 1, Digest: digest, Code: code, Name: code.String(),
 		Message: code.Explain(), Finality: outcome.FinalityCommitted, Index: &index,
+		Time: testregion.GenesisMillis,
 	}}
 }
 

@@ -26,6 +26,31 @@ func (v view) proofEntry(a args) (*entry.Entry, error) {
 	return entry, err
 }
 
+// attestedEntry returns the entry at index if it is among the first attested entries, and contains the proof with this
+// digest, or no proof if the digest is "". Otherwise it returns nil.
+//
+// Use it for an index that does not come from this view. An index alone proves nothing, because a read replica's ledger
+// can differ from the leader's, and the call index from a ledger that was rebuilt.
+func (v view) attestedEntry(index int64, digest string, attested int64) *entry.Entry {
+	if index >= attested {
+		return nil
+	}
+
+	e, err := v.Entry(index)
+	if err != nil {
+		return nil
+	}
+
+	ownDigest := ""
+	if e.Envelope != nil {
+		ownDigest = hexOf(e.Envelope.Digest())
+	}
+	if ownDigest != digest {
+		return nil
+	}
+	return e
+}
+
 // currentReceipt is [view.visibleReceipt] with the view's number of attested entries.
 func (v view) currentReceipt(e *entry.Entry, who *auth.Principal) (*outcome.Receipt, error) {
 	size, err := v.AttestedSize()

@@ -371,12 +371,18 @@ func (s *Server) submitToBackend(ctx context.Context, raw [][]byte) ([]ProofResu
 		return nil, fmt.Errorf("submit %d proofs: the backend returned %d outcomes", len(raw), len(results))
 	}
 
+	var repeated []*outcome.Receipt
 	for i := range results {
-		if results[i].Err == nil && results[i].Receipt == nil {
+		switch receipt := results[i].Receipt; {
+		case results[i].Err == nil && receipt == nil:
 			results[i].Err = fmt.Errorf("submit %d proofs: no outcome for number %d", len(raw), i)
+		case receipt != nil && receipt.Repeated && receipt.Index != nil:
+			repeated = append(repeated, receipt)
 		}
 	}
 
+	// A resent proof gets its original receipt, whose entry may be attested by now.
+	s.markAttestedReceipts(ctx, repeated)
 	return results, nil
 }
 

@@ -167,16 +167,27 @@ func (s *Server) awaitAttested(ctx context.Context, results []ProofResult) {
 		waited = s.awaitCertificate(waiting, size)
 	}
 
-	var attested int64
-	_ = withView(ctx, s.backend, Stale, func(v view) (err error) {
-		attested, err = v.AttestedSize()
+	s.markAttestedReceipts(ctx, recorded)
+}
+
+// markAttestedReceipts raises the finality of the leader's receipts whose entries this node knows to be attested. All
+// of them must have an index. After an error, they stay committed, which is still true.
+func (s *Server) markAttestedReceipts(ctx context.Context, receipts []*outcome.Receipt) {
+	if len(receipts) == 0 {
+		return
+	}
+
+	_ = withView(ctx, s.backend, Stale, func(v view) error {
+		attested, err := v.AttestedSize()
+		for _, receipt := range receipts {
+			// The time tells a proof that the region has lost from the same proof, committed again at the same index.
+			own := v.attestedEntry(*receipt.Index, receipt.Digest, attested)
+			if own != nil && outcome.Time(own.TimeMillis) == receipt.Time {
+				receipt.Finality = outcome.FinalityAttested
+			}
+		}
 		return err
 	})
-	for _, receipt := range recorded {
-		if *receipt.Index < attested {
-			receipt.Finality = outcome.FinalityAttested
-		}
-	}
 }
 
 // refreshAnchorStatus updates w.anchorStatus for a request that waits for the root. It leaves it nil if this federation

@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -252,7 +253,7 @@ func TestWait_FailsInSingleRegionFederation(t *testing.T) {
 func TestWait_RequestsCertificateAndRespondsImmediately(t *testing.T) {
 	const certifiedAfter = 3 * time.Millisecond
 
-	proof := string(envelope(t, map[string]any{"session": "s"}))
+	proof := string(knownProof.Canonical())
 	get := func(target string) string { return "GET " + target + " HTTP/1.1\r\nHost: x\r\n\r\n" }
 	post := func(media string) string {
 		return fmt.Sprintf("POST /v1/proofs?wait=attested HTTP/1.1\r\nHost: x\r\nContent-Type: %s\r\n"+
@@ -293,5 +294,45 @@ func TestWait_RequestsCertificateAndRespondsImmediately(t *testing.T) {
 				})
 			})
 		})
+	}
+}
+
+// The receipt comes from the leader. A read replica may have a certificate for another ledger, for example after a
+// readmission has dropped entries.
+func TestSubmit_IsAttestedOnlyIfCertifiedLedgerHasProof(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*outcome.Receipt)
+		want   string
+	}{
+		"the same entry":              {func(*outcome.Receipt) {}, `"attested"`},
+		"another proof at that index": {func(r *outcome.Receipt) { r.Digest = strings.Repeat("cd", 32) }, `"committed"`},
+		"the proof at another index":  {func(r *outcome.Receipt) { *r.Index = 6 }, `"committed"`},
+		"the proof, committed again":  {func(r *outcome.Receipt) { r.Time += 1000 }, `"committed"`},
+	} {
+		for _, request := range []struct {
+			query, media string
+			isRetry      bool
+		}{
+			{"?wait=attested", wire.MediaJSON, false},
+			{"?wait=attested", wire.MediaNDJSON, false},
+			{"", wire.MediaJSON, true},
+			{"", wire.MediaNDJSON, true},
+		} {
+			f := &fakeBackend{certifiedSize: 8, submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+				result := resultWithReceipt(pci.Success, knownDigest)
+				result.Receipt.Repeated = request.isRetry
+				c.change(result.Receipt)
+				return []api.ProofResult{result}, nil
+			}}
+
+			serveInSynctest(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+				proof := knownProof.Canonical()
+				_, body := roundTripRaw(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs%s HTTP/1.1\r\nHost: x\r\n"+
+					"Content-Type: %s\r\nContent-Length: %d\r\n\r\n%s", request.query, request.media, len(proof), proof))
+				if !strings.Contains(string(body), c.want) {
+					t.Errorf("%s, %+v: got %s, want %s", name, request, body, c.want)
+				}
+			})
+		}
 	}
 }

@@ -61,7 +61,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 	}
 	if entry, err := h.cfg.Region.Entry(req.Context(), call.Digest, req.token); err == nil {
 		shown.addReceipt(entry)
-		shown.Proof = h.proofOf(req, entry.Index, "/calls", "call", call.ID)
+		shown.Proof = h.proofOf(req, entry, "/calls", "call", call.ID)
 	}
 	return shown, nil
 }
@@ -98,7 +98,7 @@ func (h *Handler) entryPanel(req *request, id string, filters *filter) (*panel, 
 	shown.ID = strconv.FormatInt(entry.Index, 10)
 	shown.Back = filters.with("/ledger", "before", req.URL.Query().Get("before"))
 	shown.addReceipt(entry)
-	shown.Proof = h.proofOf(req, entry.Index, "/ledger", "entry", shown.ID)
+	shown.Proof = h.proofOf(req, entry, "/ledger", "entry", shown.ID)
 	if entry.Sent == nil && shown.Proof != nil { // only a proof has a bundle, and only readers get it
 		shown.Proof.Link = ""
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -19,19 +20,21 @@ type proof struct {
 	Region      string
 	Machines    int // number of machines that keep the region's record
 	Regions     int
+	Attested    bool         // according to the read that returned the entry
 	Certificate *certificate // the first that covers the entry
 	Link        string       // address of the bundle
 	Command     []piece
 	Fetch       string // command that prints the federation document, if its file is not known
 }
 
-func (h *Handler) proofOf(q *request, entry int64, path, of, id string) *proof {
+func (h *Handler) proofOf(q *request, entry *wire.Entry, path, of, id string) *proof {
 	if q.state.err != nil {
 		return nil
 	}
 
 	p := &proof{Of: of, Region: q.state.Region, Machines: len(q.state.Voters), Regions: len(q.state.Regions) + 1}
-	if p.Certificate = h.certificateOf(q, entry); p.Certificate == nil {
+	p.Attested = entry.Finality == outcome.FinalityAttested
+	if p.Certificate = h.certificateOf(q, entry.Index); p.Certificate == nil {
 		return p
 	}
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -101,6 +102,28 @@ func (w *Waiter) Await(ctx context.Context, region *client.Client, r *outcome.Re
 	}
 
 	return cmp.Or(later, r)
+}
+
+// concurrentWaitsMax limits the requests of [Waiter.AwaitAll].
+const concurrentWaitsMax = 16
+
+// AwaitAll is [Waiter.Await] for many receipts, which it updates. It stops at the first failure.
+//
+// It asks about each proof. That a later entry is attested says nothing about an earlier receipt, because the region
+// may have lost that entry in between.
+func (w *Waiter) AwaitAll(ctx context.Context, region *client.Client, receipts []*outcome.Receipt) {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentWaitsMax)
+	for _, receipt := range receipts {
+		group.Go(func() error {
+			waiter := *w
+			later := waiter.Await(ctx, region, receipt)
+			receipt.Finality = later.Finality
+			receipt.Index = later.Index
+			return waiter.Err
+		})
+	}
+	w.Err = cmp.Or(w.Err, group.Wait())
 }
 
 // WhyNotAtRoot explains why no more of the region's ledger has reached the root.

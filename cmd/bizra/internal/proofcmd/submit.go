@@ -167,7 +167,6 @@ type submission struct {
 
 	until *finality.Waiter
 	held  []client.BatchResult // outcomes to print when they are attested
-	last  *outcome.Receipt     // receipt of the last entry among them
 
 	sent, refused, undecided int
 	first                    error // first error of a proof
@@ -216,12 +215,6 @@ func (s *submission) take(ctx context.Context, result client.BatchResult) error 
 		return s.print(result)
 	}
 
-	r := result.Receipt
-	hasEntry := r != nil && r.Index != nil
-	if hasEntry && (s.last == nil || *r.Index > *s.last.Index) {
-		s.last = r
-	}
-
 	s.held = append(s.held, result)
 	if len(s.held) >= wire.BatchLinesMax {
 		return s.settle(ctx)
@@ -243,17 +236,15 @@ func (s *submission) print(o client.BatchResult) error {
 	return json.NewEncoder(s.out).Encode(o.ProofResult)
 }
 
-// settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier
-// ones are too.
+// settle waits until all outcomes in held are attested, and prints them.
 func (s *submission) settle(ctx context.Context) error {
-	if s.last != nil {
-		s.last = s.until.Await(ctx, s.region, s.last)
-		for i := range s.held {
-			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != outcome.FinalityCommitted {
-				r.Finality = s.last.Finality
-			}
+	var receipts []*outcome.Receipt
+	for _, o := range s.held {
+		if o.Receipt != nil {
+			receipts = append(receipts, o.Receipt)
 		}
 	}
+	s.until.AwaitAll(ctx, s.region, receipts)
 
 	var err error
 	for _, o := range s.held {
@@ -261,7 +252,6 @@ func (s *submission) settle(ctx context.Context) error {
 	}
 
 	s.held = nil
-	s.last = nil
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeRegion is a node that accepts all proofs that decide does not refuse.
@@ -32,6 +34,7 @@ type fakeRegion struct {
 	decide  func(n int, env *pci.Envelope) wire.ProofResult // nil: accept
 	fail    error
 	decided int
+	indexes sync.Map // of the accepted proofs, by digest
 }
 
 func (r *fakeRegion) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
@@ -61,6 +64,7 @@ func (r *fakeRegion) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.Pr
 		receipt.Session = session.String()
 		receipt.Head = receipt.Digest
 		receipt.Index = new(int64(r.decided - 1))
+		r.indexes.Store(receipt.Digest, *receipt.Index)
 		outs = append(outs, wire.ProofResult{Receipt: receipt})
 	}
 
@@ -182,8 +186,8 @@ func FuzzSubmitInput(f *testing.F) {
 	})
 }
 
-// startFinalityServer is a node that attests every proof.
-func startFinalityServer(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
+// startFinalityServer is a node that reports the same finality for every proof in a region.
+func startFinalityServer(t *testing.T, region *fakeRegion, finality string) (*client.Client, *atomic.Int32) {
 	t.Helper()
 	var asked atomic.Int32
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -193,7 +197,12 @@ func startFinalityServer(t *testing.T, finality string) (*client.Client, *atomic
 			return
 		}
 		asked.Add(1)
-		fmt.Fprintf(w, `{"digest":%q,"index":1,"finality":%q}`, path.Base(r.URL.Path), finality)
+		index, found := region.indexes.Load(path.Base(r.URL.Path))
+		if !found {
+			http.Error(w, "", http.StatusGone)
+			return
+		}
+		fmt.Fprintf(w, `{"digest":%q,"index":%d,"finality":%q}`, path.Base(r.URL.Path), index, finality)
 	}))
 	t.Cleanup(srv.Close)
 	c, err := client.New(client.Config{URLs: []string{srv.URL}})
@@ -203,15 +212,14 @@ func startFinalityServer(t *testing.T, finality string) (*client.Client, *atomic
 	return c, &asked
 }
 
-// TestSubmit_WaitsForAttestation: receipts wait until a certificate covers the last one of a batch, and are printed in
-// order.
+// TestSubmit_WaitsForAttestation: receipts wait until a certificate covers them, and are printed in order.
 func TestSubmit_WaitsForAttestation(t *testing.T) {
 	const proofs = wire.BatchLinesMax + 50
 	for reached, c := range map[string]struct {
 		asked  int32 // at least
 		failed string
 	}{
-		outcome.FinalityAttested: {2, ""},
+		outcome.FinalityAttested: {proofs, ""},
 		outcome.FinalityCommitted: {
 			1, "not attested within 1s: 2 checkpoints are pending and require 2 signatures each; still waiting for regions [b c]",
 		},
@@ -221,9 +229,10 @@ func TestSubmit_WaitsForAttestation(t *testing.T) {
 			fmt.Fprintln(&in, openPayload(fmt.Sprint("s", i)))
 		}
 
-		s := newTestSubmission(t, &fakeRegion{}, &out)
+		region := &fakeRegion{}
+		s := newTestSubmission(t, region, &out)
 		var asked *atomic.Int32
-		s.region, asked = startFinalityServer(t, reached)
+		s.region, asked = startFinalityServer(t, region, reached)
 		s.until = &finality.Waiter{Finality: outcome.FinalityAttested, Timeout: time.Second}
 		if reached == outcome.FinalityAttested {
 			s.until.Timeout = time.Minute
@@ -250,5 +259,24 @@ func TestSubmit_WaitsForAttestation(t *testing.T) {
 		if c.failed == "" && err != nil || c.failed != "" && (err == nil || !strings.Contains(err.Error(), c.failed) || errors.Is(err, cli.ErrDenied) || usage.Is(err)) {
 			t.Errorf("%s: the run ended with the error %v, want %q", reached, err, c.failed)
 		}
+	}
+}
+
+// The region loses a committed proof, as in a recovery, and then attests a later one.
+func TestSubmit_DoesNotCallLostProofAttested(t *testing.T) {
+	var out bytes.Buffer
+	region := &fakeRegion{}
+	s := newTestSubmission(t, region, &out)
+	s.region, _ = startFinalityServer(t, region, outcome.FinalityAttested)
+	s.until = &finality.Waiter{Finality: outcome.FinalityAttested, Timeout: check.Patience}
+
+	check.NoError(t, s.run(t.Context(), strings.NewReader(openPayload("lost"))))
+	region.indexes.Clear()
+	check.NoError(t, s.run(t.Context(), strings.NewReader(openPayload("kept"))))
+	check.NoError(t, s.settle(t.Context()))
+
+	lost, _, _ := strings.Cut(out.String(), "\n")
+	if err := s.verdict(); err == nil || !strings.Contains(lost, `"finality":"committed"`) {
+		t.Errorf("the lost proof has the receipt %s and the run the error %v, want committed and an error", lost, err)
 	}
 }
