@@ -89,6 +89,15 @@ func (c *conn) notify(call func(network.Notifiee)) {
 
 // open opens a stream for the first protocol that the other end serves. The handler there starts one latency later.
 func (c *conn) open(protos []protocol.ID) (network.Stream, error) {
+	// libp2p opens a stream without waiting for the other end, so that succeeds even if nobody is there.
+	if c.far.host.poweredOff.Load() {
+		near, _ := newStreams(c, protos[0])
+		if !c.add(near) {
+			return nil, network.ErrReset
+		}
+		return near, nil
+	}
+
 	for _, p := range protos {
 		handle := c.far.host.Handler(p)
 		if handle == nil {
@@ -123,7 +132,7 @@ func (c *conn) remove(s *stream) {
 }
 
 func (c *conn) Close() error {
-	if c.closeEnd() {
+	if c.closeEnd() && !c.host.poweredOff.Load() {
 		c.far.closeEnd()
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/connmgr"
@@ -36,6 +37,8 @@ type Host struct {
 	bus       event.Bus
 	emitters  emitters
 	swarm     swarm
+
+	poweredOff atomic.Bool // nothing more reaches its peers; see PowerOff
 
 	mu       sync.RWMutex
 	closed   bool
@@ -221,6 +224,10 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 	}
 	if to == h.id {
 		return nil, errors.New("memnet: dial to self attempted")
+	}
+
+	if err := h.net.awaitPower(ctx, to); err != nil {
+		return nil, fmt.Errorf("memnet: dial %v: %w", to, err)
 	}
 
 	there := h.net.cfg.Latency(h.id, to)

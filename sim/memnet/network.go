@@ -48,6 +48,8 @@ type Network struct {
 	mu     sync.RWMutex
 	hosts  map[peer.ID]*Host
 	routes map[string][]peer.ID // by address; see Route
+	// poweredOff has the hosts that have lost power, each with its peers' ends of the connections that it had.
+	poweredOff map[peer.ID][]*conn
 
 	partition  atomic.Pointer[func(from, to peer.ID) bool]
 	impairment atomic.Pointer[func(from, to peer.ID, proto protocol.ID, latency time.Duration) Impairment]
@@ -66,10 +68,11 @@ type Impairment struct {
 func New(cfg Config) *Network {
 	cfg.WindowBytes = cmp.Or(cfg.WindowBytes, windowBytesDefault)
 	return &Network{
-		cfg:       cfg,
-		scheduler: newScheduler(),
-		hosts:     make(map[peer.ID]*Host),
-		routes:    make(map[string][]peer.ID),
+		cfg:        cfg,
+		scheduler:  newScheduler(),
+		hosts:      make(map[peer.ID]*Host),
+		routes:     make(map[string][]peer.ID),
+		poweredOff: make(map[peer.ID][]*conn),
 	}
 }
 
@@ -90,6 +93,8 @@ func (n *Network) NewHost(key crypto.PrivKey) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("memnet: new host: %w", err)
 	}
+
+	n.powerOn(id)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -41,7 +41,7 @@ func (s *stream) Write(b []byte) (int, error) { return s.out.write(b) }
 func (s *stream) CloseWrite() error           { s.out.finish(); return nil }
 
 func (s *stream) CloseRead() error {
-	if s.in.fail(network.ErrReset) {
+	if s.in.fail(network.ErrReset) && !s.conn.host.poweredOff.Load() {
 		s.conn.host.net.scheduler.call(s.conn.latency, func() { s.in.abandon() })
 	}
 	return nil
@@ -66,7 +66,7 @@ func (s *stream) end(err error) {
 	ended := s.in.fail(err)
 	s.conn.remove(s)
 	abandoned := s.out.abandon()
-	if !abandoned && !ended {
+	if (!abandoned && !ended) || s.conn.host.poweredOff.Load() {
 		return
 	}
 
@@ -320,7 +320,7 @@ func (p *pipe) arrival(delay time.Duration) time.Time {
 func (p *pipe) finish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.finished || p.readErr != nil {
+	if p.finished || p.readErr != nil || p.conn.host.poweredOff.Load() {
 		return
 	}
 	p.finished = true

@@ -189,7 +189,8 @@ func (n *Node) Stop() error {
 	return nil
 }
 
-// Crash ends a running node like a power failure: it sends and writes nothing more, and loses unsynced data.
+// Crash ends a running node like a power failure: it sends and writes nothing more, and loses unsynced data. What it
+// has sent still arrives, and its peers notice only its silence.
 func (n *Node) Crash() error {
 	up := n.running.Swap(nil)
 	if up == nil {
@@ -199,7 +200,7 @@ func (n *Node) Crash() error {
 	n.mount.disk.mu.Lock()
 	n.mount.dead.Store(true)
 	n.mount.disk.mu.Unlock()
-	err := n.Host.Close()
+	err := n.Host.PowerOff()
 	n.Host = nil
 	n.closing.Go(func() { _ = up.Close() }) // fails because the disk is gone
 	return err
