@@ -382,6 +382,8 @@ func (n *Node) startReadReplica() error {
 			Sync:          n.stores.readReplicaStateSync(),
 			Peers:         n.peers.manager.RegionPeers,
 			Voters:        n.roster.OtherVoters,
+			Connected:     n.isConnected,
+			OnReceive:     n.peers.manager.Heard,
 			OnAdvance:     n.onLedgerAdvanced,
 			OnExecuted:    func(*entry.Seal) {},
 			OnCertificate: n.certificates.handleStreamedCertificate,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	ma "github.com/multiformats/go-multiaddr"
 )
 
@@ -290,9 +291,10 @@ func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 		s := pm.peers[id]
 		return s == nil || s.busy || !now.Before(s.nextDial) || pm.network.isConnected(id)
 	})
+	lastDialed := preferred + pm.extraVoterDials(now)
 	for i, id := range t.voters {
 		// Connected voters are included, because a connection that was opened to call the leader needs a handshake too.
-		if t.isVoter || i == preferred || pm.network.isConnected(id) {
+		if t.isVoter || (preferred <= i && i <= lastDialed) || pm.network.isConnected(id) {
 			wanted[id] = true
 		}
 	}
@@ -362,15 +364,15 @@ func (pm *PeerManager) closeSurplusConns(now time.Time) {
 }
 
 // isSpareVoterInUse reports whether a read replica still needs its connection to a voter other than its preferred one,
-// for something that the preferred one cannot take over. A gossip stream never counts. The caller must hold mu.
+// for something that the preferred one cannot take over. Gossip and pings never count. The caller must hold mu.
 func (pm *PeerManager) isSpareVoterInUse(voter peer.ID, state *peerState) bool {
 	// If the peer manager dialed this voter, it was only a fallback, and ledger entries can now come from the preferred
 	// voter. If the code that replicates the ledger dialed it, the preferred voter is full or behind, and that code
 	// would only dial again.
 	if state.dialed {
-		return pm.network.isInUse(voter, ProtocolGossip, ProtocolEntries)
+		return pm.network.isInUse(voter, ProtocolGossip, ping.ID, ProtocolEntries)
 	}
-	return pm.network.isInUse(voter, ProtocolGossip)
+	return pm.network.isInUse(voter, ProtocolGossip, ping.ID)
 }
 
 // isCandidate reports whether the peer is a voter that this node may want to connect to, now or later.

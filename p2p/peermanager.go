@@ -112,6 +112,7 @@ type PeerManager struct {
 	wg                  sync.WaitGroup // every dial, exchange and ping
 	connTask            periodic.Task  // runs startDueOperations
 	exchangeTask        periodic.Task  // starts the periodic exchanges
+	probeTask           periodic.Task  // runs probeQuietVoters
 	dialSlots           chan struct{}  // semaphore for dials and disconnects
 	exchangeSlots       chan struct{}  // semaphore for handshakes, exchanges and pings
 	disconnectedRetired sync.Map       // the peers that DisconnectRetired has disconnected
@@ -126,6 +127,8 @@ type PeerManager struct {
 	bootstrap map[peer.ID][]ma.Multiaddr
 	targets   *dialTargets           // nil before the first run of startDueOperations
 	peers     map[peer.ID]*peerState // wanted peers, and candidates whose failed dials must be remembered
+
+	lostVoterAt time.Time // when this read replica last closed the connection to a silent voter
 }
 
 // peerState is the state of the connection to one peer. It is guarded by PeerManager.mu.
@@ -147,6 +150,12 @@ type peerState struct {
 	lastPing          time.Time
 	pingFailures      int
 	connError         string // why the last handshake or ping failed
+
+	// How a read replica watches a voter; see silence.go.
+	heardAt  time.Time // when the voter last showed that it is alive; zero on a new connection
+	probing  bool      // probeVoter is running
+	silences int       // connections that were closed for silence, since the last failed dial
+	silentAt time.Time // when the last of them was closed
 }
 
 func (s *peerState) hasHandshake() bool { return !s.handshakeAt.IsZero() }
@@ -256,6 +265,7 @@ func (pm *PeerManager) Close() error {
 	pm.cancel()
 	pm.connTask.Stop()
 	pm.exchangeTask.Stop()
+	pm.probeTask.Stop()
 	pm.wg.Wait()
 	_, saveErr := pm.book.Save()
 	return errors.Join(err, saveErr)
@@ -293,6 +303,9 @@ func (pm *PeerManager) onDisconnect(p peer.ID) {
 			dialFailures: s.dialFailures,
 			lastPing:     s.lastPing,
 			dialError:    "connection lost",
+			probing:      s.probing,
+			silences:     s.silences,
+			silentAt:     s.silentAt,
 		}
 
 		// A connection that ends before its handshake counts as a failed dial. Otherwise a peer that closes each new
@@ -311,13 +324,15 @@ func (pm *PeerManager) onDisconnect(p peer.ID) {
 	pm.wake()
 }
 
-// startTasks starts the two periodic tasks. connTask maintains the connections and saves the address book. exchangeTask
-// exchanges addresses with a random peer: less often while that yields nothing new, and more often while connections
-// are missing.
+// startTasks starts the periodic tasks. probeTask detects silent voters. connTask maintains the connections and saves
+// the address book. exchangeTask exchanges addresses with a random peer: less often while that yields nothing new, and
+// more often while connections are missing.
 func (pm *PeerManager) startTasks() {
 	if pm.cfg.Alone {
 		return
 	}
+
+	pm.probeTask.Start(QuietMax, pm.probeQuietVoters)
 
 	var lastSave time.Time
 	pm.connTask.Start(0, func() time.Duration {
@@ -382,6 +397,10 @@ func (pm *PeerManager) startDueOperations() time.Duration {
 
 	pm.closeSurplusConns(now)
 	nextDue := now.Add(targetsTTL)
+	if pm.extraVoterDials(now) > 0 {
+		nextDue = now // the next tick adds a dial
+	}
+
 	for id, state := range pm.peers {
 		isWanted := wanted[id]
 		if isWanted != state.protected {
@@ -489,6 +508,7 @@ func (pm *PeerManager) dial(p peer.ID) func(*peerState) {
 			s.dialErrorHasAddresses = false
 			return
 		}
+		s.silences = 0 // it is down, and not merely slow
 		s.dialFailures++
 		s.nextDial = time.Now().Add(pm.timing.redialBackoff(s.dialFailures))
 		reason, namesAddresses := describeDialError(err)

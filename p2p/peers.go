@@ -78,13 +78,20 @@ func (pm *PeerManager) RegionPeers() []peer.ID {
 	hasPendingHandshake := false
 	hasStartingVoter := false
 	own := pm.access.ownRegionNodes()
-	isFirstAttempt := func(s *peerState) bool {
-		return s != nil && !s.hasHandshake() && s.handshakeFailures == 0 && s.dialFailures == 0
+	isFirstAttempt := func(id peer.ID) bool {
+		s := pm.peers[id]
+		if s == nil || s.handshakeFailures > 0 || s.dialFailures > 0 {
+			return false
+		}
+
+		// The streams of a connection fail before onDisconnect clears its handshake. Their users would otherwise dial a
+		// voter that may be silent too, while the peer manager finds one that responds.
+		return !s.hasHandshake() || !pm.network.isConnected(id)
 	}
 	for _, id := range own.voters {
 		switch s := pm.peers[id]; {
 		case id == self:
-		case isFirstAttempt(s):
+		case isFirstAttempt(id):
 			hasPendingHandshake = true
 		case pm.network.isConnected(id):
 			connectedVoters = append(connectedVoters, id)
@@ -99,7 +106,7 @@ func (pm *PeerManager) RegionPeers() []peer.ID {
 	for _, id := range own.replicas {
 		switch {
 		case id == self || !pm.network.isConnected(id):
-		case isFirstAttempt(pm.peers[id]):
+		case isFirstAttempt(id):
 			hasPendingHandshake = true
 		default:
 			replicas = append(replicas, id)

@@ -3,24 +3,28 @@ package sim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// forgeLedger returns a region's ledger with one more proof, which a known agent has signed but the region never
-// committed.
-func (w *testbed) forgeLedger(t *testing.T, liar *world.Node, session string) *fsm.Machine {
+// replayLedger returns a state machine with a node's ledger.
+func (w *testbed) replayLedger(t *testing.T, liar *world.Node) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: liar.Region, Own: w.Fed.Document})
 	if err != nil {
@@ -49,18 +53,45 @@ func (w *testbed) forgeLedger(t *testing.T, liar *world.Node, session string) *f
 	if err != nil {
 		t.Fatal(err)
 	}
+	return m
+}
 
+// appendForged adds a proof to a ledger, which a known agent has signed but the region never committed.
+func (w *testbed) appendForged(t *testing.T, m *fsm.Machine, region, session string) {
+	t.Helper()
 	results, err := m.Apply([]fsm.Command{
-		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.WallMillis(), [][]byte{w.SignSessionOpen(liar.Region, session)})},
+		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.WallMillis(), [][]byte{w.SignSessionOpen(region, session)})},
 	})
 	if err != nil || !results[0].Receipts[0].Accepted() {
 		t.Fatalf("forge a proof: %+v, %v", results, err)
 	}
-	return m
 }
 
-// serveForged makes a read replica serve a forged ledger to another read replica.
-func (w *testbed) serveForged(t *testing.T, liar, to *world.Node, m *fsm.Machine) *follow.Server {
+// refuseEntries makes a voter treat a read replica as if it were at capacity.
+func (*testbed) refuseEntries(t *testing.T, voter, replica *world.Node) {
+	t.Helper()
+	serve := voter.Host.Handler(p2p.ProtocolEntries)
+	voter.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
+		if s.Conn().RemotePeer() == replica.ID {
+			_ = s.ResetWithError(network.StreamRateLimited)
+			return
+		}
+		serve(s)
+	})
+	check.NoError(t, voter.Host.Network().ClosePeer(replica.ID))
+}
+
+// isFollowing reports whether a read replica has a stream of entries from a node.
+func isFollowing(replica, source *world.Node) bool {
+	return slices.ContainsFunc(replica.Host.Network().ConnsToPeer(source.ID), func(c network.Conn) bool {
+		return slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool {
+			return s.Protocol() == p2p.ProtocolEntries && s.Stat().Direction == network.DirOutbound
+		})
+	})
+}
+
+// serveLedger makes a read replica serve another ledger than its own to another read replica.
+func (w *testbed) serveLedger(t *testing.T, liar, to *world.Node, m *fsm.Machine, feed *follow.Feed) *follow.Server {
 	t.Helper()
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
 	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, ReadReplica: everybody})
@@ -73,7 +104,7 @@ func (w *testbed) serveForged(t *testing.T, liar, to *world.Node, m *fsm.Machine
 		Access: access,
 		Region: liar.Region,
 		Source: follow.Source{
-			Feed: follow.NewFeed(m.Size()),
+			Feed: feed,
 			Age:  func() time.Duration { return 0 }, Read: func(read func(*fsm.View) error) error {
 				v, err := m.View()
 				if err != nil {
@@ -99,9 +130,9 @@ func hasSession(n *world.Node, session string) bool {
 	return err == nil
 }
 
-// TestReadReplica_DetectsForgedLedger: a read replica that reaches no voter follows another read replica, which adds a
-// proof that the region never committed. The region is idle, so no new certificate reveals this. A linearizable read
-// never shows the forged proof. With or without reads, the read replica soon has its region's ledger again.
+// TestReadReplica_DetectsForgedLedger: a read replica whose voters are at capacity follows another read replica, which
+// adds a proof that the region never committed. The region is idle, so no new certificate reveals this. A linearizable
+// read never shows the forged proof. With or without reads, the read replica soon has its region's ledger again.
 func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
@@ -124,12 +155,19 @@ func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 				w.waitFor(t, 10*time.Second, "the read replicas to have it", func() bool {
 					return hasSession(liar, "s5") && hasSession(victim, "s5")
 				})
-				forged := w.forgeLedger(t, liar, "forged")
-				srv := w.serveForged(t, liar, victim, forged)
+				forged := w.replayLedger(t, liar)
+				w.appendForged(t, forged, "a", "forged")
+				srv := w.serveLedger(t, liar, victim, forged, follow.NewFeed(forged.Size()))
+				handlers := map[*world.Node]network.StreamHandler{}
+				for _, voter := range w.Voters("a") {
+					handlers[voter] = voter.Host.Handler(p2p.ProtocolEntries)
+					w.refuseEntries(t, voter, victim)
+				}
+				w.waitFor(t, 5*time.Minute, "the read replica to be misled", func() bool { return hasSession(victim, "forged") })
+
 				w.Partition("voters", func(from, to *world.Node) bool {
 					return from == victim && to.Votes || from.Votes && to == victim
 				})
-				w.waitFor(t, 5*time.Minute, "the read replica to be misled", func() bool { return hasSession(victim, "forged") })
 				current := func() (shown bool, err error) {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					defer cancel()
@@ -146,6 +184,9 @@ func TestReadReplica_DetectsForgedLedger(t *testing.T) {
 					t.Errorf("a linearizable read succeeded without a voter: %v", err)
 				}
 
+				for _, voter := range w.Voters("a") {
+					voter.Host.SetStreamHandler(p2p.ProtocolEntries, handlers[voter])
+				}
 				w.Partition("voters", nil)
 				healed := time.Now()
 				w.waitFor(t, 5*time.Minute, "the read replica to have its region's ledger", func() bool {
@@ -270,6 +311,149 @@ func TestReadReplica_SilentFollowerDelaysAtMostOneRead(t *testing.T) {
 
 			d.Partition("silent", nil)
 			d.sleepAndAudit(t, 30*time.Second)
+		}
+	})
+}
+
+// TestReadReplica_LeavesSilentVoter: the leader loses power while the region is idle. Some read replicas are connected
+// to it, and the others reach it through a follower.
+func TestReadReplica_LeavesSilentVoter(t *testing.T) {
+	for name, use := range map[string]func(ctx context.Context, replica *world.Node, proof []byte) error{
+		"a proof": func(ctx context.Context, replica *world.Node, proof []byte) error {
+			return world.Refusal(replica.Submit(ctx, proof))
+		},
+		"a linearizable read": func(ctx context.Context, replica *world.Node, _ []byte) error {
+			return replica.Running().ReadCurrent(ctx, func(*fsm.View) error { return nil })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 8 }, func(t *testing.T, w *testbed) {
+				replicas := w.Nodes("a")[3:]
+				w.mustSubmit(t, "a", 1)
+				w.sleepAndAudit(t, 3*time.Second)
+
+				leader := w.Leader("a")
+				if !slices.ContainsFunc(replicas, func(n *world.Node) bool { return p2p.Connected(n.Host, leader.ID) }) {
+					t.Fatal("no read replica is connected to the leader")
+				}
+				check.NoError(t, leader.Crash())
+
+				began := time.Now()
+				var requests sync.WaitGroup
+				for _, replica := range replicas {
+					proof := w.SignSessionOpen("a", replica.Name())
+					requests.Go(func() {
+						if err := use(t.Context(), replica, proof); err != nil {
+							t.Errorf("%s failed after %v: %v", replica.Name(), time.Since(began), err)
+						}
+					})
+				}
+
+				w.waitFor(t, time.Minute, "a leader", func() bool { return w.Leader("a") != nil })
+				elected := time.Since(began)
+				requests.Wait()
+
+				took := time.Since(began)
+				t.Logf("a leader was elected after %v, and the last response came after %v", elected, took)
+				if limit := max(elected, time.Second) + 1750*time.Millisecond; took > limit {
+					t.Errorf("want at most %v", limit)
+				}
+			})
+		})
+	}
+}
+
+// TestReadReplica_FollowsAnotherVoterAfterSilence: two of five voters lose power, and nobody uses the read replicas.
+// Some of them dial the second dead voter first. The same voters fail repeatedly, which must not be mistaken for a slow
+// link.
+func TestReadReplica_FollowsAnotherVoterAfterSilence(t *testing.T) {
+	shape := func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 5, 24 }
+	withTestbed(t, shape, func(t *testing.T, w *testbed) {
+		replicas := w.Nodes("a")[5:]
+		leader := w.Leader("a")
+		failing := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *world.Node) bool { return n == leader })[:2]
+
+		for range check.ByTier(1, 3) {
+			w.sleepAndAudit(t, 3*time.Second)
+			if !slices.ContainsFunc(replicas, func(n *world.Node) bool { return isFollowing(n, failing[0]) }) {
+				t.Fatalf("no read replica follows %s", failing[0].Name())
+			}
+
+			check.NoError(t, errors.Join(failing[0].Crash(), failing[1].Crash()))
+			began := time.Now()
+			w.mustSubmit(t, "a", 1)
+			w.waitFor(t, time.Minute, "the read replicas to follow", func() bool {
+				return !slices.ContainsFunc(replicas, func(n *world.Node) bool {
+					return !hasSession(n, fmt.Sprint("s", w.Sessions))
+				})
+			})
+
+			// That is two seconds for the first voter, and one for the second.
+			took := time.Since(began)
+			t.Logf("the last read replica had the next entry after %v", took)
+			if took > 4*time.Second {
+				t.Error("want at most 4s")
+			}
+
+			w.sleepAndAudit(t, 10*time.Second)
+			check.NoError(t, world.StartStopped(failing))
+			w.sleepAndAudit(t, time.Minute) // until the read replicas have returned to their preferred voters
+		}
+	})
+}
+
+// TestReadReplica_FollowsNoReplicaWithoutVoter: the voters lose power, which is what an off-site read replica is for.
+// Another read replica then offers it a forged entry, which a recovery would keep.
+func TestReadReplica_FollowsNoReplicaWithoutVoter(t *testing.T) {
+	for name, followsLiar := range map[string]bool{"it follows a voter": false, "it follows the liar already": true} {
+		t.Run(name, func(t *testing.T) {
+			withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 2 }, func(t *testing.T, w *testbed) {
+				voter, liar, victim := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
+				w.waitFor(t, time.Hour, "the read replicas to connect", func() bool { return p2p.Connected(victim.Host, liar.ID) })
+
+				ledger := w.replayLedger(t, liar)
+				feed := follow.NewFeed(ledger.Size())
+				srv := w.serveLedger(t, liar, victim, ledger, feed)
+				if followsLiar {
+					w.refuseEntries(t, voter, victim)
+					w.sleepAndAudit(t, 30*time.Second)
+					if !isFollowing(victim, liar) {
+						t.Fatal("the read replica does not follow another one, although its voter is at capacity")
+					}
+				}
+
+				check.NoError(t, voter.Crash())
+				w.sleepAndAudit(t, 2500*time.Millisecond)
+				w.appendForged(t, ledger, "a", "forged")
+				feed.Advance(ledger.Size(), false)
+
+				w.sleepAndAudit(t, time.Minute)
+				if hasSession(victim, "forged") {
+					t.Error("the read replica has taken a forged entry")
+				}
+				check.NoError(t, srv.Close())
+			})
+		})
+	}
+}
+
+// TestReadReplica_KeepsSlowVoter: the voter's packets take longer than the first timeout of a ping.
+func TestReadReplica_KeepsSlowVoter(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 1 }, func(t *testing.T, w *testbed) {
+		voter, replica := w.Nodes("a")[0], w.Nodes("a")[1]
+		w.Impair("queue", func(from, _ *world.Node, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
+			if from == voter {
+				link.Delay = 4 * time.Second
+			}
+			return link
+		})
+		w.sleepAndAudit(t, 30*time.Second)
+
+		conns := replica.Host.Network().ConnsToPeer(voter.ID)
+		w.mustSubmit(t, "a", 1)
+		w.sleepAndAudit(t, 2*time.Minute)
+		if len(conns) != 1 || conns[0].IsClosed() || !hasSession(replica, "s1") {
+			t.Errorf("the read replica still closes its connection, or lacks the entry: %t", hasSession(replica, "s1"))
 		}
 	})
 }

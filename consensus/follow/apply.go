@@ -59,9 +59,27 @@ func (f *Follower) sendRequest(ctx context.Context, p peer.ID, request *requestB
 		return nil, err
 	}
 
+	if f.cfg.OnReceive != nil {
+		stream = &reportingStream{Stream: stream, onReceive: func() { f.cfg.OnReceive(p) }}
+	}
+
 	// Reads and writes ignore the context, so only a reset unblocks them.
 	context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	return stream, writeRequest(stream, request)
+}
+
+// reportingStream calls onReceive whenever bytes arrive, even in the middle of a frame.
+type reportingStream struct {
+	Stream
+	onReceive func()
+}
+
+func (s *reportingStream) Read(b []byte) (int, error) {
+	n, err := s.Stream.Read(b)
+	if n > 0 {
+		s.onReceive()
+	}
+	return n, err
 }
 
 // classifyStreamError converts an error from opening or reading a stream into a fault of the peer.
@@ -130,9 +148,8 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 			return next.err
 		}
 
-		// A voter that was removed while it is being followed must not keep its exemption from signature checks.
-		if isVoter && !f.isTrustedVoter(from) {
-			return &peerFault{reason: reasonRefused, err: errors.New("the peer is no longer a voter")}
+		if err := f.checkMayContinue(from, isVoter); err != nil {
+			return err
 		}
 
 		peerSize = next.frame.Size

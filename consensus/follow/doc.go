@@ -17,7 +17,7 @@
 //   - A mirror leaves a peer whose entries do not reproduce a checkpoint that the region signed, or not within 30 s:
 //     see checkpoints.go.
 //   - [FollowerStatus.Age] bounds the replica's staleness, through any chain of peers and without comparing clocks. If
-//     two read replicas are cut off together and follow each other, both see their age grow.
+//     two read replicas follow each other, both see their age grow.
 //   - If the peers have pruned what a replica lacks, state sync builds a new store from a certified snapshot, and
 //     trusts no peer: see sync.go. Other peers are queried before a claim of pruning is believed: see pruned.go.
 //   - A panic while a mirror replays entries or imports a snapshot stops only that mirror: see panic.go.
@@ -42,7 +42,7 @@
 //     parts come before the entry
 //   - seal: directly after the entry that completes its size
 //   - certificate: only on a sparse stream, after its seal; see sparse.go
-//   - heartbeat: when everything was sent, and every 5 s from then on
+//   - heartbeat: when everything was sent, and every 5 s from then on, or every 750 ms on a sparse stream
 //   - refusal: the last frame, with a code and a message, for example because the client has more than the server
 //
 // The client sends nothing after its request. A stream with a maximum ends after that many entries, or when there are

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,6 +58,11 @@ type Config struct {
 	// Foreign is set, the signatures in entries from a voter are not verified, because the leader has done so, and the
 	// follower leaves any other peer as soon as a voter responds. It is called like Peers.
 	Voters func() []peer.ID
+	// Connected reports whether this node is connected to a peer. If it is set, the follower follows a non-voter only
+	// while one of Voters is connected. It is called like Peers.
+	Connected func(peer.ID) bool
+	// OnReceive is called whenever bytes arrive from a peer. It must not block, and may be nil.
+	OnReceive func(peer.ID)
 	// Suspects are avoided for the first [suspectFor]; see [Follower.Suspects].
 	Suspects []peer.ID
 	// Sync enables state sync. If it is nil, the follower waits for a peer that has not pruned.
@@ -236,6 +242,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	}
 
 	var voter peer.ID // a voter that responded while a read replica was being followed
+	waits := 0        // since the last stream
 	for {
 		current := voter
 		wait := time.Duration(0)
@@ -243,12 +250,16 @@ func (f *Follower) Run(ctx context.Context) error {
 			current, wait = f.choosePeer()
 		}
 		if wait > 0 {
+			// A read replica that has just lost its voter usually has another one within a few round trips.
+			waits++
+			wait = min(wait, periodic.Backoff(noPeersWaitMin, noPeersWait, waits))
 			if err := periodic.Sleep(ctx, wait); err != nil {
 				return err
 			}
 			continue
 		}
 
+		waits = 0
 		var err error
 		voter, err = f.followPreferringVoter(ctx, current)
 		f.setStatus(func(s *FollowerStatus) {
@@ -318,7 +329,16 @@ func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause e
 }
 
 // peers returns the nodes that may be followed, nearest first.
-func (f *Follower) peers() []peer.ID { return f.otherPeers(f.cfg.Peers()) }
+func (f *Follower) peers() []peer.ID {
+	peers := f.otherPeers(f.cfg.Peers())
+
+	// Look for the voter in this list. One that has only just connected is not in it yet, and must get its turn first.
+	isConnectedVoter := func(p peer.ID) bool { return f.cfg.Connected(p) && f.isTrustedVoter(p) }
+	if f.cfg.Connected == nil || slices.ContainsFunc(peers, isConnectedVoter) {
+		return peers
+	}
+	return slices.DeleteFunc(peers, func(p peer.ID) bool { return !f.isTrustedVoter(p) })
+}
 
 // otherPeers returns the first peersMax distinct peers in all, without this node.
 func (f *Follower) otherPeers(all []peer.ID) []peer.ID {

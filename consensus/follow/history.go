@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	peersMax    = 1024        // the most peers to choose from
-	noPeersWait = time.Second // the longest wait before the peers are listed again
+	peersMax       = 1024                  // the most peers to choose from
+	noPeersWait    = time.Second           // the longest wait before the peers are listed again
+	noPeersWaitMin = 50 * time.Millisecond // the first such wait
 )
 
 // Reasons for leaving a peer.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -128,7 +129,7 @@ func (s *sender) sendPending() time.Duration {
 			if err := s.srv.writeWatched(s.watchdog, f); err != nil {
 				return s.finish(err)
 			}
-			s.heartbeatAt = time.Now().Add(s.srv.heartbeatIntervalFor(f.Size))
+			s.heartbeatAt = time.Now().Add(s.heartbeatIntervalFor(f.Size))
 		}
 
 		if !idle {
@@ -149,13 +150,18 @@ func (s *sender) sendPending() time.Duration {
 	}
 }
 
-// heartbeatIntervalFor returns the heartbeat interval for a ledger of this size. It is shorter for an empty ledger, so
-// that the follower soon notices if it is waiting for a peer that has nothing; see [Follower.checkHeartbeat].
-func (srv *Server) heartbeatIntervalFor(size int64) time.Duration {
-	if size == 0 {
-		return min(heartbeatInterval, emptyPeerAgeMax/2)
+// heartbeatIntervalFor returns the heartbeat interval for a ledger of this size.
+func (s *sender) heartbeatIntervalFor(size int64) time.Duration {
+	switch {
+	// A read replica would ping a quiet voter, and a ping costs more than a heartbeat.
+	case s.pos.sparse.enabled:
+		return p2p.QuietMax * 3 / 4
+	// The follower must soon notice if it is waiting for a peer that has nothing; see [Follower.checkHeartbeat].
+	case size == 0:
+		return emptyPeerAgeMax / 2
+	default:
+		return heartbeatInterval
 	}
-	return heartbeatInterval
 }
 
 // finish records why the sender has ended, and wakes the goroutine that serves the stream. It returns [periodic.Done],

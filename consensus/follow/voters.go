@@ -2,6 +2,7 @@ package follow
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,10 +13,11 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Inside a region, only the voters are trusted. While they are down or busy, a read replica may follow another read
-// replica, which may omit entries or add some that the region never committed. So the follower verifies the signatures
-// in that peer's entries, leaves it when a voter responds or when it withholds entries that the region is known to
-// have, and remembers it as a suspect until a voter has confirmed the ledger.
+// Inside a region, only the voters are trusted. While they are busy, a read replica may follow another read replica,
+// which may omit entries or add some that the region never committed. So the follower verifies the signatures in that
+// peer's entries, leaves it when a voter responds or when it withholds entries that the region is known to have, and
+// remembers it as a suspect until a voter has confirmed the ledger. Without a connected voter, it follows no read
+// replica: nothing could then expose a forged entry, and a recovery on this node would keep it.
 
 const (
 	// voterProbeMin is the delay before the follower probes the nearest voter while it follows a non-voter. The delay
@@ -28,6 +30,20 @@ const (
 // no peer.
 func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
+}
+
+// checkMayContinue returns a fault if the next frame from p must not be applied, because the voters have changed since
+// the stream was opened. wasVoter says whether p was a trusted voter then.
+func (f *Follower) checkMayContinue(p peer.ID, wasVoter bool) error {
+	switch {
+	// A voter that was removed while it is being followed must not keep its exemption from signature checks.
+	case wasVoter && !f.isTrustedVoter(p):
+		return &peerFault{reason: reasonRefused, err: errors.New("the peer is no longer a voter")}
+	case !wasVoter && f.cfg.Connected != nil && !slices.ContainsFunc(f.cfg.Voters(), f.cfg.Connected):
+		return &peerFault{reason: reasonNetwork, err: errors.New("no voter is connected to confirm its entries")}
+	default:
+		return nil
+	}
 }
 
 // followPreferringVoter follows p, like [Follower.followPeer]. If p is an untrusted read replica, it also probes the

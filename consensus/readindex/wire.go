@@ -56,9 +56,10 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 		PerPeerBurst:     64,
 	}
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
-		res, err := handleRequest(ctx, raft(), req)
+		localRaft := raft()
+		res, err := handleRequest(ctx, localRaft, req)
 		if err == nil && !res.HasResult && req.Relay {
-			res = relayToLeader(ctx, h, req, res)
+			res = relayToLeader(ctx, h, localRaft, req, res)
 		}
 		return res, err
 	}
@@ -66,9 +67,9 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 }
 
 // relayToLeader forwards a read replica's request to the leader that localResponse names, and returns the leader's
-// response. If that fails, it returns localResponse. The leader is queried after the read replica's read has begun, so
-// the read stays linearizable.
-func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse *response) *response {
+// response. If that fails, the response only names the current leader. The leader is queried after the read replica's
+// read has begun, so the read stays linearizable.
+func relayToLeader(ctx context.Context, h host.Host, raft Raft, req *request, localResponse *response) *response {
 	leader, err := peer.Decode(localResponse.Leader)
 	if err != nil || leader == h.ID() {
 		return localResponse
@@ -77,11 +78,18 @@ func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 
+	// A leader that has lost power never responds, so give up as soon as Raft no longer considers it the leader.
+	ctx, stop := submit.WhileLeader(ctx, leader, func() peer.ID {
+		current, _ := peer.Decode(string(raft.LeaderID())) // "" if there is none
+		return current
+	})
+	defer stop()
+
 	// The relayed request does not set Relay, so it is forwarded at most once.
 	var res response
 	relayed := &request{Version: version, Size: req.Size, Certify: req.Certify}
 	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, relayed, &res) != nil {
-		return localResponse
+		return &response{Leader: string(raft.LeaderID())}
 	}
 	return &res
 }

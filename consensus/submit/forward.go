@@ -15,7 +15,7 @@ import (
 
 const (
 	leaderWatchInterval = 100 * time.Millisecond
-	connectTimeout      = 2 * time.Second
+	connectTimeout      = time.Second // a dial to a voter without power gets no response
 )
 
 // forwardQueue holds the submissions to be forwarded to one node. Up to Config.callsMax calls run at the same time.
@@ -217,7 +217,6 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, e
 }
 
 // connectToVoter dials a voter unless it is already connected. Its short timeout leaves time to try another voter.
-// After a failure, it marks the voter as unresponsive.
 func (q *Queue) connectToVoter(ctx context.Context, to peer.ID) error {
 	if p2p.Connected(q.cfg.Host, to) {
 		return nil
@@ -226,11 +225,7 @@ func (q *Queue) connectToVoter(ctx context.Context, to peer.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 
-	err := q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to})
-	if err != nil {
-		q.unresponsive.Store(&unresponsivePeer{id: to, until: time.Now().Add(unresponsiveBackoff)})
-	}
-	return err
+	return q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to})
 }
 
 // WhileLeader returns a context for a call to the leader, which is canceled as soon as leader no longer returns to. The

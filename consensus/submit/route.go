@@ -119,7 +119,14 @@ func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState)
 	if err != nil {
 		q.cachedLeader.Store(nil)
 	}
-	if errors.Is(err, errResponseTimeout) {
+
+	// A read replica closes its connection to a silent voter. The next attempt must not wait for a dial to that voter,
+	// or to another one that has failed with it.
+	isUnreachable := err != nil && !p2p.Connected(q.cfg.Host, to)
+	if isUnreachable {
+		retry.triedConnected = false
+	}
+	if isUnreachable || errors.Is(err, errResponseTimeout) {
 		q.unresponsive.Store(&unresponsivePeer{id: to, until: time.Now().Add(unresponsiveBackoff)})
 	}
 	return err
@@ -162,7 +169,7 @@ func (q *Queue) isLeader() bool {
 // pickTarget returns the node to forward a submission to, or "", and whether that node is believed to be the leader. It
 // prefers the hint, the leader that the last contacted node reported, which it uses only once. Next is the leader that
 // this node's Raft knows. A node outside the Raft configuration, such as a read replica, falls back to the last hint
-// that worked, then to a connected voter, and then to all voters in turn.
+// that worked if it is still connected, then to any connected voter, and then to all voters in turn.
 func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) {
 	if hint := retry.leaderHint; hint != "" {
 		retry.leaderHint = ""
@@ -177,7 +184,7 @@ func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) 
 	if q.isInRaftConfiguration() {
 		return "", false // wait until this node's Raft knows the leader
 	}
-	if p := q.cachedLeader.Load(); p != nil {
+	if p := q.cachedLeader.Load(); p != nil && p2p.Connected(q.cfg.Host, *p) {
 		return *p, true
 	}
 
