@@ -92,6 +92,12 @@ func (w *testbed) crashLeaderDuringChain(t *testing.T, s *agentSession, committe
 		to = w.Voters("a")[(leader.Index+1)%3].Running()
 	}
 
+	// The simulated leader sends an entry at once, and it arrives even after a crash. A real one may crash before that.
+	if after < time.Millisecond {
+		w.Partition("unsent", func(from, _ *world.Node) bool { return from == leader })
+		defer w.Partition("unsent", nil)
+	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), receiptTimeout)
 	defer cancel()
 
