@@ -397,10 +397,6 @@ func (pm *PeerManager) startDueOperations() time.Duration {
 
 	pm.closeSurplusConns(now)
 	nextDue := now.Add(targetsTTL)
-	if pm.extraVoterDials(now) > 0 {
-		nextDue = now // the next tick adds a dial
-	}
-
 	for id, state := range pm.peers {
 		isWanted := wanted[id]
 		if isWanted != state.protected {
@@ -436,6 +432,9 @@ func (pm *PeerManager) startDueOperations() time.Duration {
 		}
 	}
 
+	if pm.extraVoterDials(now) > 0 {
+		return extraDialInterval / 2 // the next dial cannot wait for a tick
+	}
 	return max(nextDue.Sub(now), pm.timing.tick)
 }
 

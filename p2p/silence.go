@@ -27,6 +27,8 @@ const (
 	probeTimeoutMax = 16 * time.Second
 	// silenceMemory is how long the timeout stays doubled. It outlasts the largest message on the slowest link.
 	silenceMemory = 10 * time.Minute
+
+	extraDialInterval = 500 * time.Millisecond // see [PeerManager.extraVoterDials]
 )
 
 // Heard records that data has arrived from a peer, which therefore needs no ping.
@@ -109,11 +111,11 @@ func (pm *PeerManager) probeVoter(id peer.ID, state *peerState, timeout time.Dur
 
 // extraVoterDials returns how many voters a read replica dials in addition to its preferred one. A dial to a silent
 // voter takes seconds to fail, and other voters may have failed with it. So after it has lost its last voter that way,
-// the replica dials another one at once, and one more each second. The caller must hold mu.
+// the replica dials another one at once, and one more after each extraDialInterval. The caller must hold mu.
 func (pm *PeerManager) extraVoterDials(now time.Time) int {
 	sinceLoss := now.Sub(pm.lostVoterAt)
 	if sinceLoss > pm.timing.dialTimeout || slices.ContainsFunc(pm.targets.voters, pm.network.isConnected) {
 		return 0
 	}
-	return 1 + int(sinceLoss/time.Second)
+	return 1 + int(sinceLoss/extraDialInterval)
 }

@@ -388,7 +388,7 @@ func TestReadReplica_FollowsAnotherVoterAfterSilence(t *testing.T) {
 				})
 			})
 
-			// That is two seconds for the first voter, and one for the second.
+			// That is two seconds for the first voter, and up to 1.5 s for the second.
 			took := time.Since(began)
 			t.Logf("the last read replica had the next entry after %v", took)
 			if took > 4*time.Second {
