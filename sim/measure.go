@@ -215,7 +215,8 @@ func (m *measures) lagging() []*world.Node {
 	})
 }
 
-// fillSkipped handles nodes that skipped a certificate. The next one covers it, so they get that one's time.
+// fillSkipped handles nodes that skipped a certificate, or got it only after the next one. That covers it, so they get
+// its time.
 func (m *measures) fillSkipped() {
 	for _, of := range m.spread {
 		sizes := slices.Sorted(maps.Keys(of))
@@ -223,8 +224,9 @@ func (m *measures) fillSkipped() {
 			a := of[sizes[s]]
 			next := of[sizes[s+1]]
 			for i := range a.took {
-				if next.known[i] && !a.known[i] {
-					a.took[i] = next.at.Add(next.took[i]).Sub(a.at)
+				tookNext := max(0, next.at.Add(next.took[i]).Sub(a.at))
+				if next.known[i] && (!a.known[i] || tookNext < a.took[i]) {
+					a.took[i] = tookNext
 					a.known[i] = true
 				}
 			}
