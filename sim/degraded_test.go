@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -248,5 +249,23 @@ func TestSlowDisk_LeaderStaysIfAllAreSlow(t *testing.T) {
 		if now := d.leader.Running().RaftStatus().Term; now != term {
 			t.Errorf("the term went from %d to %d, want no election", term, now)
 		}
+	})
+}
+
+// TestForward_LeavesSilentLeaderWithQueuedProofs: a follower has more proofs for the leader than concurrent calls.
+func TestForward_LeavesSilentLeaderWithQueuedProofs(t *testing.T) {
+	withDegradedWorld(t, 1, func(t *testing.T, d *degradedWorld) {
+		check.NoError(t, d.leader.Crash())
+
+		var requests sync.WaitGroup
+		for _, proof := range d.signSessionOpens(20) {
+			requests.Go(func() {
+				if err := world.Refusal(d.follower.Submit(t.Context(), proof)); err != nil {
+					t.Errorf("a proof failed with %v, want it to reach the next leader", err)
+				}
+			})
+			d.sleepAndAudit(t, 10*time.Millisecond) // so that they share no call
+		}
+		requests.Wait()
 	})
 }

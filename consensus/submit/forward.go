@@ -24,6 +24,7 @@ const (
 type forwardQueue struct {
 	waiting     []*submission
 	activeCalls int
+	wasLeader   bool // this node's Raft considered that node the leader when the last submission was queued
 }
 
 // forward sends a submission to another node and waits for its results.
@@ -40,6 +41,8 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, timeout 
 // queueForCall adds a submission to a node's forward queue, and starts a sending goroutine unless Config.callsMax are
 // already running.
 func (q *Queue) queueForCall(s *submission, to peer.ID) {
+	isLeader := q.RaftLeader() == to
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -50,6 +53,7 @@ func (q *Queue) queueForCall(s *submission, to peer.ID) {
 	}
 
 	fq.waiting = append(fq.waiting, s)
+	fq.wasLeader = isLeader
 
 	// waitQueue lets a caller that stops waiting remove the submission. One with a ticket was already delivered, and
 	// only polls for its results. It stays queued, because those results count against its sender's rate limit.
@@ -76,7 +80,14 @@ func (q *Queue) drainForwardQueue(to peer.ID, fq *forwardQueue) {
 			q.mu.Unlock()
 			return
 		}
+		wasLeader := fq.wasLeader
 		q.mu.Unlock()
+
+		// The leader was lost while the batch waited. If it is silent, nothing but the timeout would end a call to it.
+		if wasLeader && q.RaftLeader() != to {
+			q.handleForwardResponse(to, batch, nil, nil, region.NotCommitted(region.ErrNotLeader))
+			continue
+		}
 
 		spans, traces := q.traceForward(batch, to.String())
 		response, err := q.sendRequest(to, newForwardRequest(batch, traces))
