@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
@@ -454,6 +456,24 @@ func TestReadReplica_KeepsSlowVoter(t *testing.T) {
 		w.sleepAndAudit(t, 2*time.Minute)
 		if len(conns) != 1 || conns[0].IsClosed() || !hasSession(replica, "s1") {
 			t.Errorf("the read replica still closes its connection, or lacks the entry: %t", hasSession(replica, "s1"))
+		}
+	})
+}
+
+// TestReadReplica_NeedsNoPingsWhileIdle: a voter may have a thousand read replicas, and heartbeats are cheaper.
+func TestReadReplica_NeedsNoPingsWhileIdle(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 1 }, func(t *testing.T, w *testbed) {
+		voter := w.Nodes("a")[0]
+		var pings atomic.Int64
+		respond := voter.Host.Handler(ping.ID)
+		voter.Host.SetStreamHandler(ping.ID, func(s network.Stream) {
+			pings.Add(1)
+			respond(s)
+		})
+
+		w.sleepAndAudit(t, time.Minute)
+		if got := pings.Load(); got < 1 || got > 3 {
+			t.Errorf("the voter got %d pings in a minute, want only the ordinary one every 30s", got)
 		}
 	})
 }
