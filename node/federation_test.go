@@ -1,9 +1,12 @@
 package node
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -49,11 +52,15 @@ func TestFederation_StatusTracksAttestation(t *testing.T) {
 	proof := agent.Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
 	submit := func() *outcome.Receipt {
 		t.Helper()
-		out, err := backend{a}.Submit(t.Context(), [][]byte{proof.Canonical()})
-		if err != nil || out[0].Err != nil {
-			t.Fatalf("submit: got %+v, %v, want no error", out, err)
+		response := httptest.NewRecorder()
+		a.Handler().ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost,
+			"http://localhost/v1/proofs", bytes.NewReader(proof.Canonical())))
+
+		var receipt outcome.Receipt
+		if err := json.Unmarshal(response.Body.Bytes(), &receipt); err != nil || response.Code != http.StatusOK {
+			t.Fatalf("submit: got %d %s, %v, want a receipt", response.Code, response.Body, err)
 		}
-		return out[0].Receipt
+		return &receipt
 	}
 	if got := submit().Finality; got != outcome.FinalityCommitted {
 		t.Errorf("first %s", got)
