@@ -123,6 +123,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		version     int
 	}{
 		{"d316ccf5", 1},
+		{"601773cd7", 2},
 	}
 
 	for i := 1; i < len(history); i++ {
