@@ -439,6 +439,28 @@ func TestReadReplica_FollowsNoReplicaWithoutVoter(t *testing.T) {
 	}
 }
 
+// TestReadReplica_FollowsNoReplicaWithoutQuorum: a voter survives, but without a leader it can expose no forgery.
+func TestReadReplica_FollowsNoReplicaWithoutQuorum(t *testing.T) {
+	withTestbed(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
+		voters, liar, victim := w.Nodes("a")[:3], w.Nodes("a")[3], w.Nodes("a")[4]
+		w.waitFor(t, time.Hour, "the read replicas to connect", func() bool { return p2p.Connected(victim.Host, liar.ID) })
+
+		ledger := w.replayLedger(t, liar)
+		feed := follow.NewFeed(ledger.Size())
+		srv := w.serveLedger(t, liar, victim, ledger, feed)
+
+		check.NoError(t, voters[0].Crash(), voters[1].Crash())
+		w.appendForged(t, ledger, "a", "forged")
+		feed.Advance(ledger.Size(), false)
+
+		w.sleepAndAudit(t, 2*time.Minute)
+		if hasSession(victim, "forged") {
+			t.Error("the read replica has taken a forged entry")
+		}
+		check.NoError(t, srv.Close())
+	})
+}
+
 // TestReadReplica_KeepsSlowVoter: the voter's packets take longer than the first timeout of a ping.
 func TestReadReplica_KeepsSlowVoter(t *testing.T) {
 	withTestbed(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 1, 1, 1 }, func(t *testing.T, w *testbed) {

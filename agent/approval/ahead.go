@@ -79,7 +79,9 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	pending.Data.Attachments = nil // the region has them, and may erase them
 	pending.Data.Approval = approvalID
 
-	q.att.Ticket = &record.Ticket{Entry: *proof.Index, Attachments: step.Find(step.Input, step.Meta.Key)}
+	q.att.Ticket = &record.Ticket{
+		Entry: *proof.Index, Digest: proof.Digest, Attachments: step.Find(step.Input, step.Meta.Key),
+	}
 	q.att.Line.Proofs = []store.Proof{proof}
 	q.att.Line.Approval = approvalID
 	q.att.Line.Approver = proof.Ruling.Approver

@@ -20,5 +20,5 @@ func (g *Governor) Bundle(ctx context.Context, ticket *record.Ticket) ([]byte, e
 			"or if the gateway has recorded them first")
 	}
 
-	return steps.home.Outbox().FetchBundle(ctx, ticket.Entry, ticket.Attachments)
+	return steps.home.Outbox().FetchBundle(ctx, ticket.Entry, ticket.Digest, ticket.Attachments)
 }

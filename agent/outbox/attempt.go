@@ -98,14 +98,17 @@ func (o *Outbox) isAttempt(session string) bool { return strings.HasPrefix(sessi
 // bundleTimeout is well below the 30 seconds for which an SDK waits for a response.
 const bundleTimeout = 20 * time.Second
 
-// FetchBundle waits until an entry is attested, and returns its bundle with some of its attachments.
-func (o *Outbox) FetchBundle(ctx context.Context, entry int64, attachments []attachment.Attachment) ([]byte, error) {
+// FetchBundle waits until the proof with a digest is attested, and returns its bundle with some of its attachments.
+// entry, the index in its receipt, only names it in errors: after a recovery, another proof may have that index.
+func (o *Outbox) FetchBundle(
+	ctx context.Context, entry int64, digest string, attachments []attachment.Attachment,
+) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, bundleTimeout)
 	defer cancel()
 	region := o.Connect()
 	defer region.Close()
 
-	encoded, err := region.Bundle(ctx, strconv.FormatInt(entry, 10), true)
+	encoded, err := region.Bundle(ctx, digest, true)
 	if err != nil {
 		return nil, fmt.Errorf("entry %d is not attested yet: check `bizra status`, and retry: %w", entry, err)
 	}

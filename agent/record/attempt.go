@@ -55,6 +55,7 @@ type ApprovalRequest interface {
 // attachments.
 type Ticket struct {
 	Entry       int64
+	Digest      string                  // of the proof
 	Attachments []attachment.Attachment // the input and the idempotency key, as far as the region has them
 }
 

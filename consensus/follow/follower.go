@@ -58,8 +58,8 @@ type Config struct {
 	// Foreign is set, the signatures in entries from a voter are not verified, because the leader has done so, and the
 	// follower leaves any other peer as soon as a voter responds. It is called like Peers.
 	Voters func() []peer.ID
-	// Connected reports whether this node is connected to a peer. If it is set, the follower follows a non-voter only
-	// while one of Voters is connected. It is called like Peers.
+	// Connected reports whether this node is connected to a peer. If it is set, the follower chooses a non-voter only
+	// if a connected voter cannot serve it, and leaves it when no voter is connected. It is called like Peers.
 	Connected func(peer.ID) bool
 	// OnReceive is called whenever bytes arrive from a peer. It must not block, and may be nil.
 	OnReceive func(peer.ID)
@@ -290,7 +290,7 @@ func (f *Follower) Run(ctx context.Context) error {
 
 // choosePeer returns the peer to follow next. If none is available now, it returns how long to wait instead.
 func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
-	f.history.forgetUnlisted(f.peers(), time.Now())
+	f.history.forgetUnlisted(f.otherPeers(f.cfg.Peers()), time.Now())
 
 	candidates := f.candidates()
 
@@ -298,6 +298,10 @@ func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
 	// left, for example because the list of peers has changed, start over.
 	if len(candidates) == 0 {
 		clear(f.pruneSurvey)
+	}
+
+	if !f.mayChooseReplica() {
+		candidates = slices.DeleteFunc(candidates, func(p peer.ID) bool { return !f.isTrustedVoter(p) })
 	}
 	return f.history.firstAvailable(candidates, time.Now())
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 )
 
 const (
@@ -70,6 +71,8 @@ type peerRecord struct {
 	failures  int       // consecutive
 	notBefore time.Time // end of the backoff
 	claim     *claim    // about the replica's current position
+	// cannotServe is set if the peer last refused because it is at capacity, or has pruned what the replica needs.
+	cannotServe bool
 }
 
 // peerHistory remembers which peers have failed or sent invalid data. It is not safe for concurrent use.
@@ -125,6 +128,8 @@ func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (r
 		h.records[p] = record
 	}
 
+	record.cannotServe = errors.Is(fault.err, p2p.ErrBusy) || fault.reason == reasonPruned
+
 	// An entry that is ahead of this node's clock is not the peer's fault, so it does not count as a failure. Retry
 	// when the entry is due.
 	if e, ok := errors.AsType[*earlyEntryError](fault.err); ok {
@@ -157,6 +162,11 @@ func (h *peerHistory) isAvoided(p peer.ID) bool {
 	return h.records[p] != nil && time.Until(h.records[p].notBefore) > retryMax
 }
 
+// cannotServe reports whether p last refused because it is at capacity, or has pruned what the replica needs.
+func (h *peerHistory) cannotServe(p peer.ID) bool {
+	return h.records[p] != nil && h.records[p].cannotServe
+}
+
 // isFailing reports whether p has failed since it last delivered a valid frame.
 func (h *peerHistory) isFailing(p peer.ID) bool {
 	return h.records[p] != nil && h.records[p].failures > 0
@@ -167,6 +177,7 @@ func (h *peerHistory) isFailing(p peer.ID) bool {
 func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	if record := h.records[p]; record != nil {
 		record.failures = 0
+		record.cannotServe = false
 		record.claim = nil
 	}
 	if !advanced {

@@ -32,6 +32,17 @@ func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
 }
 
+// mayChooseReplica reports whether the next stream may be from a non-voter. A voter that has failed, is behind or has no
+// leader is no reason for that: in a region without a quorum, nothing could expose a forged entry.
+func (f *Follower) mayChooseReplica() bool {
+	if f.cfg.Connected == nil {
+		return true
+	}
+	return slices.ContainsFunc(f.cfg.Voters(), func(v peer.ID) bool {
+		return f.cfg.Connected(v) && f.history.cannotServe(v)
+	})
+}
+
 // checkMayContinue returns a fault if the next frame from p must not be applied, because the voters have changed since
 // the stream was opened. wasVoter says whether p was a trusted voter then.
 func (f *Follower) checkMayContinue(p peer.ID, wasVoter bool) error {

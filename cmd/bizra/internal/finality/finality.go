@@ -118,8 +118,14 @@ func (w *Waiter) AwaitAll(ctx context.Context, region *client.Client, receipts [
 		group.Go(func() error {
 			waiter := *w
 			later := waiter.Await(ctx, region, receipt)
+
+			// The same proof may have got another verdict the second time.
+			if later.Time != receipt.Time {
+				return fmt.Errorf("the region has lost the entry of proof %s, and committed the proof again: "+
+					"run `bizra bundle %[1]s` to see its result", receipt.Digest)
+			}
+
 			receipt.Finality = later.Finality
-			receipt.Index = later.Index
 			return waiter.Err
 		})
 	}
