@@ -133,7 +133,7 @@ func (s *Store) verifySegments() error {
 
 	for _, seg := range s.segments {
 		s.setDamage(seg, nil)
-		if err := s.scanSegment(seg, isLost); ignoreDamage(err) != nil {
+		if err := ignoreDamage(s.scanSegment(seg, isLost)); err != nil {
 			return err
 		}
 	}

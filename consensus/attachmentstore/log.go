@@ -195,8 +195,8 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 
 	records, _, err := l.Attachments.ReadRange(entries.first, entries.last, math.MaxInt64)
 
-	// Damage to the permanent store must neither stop this voter nor spread. The receiver of a snapshot can tell whether
-	// it needs what is lost.
+	// Damage to the permanent store must neither stop this voter nor spread. The receiver of a snapshot can tell
+	// whether it needs what is lost.
 	if errors.Is(err, ErrDamaged) {
 		return nil, ErrReleased
 	}

@@ -22,7 +22,7 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	}
 
 	store.Forbid(erasures)
-	if err := store.verifySegments(); ignoreDamage(err) != nil {
+	if err := ignoreDamage(store.verifySegments()); err != nil {
 		return fmt.Errorf("repair attachments: %w", err)
 	}
 

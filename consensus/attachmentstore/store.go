@@ -380,7 +380,7 @@ func (s *Store) Missing(block []byte) ([]byte, error) {
 // The caller must hold pruneMu.
 func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
 	// What a damaged file hides counts as missing, so that damage does not stop appends.
-	if err := s.indexEntries(entryRangeOf(block)); ignoreDamage(err) != nil {
+	if err := ignoreDamage(s.indexEntries(entryRangeOf(block))); err != nil {
 		return nil, err
 	}
 

@@ -32,8 +32,8 @@ func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
 }
 
-// mayChooseReplica reports whether the next stream may be from a non-voter. A voter that has failed, is behind or has no
-// leader is no reason for that: in a region without a quorum, nothing could expose a forged entry.
+// mayChooseReplica reports whether the next stream may be from a non-voter. A voter that has failed, is behind or has
+// no leader is no reason for that: in a region without a quorum, nothing could expose a forged entry.
 func (f *Follower) mayChooseReplica() bool {
 	if f.cfg.Connected == nil {
 		return true

@@ -58,7 +58,8 @@ func (r *Region) transferIfAttachmentsDamaged(ctx context.Context) {
 			continue
 		}
 
-		r.cfg.Logger.Warn("a voter needs attachments that are damaged here: transferring leadership", "peer", string(id))
+		r.cfg.Logger.Warn("a voter needs attachments that are damaged here: transferring leadership",
+			"peer", string(id))
 		err := r.LeadershipTransfer(ctx, id)
 		if err == nil {
 			return

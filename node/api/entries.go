@@ -272,8 +272,8 @@ func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Ent
 	return nil
 }
 
-// resolveReason replaces a reason that is a digest with the text of the entry's matching attachment. The digest stays if
-// this node does not have the attachment. It reports whether the reason was a digest, and fails only on damage.
+// resolveReason replaces a reason that is a digest with the text of the entry's matching attachment. The digest stays
+// if this node does not have the attachment. It reports whether the reason was a digest, and fails only on damage.
 func (s *Server) resolveReason(shown *wire.Entry) (isDigest bool, err error) {
 	if shown.Sent == nil || !strings.HasPrefix(shown.Sent.Reason, "sha256:") {
 		return false, nil

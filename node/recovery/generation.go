@@ -206,8 +206,8 @@ func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
 	return self
 }
 
-// prepareAttachments salvages the node's attachments if they are damaged, and adds the backup's attachments of the first
-// entries, without those that the ledger has erased.
+// prepareAttachments salvages the node's attachments if they are damaged, and adds the backup's attachments of the
+// first entries, without those that the ledger has erased.
 func (r *Recovery) prepareAttachments(entries int64) error {
 	erasures, err := r.machine.Erasures(0)
 	if err != nil {
@@ -220,7 +220,7 @@ func (r *Recovery) prepareAttachments(entries int64) error {
 	}
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
-		return r.raft.PrepareAttachments(backupDir, entries, erasures, func(index int64, digest [32]byte) (bool, error) {
+		isSigned := func(index int64, digest [32]byte) (bool, error) {
 			if index >= entries {
 				return false, nil
 			}
@@ -231,7 +231,8 @@ func (r *Recovery) prepareAttachments(entries int64) error {
 				return false, nil
 			}
 			return err == nil && e.SignsAttachment(digest), err
-		})
+		}
+		return r.raft.PrepareAttachments(backupDir, entries, erasures, isSigned)
 	})
 }
 

@@ -81,9 +81,11 @@ func (s *stream) end(err error) {
 // libp2pCodeMax is above all reset codes that libp2p defines.
 const libp2pCodeMax = 0x2fff
 
-// remoteError returns what the other end reads after a stream has ended. Only an application's own reset codes arrive.
+// remoteError returns what the other end reads after a stream has ended. Only an application's own reset codes arrive,
+// and the one with which a server says that it is at capacity.
 func remoteError(local error) error {
-	if reset, ok := errors.AsType[*network.StreamError](local); ok && reset.ErrorCode > libp2pCodeMax {
+	reset, ok := errors.AsType[*network.StreamError](local)
+	if ok && (reset.ErrorCode > libp2pCodeMax || reset.ErrorCode == network.StreamRateLimited) {
 		return &network.StreamError{ErrorCode: reset.ErrorCode, Remote: true}
 	}
 	return network.ErrReset

@@ -110,13 +110,12 @@ func (a *Archive) Covers(
 		return to, nil
 	}
 
-	d := a.dir
 	start, err := a.Start(ctx)
 	if err != nil {
 		return from, err
 	}
 	certified, err := readWithin(ctx, a, bulkReadTimeout, func() (*checkpoint.Checkpoint, error) {
-		return d.verifiedCheckpoint(ctx, state)
+		return a.dir.verifiedCheckpoint(ctx, state)
 	})
 	if err != nil {
 		return from, err
@@ -125,7 +124,7 @@ func (a *Archive) Covers(
 	// The archive may have begun with a voter that had pruned more than this one.
 	if from < start.First {
 		return from, fmt.Errorf("the archive is missing entries %d to %d, which this node has: run `bizra ledger "+
-			"backup --out %s` with --node set to this node", from, start.First-1, format.Shell(string(d)))
+			"backup --out %s` with --node set to this node", from, start.First-1, format.Shell(string(a.dir)))
 	}
 
 	reached, err = a.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
@@ -146,10 +145,10 @@ func (a *Archive) Covers(
 			err = invalid.Cause
 		}
 		return reached, fmt.Errorf("the archive needs repair (%s): "+
-			"run `bizra ledger backup --all --out %s` against this node", err.Error(), format.Shell(string(d)))
+			"run `bizra ledger backup --all --out %s` against this node", err.Error(), format.Shell(string(a.dir)))
 	case reached < to:
 		return reached, fmt.Errorf("the archive has only %d entries: run `bizra ledger backup --out %s`",
-			certified.Size, format.Shell(string(d)))
+			certified.Size, format.Shell(string(a.dir)))
 	}
 	return reached, nil
 }
@@ -332,7 +331,8 @@ func (a *Archive) PrunedAttachments(
 	}
 
 	last = first + int64(len(entries)) - 1
-	records, next, err := a.readAttachments(context.Background(), attachmentsReadTimeout, erasures, first, last, bytesMax)
+	ctx := context.Background()
+	records, next, err := a.readAttachments(ctx, attachmentsReadTimeout, erasures, first, last, bytesMax)
 	if errors.Is(err, errUnresponsive) {
 		firstRetained, _ := view.First() // reading the entries has already read it
 		return nil, 0, &ledger.PrunedError{First: firstRetained, Archive: err}

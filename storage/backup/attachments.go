@@ -29,7 +29,7 @@ const (
 	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger shows only
 	// that a call's input is missing, because an agent may sign other digests without sending their attachments.
 	countsName = "attachment-counts.json"
-	// incompleteName is a file with the first entry whose input a voter did not supply. Later runs try again from there.
+	// incompleteName is a file with the first entry whose input a voter did not supply. Later runs begin there.
 	incompleteName = "attachments-incomplete"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
@@ -311,7 +311,9 @@ func (r *run) firstEntryToCopy() (int64, error) {
 	if r.readsAll {
 		return r.start.First, nil
 	}
-	for from := ledger.TileStart(min(r.was.Size-1, r.firstIncompleteEntry())); from > r.start.First; from -= torchwood.TileWidth {
+
+	latest := min(r.was.Size-1, r.firstIncompleteEntry())
+	for from := ledger.TileStart(latest); from > r.start.First; from -= torchwood.TileWidth {
 		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
 			return from, err
 		}

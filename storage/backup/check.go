@@ -208,7 +208,8 @@ func (d Dir) checkAttachments(
 		contents.lost += count
 	}
 
-	// The counts cannot show what the node never supplied, and the ledger shows only inputs. Both may count the same loss.
+	// The counts cannot show what the node never supplied, and the ledger shows only inputs. Both may count
+	// the same loss.
 	contents.Inputs = inputs.Missing(erasures, func(index int64, digest [32]byte) bool {
 		_, hasRecord := intact[attachmentKey{index, digest}]
 		return hasRecord

@@ -61,8 +61,8 @@ func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 			return "", false, nil
 		}
 
-		// Damage is an error, or a search, such as that for the copies to erase, would silently miss this call. After any
-		// other error, the call is still listed, and says what it lacks.
+		// Damage must fail the read. Otherwise a search, such as that for the copies to erase, would silently miss this
+		// call. After any other error, the call is still listed, and says what it lacks.
 		attachments, err := (*source)(ref.Entry)
 		if errors.Is(err, attachmentstore.ErrDamaged) {
 			return "", false, err
