@@ -69,7 +69,8 @@ func (s *Store) checkManifest() error {
 		delete(manifest, seg.number)
 
 		// Only an open segment can have bytes that are not synced.
-		if seg.size < listed.SyncedSize || (seg.sealed && seg.size > listed.SyncedSize) {
+		hasSyncedBytes := listed.SyncedSize >= 0 && seg.size >= listed.SyncedSize
+		if !hasSyncedBytes || (seg.sealed && seg.size > listed.SyncedSize) {
 			return fmt.Errorf("%w: it has %d bytes instead of %d",
 				newDamageError(s.dir, seg.name()), seg.size, listed.SyncedSize)
 		}

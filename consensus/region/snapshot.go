@@ -40,7 +40,7 @@ type snapshotStore struct {
 	copyState func(dir string) (applied uint64, err error)
 	verify    func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
 	freeSpace func(dir string) (DiskSpace, error)
-	// openCopied opens a file of a copy that is being sent. checkAttachments checks those of a received one.
+	// openCopied opens a file of a copy that is being sent. checkAttachments checks a received copy.
 	openCopied       func(path string) (io.ReadCloser, error)
 	checkAttachments func(dir string) error
 

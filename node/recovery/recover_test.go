@@ -229,7 +229,7 @@ func TestOpen_RefusesUnsuitableInput(t *testing.T) {
 		cfg  Config
 		says string
 	}{
-		"damaged identity":         {Config{DataDir: damaged}, "file is damaged"},
+		"damaged identity":         {Config{DataDir: damaged}, "node.json is damaged"},
 		"never joined":             {Config{DataDir: unjoined}, "never connected"},
 		"never started":            {Config{DataDir: fed.DataDir(t, "a", 0)}, "use a voter that still has its disk"},
 		"invalid address":          {Config{Join: []string{"nowhere"}}, "nowhere"},

@@ -25,7 +25,7 @@ const (
 	asideShareOfFree = 4
 )
 
-// checkDisks finds the problems of this node's disk, and of those of the voters that have responded.
+// checkDisks checks the disks of this node and of each voter that has responded.
 func (d *diagnosis) checkDisks() {
 	d.checkDisk(d.Node, d.Role, d.Disk)
 	for _, v := range d.Voters {

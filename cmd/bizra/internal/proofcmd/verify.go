@@ -158,7 +158,7 @@ func adviseOnEarlierKeys(data []byte, doc *federation.Document) string {
 	switch {
 	case dropped != nil:
 		advice = format.Capitalize(dropped.String())
-	// A new bundle for the same index could be that of a replacement.
+	// A new bundle for the same index could prove an entry that replaced this one.
 	case restart != nil && restart.Earlier:
 		advice = format.Capitalize(restart.String()) +
 			". Keep this bundle, and check that the ledger still has its proof with `bizra bundle DIGEST`"
