@@ -128,6 +128,7 @@ func toAPIError(err error) error {
 		return &api.UnavailableError{
 			Reason:     "this voter cannot read the attachments, because a file on its disk is damaged",
 			ReadAdvice: "Query another voter, and run `bizra status` to see how to repair this one.",
+			Type:       wire.TypeAttachmentsDamaged,
 			Err:        err,
 		}
 	case errors.Is(err, submit.ErrTooLarge):

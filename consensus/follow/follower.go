@@ -299,10 +299,6 @@ func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
 	if len(candidates) == 0 {
 		clear(f.pruneSurvey)
 	}
-
-	if !f.mayChooseReplica() {
-		candidates = slices.DeleteFunc(candidates, func(p peer.ID) bool { return !f.isTrustedVoter(p) })
-	}
 	return f.history.firstAvailable(candidates, time.Now())
 }
 

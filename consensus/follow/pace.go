@@ -27,6 +27,8 @@ const (
 	// Lifting the pace at once would make the certificates late again.
 	paceDoubling = 10 * time.Second
 	paceDuration = time.Minute // since the last late certificate
+
+	paceHalvingsMax = 3 // below the share, for cosigners with fewer CPUs than the leader
 )
 
 // pacer holds the measurements for [Mirrors.Pace].
@@ -38,7 +40,9 @@ type pacer struct {
 	uncertified []timedSeal   // oldest first; the state machine limits their number
 	latency     time.Duration // the usual time from a seal to its certificate
 	checkedAt   time.Time
-	lateAt      time.Time // when a certificate was last late
+	lateAt      time.Time     // when a certificate was last late
+	lastWait    time.Duration // of the latest certificate's oldest seal
+	halvings    int           // of the share; see [pacer.noteWait]
 }
 
 // applyPeriod measures how fast this node applies the proofs of its own region.
@@ -78,12 +82,13 @@ func (ms *Mirrors) Pace() float64 {
 
 	onTimeFor := time.Since(p.lateAt)
 	if onTimeFor >= paceDuration || len(p.periods) == 0 {
+		p.halvings = 0
 		return 0
 	}
 
 	// One mirror cannot use much more than one core.
 	cores := min(1, ms.scheduler.cores/float64(len(ms.cfg.Regions)+1))
-	share := max(paceMin, cores*p.replaySpeed())
+	share := max(paceMin, math.Ldexp(cores*p.replaySpeed(), -p.halvings))
 	return share * math.Exp2(onTimeFor.Seconds()/paceDoubling.Seconds())
 }
 
@@ -133,11 +138,24 @@ func (ms *Mirrors) RecordOwnCertificate(size int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	if len(p.uncertified) > 0 && p.uncertified[0].size <= size {
+		p.noteWait(time.Since(p.uncertified[0].sealedAt))
+	}
+
 	for len(p.uncertified) > 0 && p.uncertified[0].size <= size {
 		// The usual latency rises slowly, or a growing backlog would soon count as usual.
 		p.latency = min(time.Since(p.uncertified[0].sealedAt), p.latency+latencyDrift)
 		p.uncertified = p.uncertified[1:]
 	}
+}
+
+// noteWait halves the share if a certificate has taken even longer than a very late one before it. The share follows
+// from this node's CPUs, and a backlog that still grows shows that the cosigners have less. The caller must hold mu.
+func (p *pacer) noteWait(wait time.Duration) {
+	if p.lastWait > lateMax && wait > p.lastWait {
+		p.halvings = min(p.halvings+1, paceHalvingsMax)
+	}
+	p.lastWait = wait
 }
 
 // isCertificateLate reports whether a seal has waited too long for its certificate. The caller must hold mu.

@@ -150,6 +150,29 @@ func TestPace_KeepsCertificatesOnTimeBesideLiars(t *testing.T) {
 	}
 }
 
+// The leader's share is a whole core, but the liar leaves its mirror only half of the cosigner's only one.
+func TestPace_FallsBelowShareForSlowerCosigner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		honest := &pacedRegion{name: "honest", mirrors: newPacedMirrors(4, 8)}
+		cosigner := newPacedMirrors(4, 1)
+
+		var running sync.WaitGroup
+		running.Go(func() {
+			for ctx.Err() == nil {
+				replayFor(cosigner, "liar", 5*time.Millisecond)
+			}
+		})
+		honest.run(ctx, 600, cosigner)
+		running.Wait()
+
+		if honest.waitMax > 3*time.Second {
+			t.Errorf("a seal waited %v for its certificate, want the backlog to stop growing within 3 s", honest.waitMax)
+		}
+	})
+}
+
 func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
 	const seconds = 60
 	for name, offered := range map[string][]float64{

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -161,12 +162,14 @@ func PauseReason(
 
 	// Any region lowers the free space. That reduces the room that this mirror has left, but never puts the limit below
 	// its size, so only its own growth pauses it.
-	if total > free {
+	isOverQuota := total > free
+	if isOverQuota {
 		limit = min(limit, oldLimit)
 	}
+
+	// Only a mirror that is over its quota would pause if a crash lost the file. A failed write is retried next time.
 	if limit != oldLimit {
-		// Without the file, the mirror only pauses sooner.
-		_ = os.WriteFile(LimitPathOf(dir), strconv.AppendInt(nil, limit, 10), 0o600)
+		_ = durable.Swap(LimitPathOf(dir), strconv.AppendInt(nil, limit, 10), 0o600, isOverQuota /* sync */)
 	}
 
 	switch {

@@ -45,12 +45,13 @@ func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 }
 
 // candidates returns the peers that may be followed next, in order of preference. It omits peers that are avoided for
-// invalid data. After one peer has claimed to have pruned the next entry, it also omits those that were already asked
-// for it.
+// invalid data, and the read replicas unless [Follower.mayChooseReplica]. After one peer has claimed to have pruned the
+// next entry, it also omits those that were already asked for it.
 func (f *Follower) candidates() []peer.ID {
+	onlyVoters := !f.mayChooseReplica()
 	return slices.DeleteFunc(f.cfg.checkpoints.sortPeers(f.peers()), func(p peer.ID) bool {
 		_, asked := f.pruneSurvey[p]
-		return asked || f.history.isAvoided(p)
+		return asked || f.history.isAvoided(p) || (onlyVoters && !f.isTrustedVoter(p))
 	})
 }
 

@@ -169,3 +169,21 @@ func TestFollower_DistrustsRemovedVoter(t *testing.T) {
 		_ = r.stop()
 	})
 }
+
+// A liar's claim of pruning has started a survey, and the voter has failed once since.
+func TestChoosePeer_RetriesVoterWhileReplicasMayNotBeChosen(t *testing.T) {
+	f := &Follower{history: newPeerHistory(avoidFor), pruneSurvey: pruneSurvey{"liar": 1 << 62, "voter": 0}}
+	f.cfg = Config{
+		Host:      namedHost{id: "follower"},
+		Peers:     func() []peer.ID { return []peer.ID{"voter", "liar", "replica"} },
+		Voters:    func() []peer.ID { return []peer.ID{"voter"} },
+		Connected: func(peer.ID) bool { return true },
+
+		checkpoints: &checkpointTracker{},
+	}
+
+	f.choosePeer() // ends the survey
+	if got, _ := f.choosePeer(); got != "voter" {
+		t.Errorf("the follower chooses %q, want the voter", got)
+	}
+}

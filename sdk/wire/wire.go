@@ -62,6 +62,10 @@ const TypeAccessEnded = "urn:bizra:problem:access-ended"
 // status is 503 because another node can serve the request.
 const TypeNoAttachments = "urn:bizra:problem:no-attachments"
 
+// TypeAttachmentsDamaged is the [Problem] type with which a voter fails a read that needs a damaged attachment. The
+// status is 503 because another voter can serve the request.
+const TypeAttachmentsDamaged = "urn:bizra:problem:attachments-damaged"
+
 // Problem is an HTTP API error in the problem details format (RFC 9457).
 type Problem struct {
 	Type     string    `json:"type"`

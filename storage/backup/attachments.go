@@ -29,7 +29,7 @@ const (
 	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger shows only
 	// that a call's input is missing, because an agent may sign other digests without sending their attachments.
 	countsName = "attachment-counts.json"
-	// incompleteName is a file with the first entry whose input a voter did not supply. Later runs begin there.
+	// incompleteName is a file with the first entry whose input the node did not supply. Later runs begin there.
 	incompleteName = "attachments-incomplete"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
@@ -159,9 +159,12 @@ func (r *run) firstIncompleteEntry() int64 {
 	}
 
 	text, err := r.Dir.read(incompleteName)
-	if errors.Is(err, wire.ErrNotFound) {
+
+	// A read replica has no inputs, and counting them all again in each run would be slow.
+	if errors.Is(err, wire.ErrNotFound) || r.report.NoAttachments {
 		return r.was.Size
 	}
+
 	index, _ := strconv.ParseInt(string(text), 10, 64) // 0 if the file is damaged
 	return min(max(index, r.start.First), r.was.Size)
 }
@@ -192,10 +195,12 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 	missing, err := r.countUnerased(ctx, &inputs, from)
 	r.report.MissingInputs = missing
 
-	// A read replica never has inputs, and counting them all again in each run would be slow.
+	_, readErr := r.Dir.read(incompleteName)
 	switch {
-	case err != nil || r.report.NoAttachments:
+	case err != nil:
 		return err
+	case r.report.NoAttachments && readErr == nil:
+		return nil // the file names an earlier entry, which this run has not checked
 	case missing.SinceRecovery() > 0:
 		return put(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
 	default:

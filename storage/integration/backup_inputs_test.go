@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -86,6 +88,35 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	check.NoError(t, new(r.runBackup()).Err())
 	if contents := check.Must(r.auditAndCheck()); contents.Missing != 0 {
 		t.Errorf("after a run against an intact voter, the backup has %v, want none missing", contents)
+	}
+}
+
+// replicaSource is a node that claims to be a read replica.
+type replicaSource struct{ *backupRig }
+
+func (s replicaSource) Status(ctx context.Context) (*wire.Status, error) {
+	status, err := s.backupRig.Status(ctx)
+	if err == nil {
+		status.Role = wire.RoleReadReplica
+	}
+	return status, err
+}
+
+func TestBackup_RemembersInputsThatReadReplicaLacked(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+	want := audit.MissingInputs{Count: 1, FirstEntry: r.submitCall("s", "lost")}
+
+	cfg := r.config()
+	cfg.Source = replicaSource{r}
+	for range 2 {
+		check.NoError(t, new(check.Must(backup.Run(t.Context(), cfg))).Err())
+	}
+
+	r.lostText = "lost"
+	if got := r.runBackup().MissingInputs; got != want {
+		t.Errorf("the first run against a voter counts %+v, want %+v", got, want)
 	}
 }
 

@@ -174,9 +174,15 @@ func checkRunsWithFault(t *testing.T, r *Region, inputs map[int64]string) {
 	}
 	awaitDamageFault(t, voter, "bizra region recover")
 
-	_, said, code := r.Bizra("ledger", "backup", "--node", voter.Ready.HTTP, "--out", t.TempDir(), "--federation", r.Document)
-	if code == 0 || !strings.Contains(said, "is damaged") {
-		t.Errorf("the backup ended with %d and said %q, want it to report the damage", code, said)
+	for _, args := range [][]string{
+		{"ledger", "backup", "--out", t.TempDir(), "--federation", r.Document},
+		{"bundle", "--session", "body", "--wait", "attested"},
+		{"ledger", "erase", "--session", "body", "--yes", "--operator-key", r.Operator},
+	} {
+		_, said, code := r.Bizra(append(args, "--node", voter.Ready.HTTP)...)
+		if code == 0 || !strings.Contains(said, "damaged") || strings.Contains(said, "no attachments") {
+			t.Errorf("%q ended with %d and said %q, want it to report the damage", args, code, said)
+		}
 	}
 }
 
@@ -193,11 +199,18 @@ func TestDamagedAttachments_DoNotReachNewVoter(t *testing.T) {
 	successor := replaceVoter(t, r, others[0], others[1], r.Operator, "successor")
 	checkServesInputs(t, successor, inputs)
 
-	// The damaged voter still votes, and its erasure stays incomplete.
-	logged := len(damaged.Log())
-	r.MustBizra("ledger", "erase", "--session", "last", "--yes", "--operator-key", r.Operator, "--node", successor.Ready.HTTP)
-	damaged.AwaitLog(logged, "attachments may still be on this disk")
+	// The damaged voter still votes, and its erasure stays incomplete. If it has lost leadership before it sent its
+	// snapshot, only this read finds the damage.
+	countFailedReads(t, damaged, inputs)
 	awaitDamageFault(t, successor, "bizra invite voter --replace "+damaged.Name)
+
+	logged := len(damaged.Log())
+	_, said, code := r.Bizra("ledger", "erase", "--session", "last", "--yes", "--operator-key", r.Operator, "--node", successor.Ready.HTTP)
+	if code == 0 || !strings.Contains(said, "may remain on its disk") {
+		t.Errorf("the erasure ended with %d and said %q, want it to name the damaged voter", code, said)
+	}
+
+	damaged.AwaitLog(logged, "attachments may still be on this disk")
 	if strings.Contains(damaged.Log()[logged:], "erasure is complete") {
 		t.Error("the damaged voter reports a complete erasure")
 	}

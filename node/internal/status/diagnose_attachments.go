@@ -18,8 +18,8 @@ func (d *diagnosis) checkAttachments() {
 		}
 
 		// Another voter may be damaged too, without having read the file.
-		advice := "Check that another voter has every input, with `bizra ledger audit --node URL`. Then replace " +
-			"this one with `bizra invite voter --replace " + v.Name + "`, and keep its disk until that is complete."
+		advice := "Check that another voter has every input, with `bizra ledger audit --node MULTIADDR`. Then " +
+			"replace this one with `bizra invite voter --replace " + v.Name + "`."
 		if !hasIntactVoter {
 			advice = "No voter is intact. Stop the region, keep a copy of every voter's data directory, and run " +
 				"`bizra region recover --data-dir DIR --backup BACKUP` on one of them."

@@ -281,9 +281,9 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 			failure = p
 			asked = wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
 
-			// A node that cannot read its archive needs an operator, and a read replica never gets attachments. So only
-			// the other nodes are worth a try.
-			if p.FirstEntry > 0 || p.Type == wire.TypeNoAttachments {
+			// A node that cannot read its archive or its attachments needs an operator, and a read replica never gets
+			// attachments. So only the other nodes are worth a try.
+			if p.FirstEntry > 0 || p.Type == wire.TypeNoAttachments || p.Type == wire.TypeAttachmentsDamaged {
 				retriesMax = min(retriesMax, len(c.nodes)-1)
 			}
 		}

@@ -37,7 +37,9 @@ func AttachmentsForBundle(ctx context.Context, region *client.Client) certificat
 	return func(index int64) ([]attachment.Attachment, error) {
 		attachments, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		problem, answered := errors.AsType[*wire.Problem](err)
-		if !answered {
+
+		// Another voter can give a complete bundle, so damage is no reason to leave the arguments out.
+		if !answered || problem.Type == wire.TypeAttachmentsDamaged {
 			return attachments, err
 		}
 

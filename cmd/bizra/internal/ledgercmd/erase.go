@@ -127,6 +127,14 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	if backup.IsPruned(unsearched) {
 		return fmt.Errorf("nothing was erased, because pruned entries could not be searched: %w", unsearched)
 	}
+
+	// The search has found too little, which must not look as if there were nothing to erase.
+	problem, _ := errors.AsType[*wire.Problem](unsearched)
+	if problem != nil && problem.Type == wire.TypeAttachmentsDamaged && !opts.unknown {
+		return errors.New("nothing was erased, because this voter's attachments are damaged and cannot be searched: " +
+			"use another voter. If there is none, add --record-unknown to erase what can be found")
+	}
+
 	if opts.call != "" && len(erasure.Attachments) == 0 {
 		return unsearched
 	}
@@ -329,7 +337,24 @@ func (opts *eraseOptions) submit(
 		operator.Signed = nil
 	}
 
-	return showErasure(cmd, receipt, incomplete)
+	return showErasure(cmd, receipt, errors.Join(incomplete, checkVotersIntact(cmd.Context(), region)))
+}
+
+// checkVotersIntact returns an error for each voter that is known to have damaged attachments, which may hide an erased
+// text. An operator who may not read the status learns nothing.
+func checkVotersIntact(ctx context.Context, region *client.Client) (damage error) {
+	status, err := region.Status(ctx)
+	if err != nil {
+		return nil //nolint:nilerr // see above
+	}
+
+	for _, voter := range status.Voters {
+		if voter.AttachmentsDamaged {
+			damage = errors.Join(damage, fmt.Errorf("%s has damaged attachments, so the text may remain on its disk: "+
+				"run `bizra status` to see how to replace it", terminal.Escape(voter.Name)))
+		}
+	}
+	return damage
 }
 
 // showErasure prints the receipt of an order, and returns incomplete.
