@@ -199,7 +199,7 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case r.report.NoAttachments && readErr == nil:
+	case r.report.NoAttachments && !r.readsAll && readErr == nil:
 		return nil // the file names an earlier entry, which this run has not checked
 	case missing.SinceRecovery() > 0:
 		return put(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))

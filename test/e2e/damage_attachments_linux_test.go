@@ -178,6 +178,7 @@ func checkRunsWithFault(t *testing.T, r *Region, inputs map[int64]string) {
 		{"ledger", "backup", "--out", t.TempDir(), "--federation", r.Document},
 		{"bundle", "--session", "body", "--wait", "attested"},
 		{"ledger", "erase", "--session", "body", "--yes", "--operator-key", r.Operator},
+		{"ledger", "erase", "--session", "body", "--yes", "--operator-key", r.Operator, "--record-unknown"},
 	} {
 		_, said, code := r.Bizra(append(args, "--node", voter.Ready.HTTP)...)
 		if code == 0 || !strings.Contains(said, "damaged") || strings.Contains(said, "no attachments") {

@@ -128,11 +128,11 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return fmt.Errorf("nothing was erased, because pruned entries could not be searched: %w", unsearched)
 	}
 
-	// The search has found too little, which must not look as if there were nothing to erase.
+	// Likewise, a later run on an intact voter could not find the copies that the damage hides.
 	problem, _ := errors.AsType[*wire.Problem](unsearched)
-	if problem != nil && problem.Type == wire.TypeAttachmentsDamaged && !opts.unknown {
+	if problem != nil && problem.Type == wire.TypeAttachmentsDamaged {
 		return errors.New("nothing was erased, because this voter's attachments are damaged and cannot be searched: " +
-			"use another voter. If there is none, add --record-unknown to erase what can be found")
+			"use another voter. If there is none, run `bizra status` to see how to recover the region first")
 	}
 
 	if opts.call != "" && len(erasure.Attachments) == 0 {
