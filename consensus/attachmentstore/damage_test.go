@@ -127,7 +127,7 @@ func readFiles(t *testing.T, dir string) string {
 	return strings.Join(all, "\n")
 }
 
-// An open segment stands for a crash, and a sealed one for a clean stop.
+// A crash leaves the last segment open, and a clean stop seals it. The test damages both.
 func TestOpen_RejectsDamageOrFailsRead(t *testing.T) {
 	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
 		_, dir := newDamagedLog(t, damage, isSealed)

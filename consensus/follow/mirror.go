@@ -145,7 +145,7 @@ func (m *Mirror) Status() MirrorStatus {
 // Read calls fn with a view of the mirror's current state. It returns [ErrNoMirror] if the mirror is closed, or
 // is being opened or closed.
 func (m *Mirror) Read(fn func(*fsm.View) error) error {
-	// Closing waits for open views, such as that of a large snapshot, and blocks new readers meanwhile. They must not
+	// Closing waits for open views, which takes long during a large snapshot, and blocks new readers. They must not
 	// wait, because one goroutine reads all mirrors for attestation.
 	if !m.replicaMu.TryRLock() {
 		return fmt.Errorf("region %q: %w", m.region, ErrNoMirror)

@@ -26,7 +26,7 @@ func newPacedMirrors(regions, processors int) *Mirrors {
 	return &Mirrors{cfg: cfg, scheduler: newScheduler(processors), pacer: pacer{latency: lateMax}}
 }
 
-// replayFor takes one turn of a region's mirror.
+// replayFor lets a region's mirror use the CPU for the given time.
 func replayFor(mirrors *Mirrors, region string, took time.Duration) {
 	_ = mirrors.scheduler.shareOf(region).run(func() error {
 		<-time.After(took)

@@ -27,7 +27,7 @@ type scheduler struct {
 	cores    float64 // half of the processors
 	turnsMax int     // concurrent turns, except for those that were passed
 
-	mu        sync.Mutex // guards the fields below, and those of the shares
+	mu        sync.Mutex // guards the fields below, and every cpuShare
 	shares    map[string]*cpuShare
 	turnEnded chan struct{} // closed and replaced at the end of each turn
 }
@@ -63,8 +63,8 @@ func (s *scheduler) shareOf(region string) *cpuShare {
 	return s.shares[region]
 }
 
-// run waits for a turn, and calls work. Calls must not be nested. A nil share, which is for this node's own region,
-// never waits.
+// run calls work when the scheduler gives this share the CPU. Calls must not be nested. A nil share, which is for this
+// node's own region, never waits.
 func (c *cpuShare) run(work func() error) error {
 	if c != nil {
 		c.beginTurn()

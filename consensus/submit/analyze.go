@@ -94,9 +94,9 @@ func (q *Queue) screenBatch(batch []proofRef) {
 		task := &p.sub.tasks[p.index]
 		account := screening.Accounts[i]
 
-		// The seal is proposed before the proof is evaluated, and every other region votes for it. So a stranger must
-		// not trigger one, nor an agent that registered itself. An operator has no account either. If their proofs get
-		// entries, their clients request certificates afterward, which takes one more Raft round trip.
+		// The seal is proposed before the proof is evaluated, and every other region votes for it. So neither an
+		// unregistered sender nor a self-registered agent may trigger one. An operator has no account either. If their
+		// proofs get entries, their clients request certificates afterward, which takes one more Raft round trip.
 		isRegistered := account != "" && account != selfRegisteredAccount
 		task.wantsSeal = p.sub.awaitsCertificate && isRegistered
 		if task.result == nil {

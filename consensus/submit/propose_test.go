@@ -351,7 +351,7 @@ func TestPropose_CopiesOfOneProofCannotFillDiskReserve(t *testing.T) {
 	})
 }
 
-// Every other region votes for each checkpoint, so a stranger must not be able to cause one.
+// Every other region votes for each checkpoint, so an unregistered sender must not be able to cause one.
 func TestPropose_SealsOnlyForRegisteredWaitingClient(t *testing.T) {
 	for _, c := range []struct {
 		account   string

@@ -368,8 +368,8 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
 	dateTooLong := s.Disk != nil && len(s.Disk.FullOn) > len(time.DateOnly)
-	unknownPhase := s.Phase > region.PhaseHasCommands
-	if tooManySeals || textTooLong || probeTooLong || dateTooLong || unknownPhase {
+	tooLarge := tooManySeals || textTooLong || probeTooLong || dateTooLong
+	if tooLarge || s.Phase > region.PhaseHasCommands {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil

@@ -206,7 +206,8 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 	return nil
 }
 
-// coversEntries is [Dir.coversEntries] with a deadline for every few tiles, so that a slow archive still passes.
+// coversEntries calls [Dir.coversEntries] on a few tiles at a time. Each call has its own deadline, so that a slow
+// archive still passes.
 func (a *Archive) coversEntries(ctx context.Context, certified *checkpoint.Checkpoint, from, to int64) (int64, error) {
 	for from < to {
 		first := from

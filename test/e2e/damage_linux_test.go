@@ -212,7 +212,7 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	running.Wait()
 }
 
-// checkSurvives starts the voters of a clone, the intact one last. kind is that of the damaged file. With a damaged
+// checkSurvives starts the voters of a clone, the intact one last. kind says which file is damaged. With a damaged
 // Raft log, its voter must stay down.
 func (c crashedRegion) checkSurvives(t *testing.T, kind string) {
 	logIsDamaged := strings.HasSuffix(kind, ".wal")
