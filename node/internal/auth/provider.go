@@ -6,6 +6,8 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -191,6 +193,9 @@ func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken,
 	if err == nil {
 		err = t.Claims(&claims)
 	}
+	if err == nil {
+		err = d.checkPurpose(token, t, claims)
+	}
 
 	switch {
 	case err == nil:
@@ -201,6 +206,47 @@ func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken,
 	}
 
 	return nil, nil, fmt.Errorf("%w: %w", ErrUnknown, err)
+}
+
+// checkPurpose refuses a verified token that the provider has not issued to sign somebody in to this region. The
+// library checks only that the region is among the audiences.
+func (d *discovered) checkPurpose(token string, verified *oidc.IDToken, claims map[string]any) error {
+	mediaType, err := parseMediaType(token)
+	if err != nil {
+		return fmt.Errorf("invalid token header: %w", err)
+	}
+
+	// A logout token need not have a type, but it always has events (OpenID Connect Back-Channel Logout §2.4).
+	isIdentity := slices.Contains([]string{"", "jwt", "at+jwt"}, mediaType) && claims["events"] == nil
+
+	// Any of several audiences could present the token here (OpenID Connect Core §3.1.3.7).
+	party, hasParty := claims["azp"]
+	isForOther := (hasParty || len(verified.Audience) > 1) && party != d.oauth.ClientID
+
+	switch {
+	case !isIdentity:
+		return errors.New("the token is neither an ID token nor an access token")
+	case verified.Subject == "":
+		return errors.New("the token has no subject (sub)")
+	case isForOther:
+		return fmt.Errorf("the token's authorized party (azp) must be the client %q", d.oauth.ClientID)
+	}
+	return nil
+}
+
+// parseMediaType returns the type in a token's header, in its short form (RFC 7515 §4.1.9). It may be "".
+func parseMediaType(token string) (string, error) {
+	encoded, _, _ := strings.Cut(token, ".")
+	text, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil {
+		return "", err
+	}
+
+	var header struct {
+		Type string `json:"typ"`
+	}
+	err = json.Unmarshal(text, &header)
+	return strings.TrimPrefix(strings.ToLower(header.Type), "application/"), err
 }
 
 // session is a person who has signed in, with the rules on which the role depends. It is stored in a cookie.

@@ -4,6 +4,8 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
@@ -133,10 +135,40 @@ func TestSSO_ValidatesProviderTokens(t *testing.T) {
 		"expired":                     {map[string]any{"exp": time.Now().Add(-time.Minute).Unix()}, 0, "expired"},
 		"for another program":         {map[string]any{"aud": "wiki"}, 0, "audience"},
 		"of another provider":         {map[string]any{"iss": "https://evil.example"}, 0, "different provider"},
+
+		"issued to another audience": {map[string]any{"aud": []string{"wiki", "bizra"}, "azp": "wiki"}, 0, "azp"},
+		"issued to another client":   {map[string]any{"azp": "wiki"}, 0, "azp"},
+		"issued to either audience":  {map[string]any{"aud": []string{"wiki", "bizra"}}, 0, "azp"},
+		"also for another audience":  {map[string]any{"aud": []string{"wiki", "bizra"}, "azp": "bizra"}, Operator, ""},
+		"without a subject":          {map[string]any{"sub": nil}, 0, "no subject"},
+		"a logout without a type":    {map[string]any{"events": map[string]any{}}, 0, "neither an ID token"},
 	} {
 		id, err := c.Identify(t.Context(), p.signToken(t, "k", tt.claims))
 		if id.Role != tt.want || (err != nil) != (tt.fault != "") || err != nil && (!errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), tt.fault)) {
 			t.Errorf("%s: %+v, %v; want %v and %q", name, id, err, tt.want, tt.fault)
+		}
+	}
+}
+
+func TestSSO_RejectsOtherTypesOfToken(t *testing.T) {
+	p := newFakeProvider(t)
+	sso := p.newSSO(t)
+	_, claims, _ := strings.Cut(p.signToken(t, "k", nil), ".")
+	claims, _, _ = strings.Cut(claims, ".")
+
+	for mediaType, want := range map[string]Role{
+		"JWT": Operator, "application/at+jwt": Operator, "logout+jwt": 0, "application/Logout+JWT": 0, "secevent+jwt": 0,
+	} {
+		header := `{"alg":"ES256","kid":"k","typ":"` + mediaType + `"}`
+		signed := base64.RawURLEncoding.EncodeToString([]byte(header)) + "." + claims
+		digest := sha256.Sum256([]byte(signed))
+		r, s, err := ecdsa.Sign(rand.Reader, p.key, digest[:])
+		check.NoError(t, err)
+		signature := append(r.FillBytes(make([]byte, 32)), s.FillBytes(make([]byte, 32))...)
+
+		id, err := sso.Identify(t.Context(), signed+"."+base64.RawURLEncoding.EncodeToString(signature))
+		if id.Role != want {
+			t.Errorf("a token of type %s gives the role %v (%v), want %v", mediaType, id.Role, err, want)
 		}
 	}
 }
@@ -475,4 +507,15 @@ func TestSSO_ReportsProviderFailureAsUnavailable(t *testing.T) {
 			t.Errorf("%s: a good token gets %v", name, err)
 		}
 	}
+}
+
+func FuzzMediaType(f *testing.F) {
+	f.Add([]byte(`{"typ":"application/JWT"}`))
+	f.Add([]byte(`{"typ":1}`))
+	f.Fuzz(func(t *testing.T, header []byte) {
+		got, err := parseMediaType(base64.RawURLEncoding.EncodeToString(header) + ".claims.signature")
+		if err == nil && (!json.Valid(header) || got != strings.ToLower(got)) {
+			t.Errorf("the header %q has the type %q", header, got)
+		}
+	})
 }
