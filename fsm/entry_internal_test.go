@@ -57,7 +57,9 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	out.Reason, out.Head, out.Record, out.Session = ascii(64), ascii(64), ascii(64), ascii(session.IDBytesMax)
 	out.Trials = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
 	out.Unlicensed.Owner = id
-	out.Agent.Owner = id
+	out.Agent.Owner, out.Agent.Name = id, id
+	out.Ruling.Conflict = rule
+	out.Ruling.OtherRules = slices.Repeat([]string{rule}, outcome.OtherRulesMax)
 	out.Ruling.Rule, out.Ruling.Approver, out.Ruling.ApprovedBy = rule, id, id
 	out.Ruling.Above.Sum = strings.Repeat("\x01", effect.ArgumentBytesMax)
 
@@ -79,7 +81,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 func TestEntry_HoldsLargestOutcome(t *testing.T) {
 	// No rule applies to a trade, so only a transition has trials and scores, and only a trade ends licenses.
 	trade := largestOutcome(t)
-	trade.Trials, trade.Fate = nil, nil
+	trade.Trials, trade.Fate, trade.Ruling = nil, nil, nil
 	trade.Market.Lapsed = slices.Repeat([]int64{math.MaxInt64}, 2*market.LicensesMax)
 	trade.Market.Revoked = trade.Market.Lapsed
 

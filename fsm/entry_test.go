@@ -81,7 +81,7 @@ func TestEntry_LargestCanBeParsed(t *testing.T) {
 		return r.RefundProof("one", 900, "effects", effects, "approval", "click", "input", strings.Repeat("x", padding))
 	}
 
-	analysis := &outcome.Analysis{Held: slices.Repeat([]string{strings.Repeat("c", 94)}, 10)}
+	analysis := &outcome.Analysis{Held: slices.Repeat([]string{strings.Repeat("c", 94)}, 6)}
 	got := r.SubmitWithAnalysis(step(pci.EnvelopeBytesMax-len(step(0).Canonical())), analysis)
 	fsmrig.WantAccepted(t, got)
 

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -128,6 +130,11 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	}
 
 	eval.out.Agent = eval.agentState.Status(eval.now)
+
+	// A server that requires proof trusts this name, so leave out one that the agent has chosen itself.
+	if agent := &eval.sender.Agent; eval.out.Verdict != "" && !agent.SelfRegistered {
+		eval.out.Agent.Name = cmp.Or(agent.Name, agent.ID)
+	}
 	return err
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // analysisHeadroomBytes is the space for an analysis in an entry that holds an envelope of the maximum size.
-const analysisHeadroomBytes = 2 << 10
+const analysisHeadroomBytes = 1280
 
 // checkAnalysis validates the analysis of a tool call: the effects that the leader found in the call's input, and
 // proposed along with the proof. It denies the proof if the analysis is missing, stale, malformed or too large. Its

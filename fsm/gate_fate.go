@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
@@ -51,6 +52,11 @@ func (m *Machine) checkFate(eval *evaluation) error {
 		ClaimedSNR:  eval.env.Metadata.SNRScore,
 	}
 
+	attempt := eval.approvalAttempt()
+	if err := approvals.FindEarlier(m.exec(), attempt); err != nil {
+		return err
+	}
+
 	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
 	facts := call.CollectFacts(&fateContext, &eval.out.Details, limits.count)
@@ -74,7 +80,7 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	// A referenced approval must be valid even if the region requires none. The agent's machine may have stricter
 	// rules, and only the region can tell it whether a person signed.
 	if call.Approval.Given {
-		if err := approvals.Spend(m.exec(), eval.approvalAttempt()); err != nil {
+		if err := approvals.Spend(m.exec(), attempt); err != nil {
 			return err
 		}
 		facts.Approved = true
@@ -85,7 +91,7 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	if !eval.out.Fate.Passed || call.Request != nil {
 		return m.requireApproval(eval)
 	}
-	return nil
+	return approvals.Remember(m.exec(), attempt)
 }
 
 // limitCounter adapts [accounting.CountCall] to a [toolcall.CountFunc], which cannot return an error. Check err after
@@ -99,6 +105,14 @@ type limitCounter struct {
 // count adds the tool call to the agent's usage of the limit that a rule sets. It returns nil unless the call exceeds
 // the limit. A storage error is saved in c.err.
 func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
+	// The first attempt of a retry was counted. The retry is above the limit only if that attempt was.
+	if call := &c.eval.act.call; c.eval.out.Retries != 0 {
+		if !slices.Contains(call.EarlierRules, rule.Name) {
+			return nil
+		}
+		return call.Excess(&rule.Above, rule.Above.Most)
+	}
+
 	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, rule)
 	c.err = errors.Join(c.err, err)
 	return excess

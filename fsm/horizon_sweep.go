@@ -36,7 +36,7 @@ func (m *Machine) sweepObsoleteRecords() error {
 	}
 
 	// The cursor is a key, so the sweep must visit the kinds of records in key order.
-	sweepers := append(m.accounts.Sweepers(), approvals.Sweeper())
+	sweepers := append(m.accounts.Sweepers(), approvals.Sweepers()...)
 	slices.SortFunc(sweepers, func(a, b module.Sweeper) int { return cmp.Compare(a.Prefix, b.Prefix) })
 
 	remaining := SweptMax

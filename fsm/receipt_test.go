@@ -40,7 +40,7 @@ func TestReceipt_IsRebuiltFromEntry(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("receipt %d was\n%+v and reads\n%+v (%v)", i, want, got, err)
 		}
-		if text, err := json.Marshal(want.Public(0)); err != nil || !strings.Contains(string(text), `"agent":{"owner":"acme"`) {
+		if text, err := json.Marshal(want.Public(0)); err != nil || !strings.Contains(string(text), `"owner":"acme"`) {
 			t.Errorf("receipt %d is shown as %s, %v", i, text, err)
 		}
 	}

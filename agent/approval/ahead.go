@@ -1,9 +1,7 @@
 package approval
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -36,7 +35,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 
 	step := pending.Data
 	step.Approval = approvalID
-	if kind == outcome.ApprovalSigned {
+	if kind == outcome.ApprovalSigned || q.request.Key != "" {
 		q.request.Bind(&step)
 	}
 
@@ -44,13 +43,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		q.gate.submitResults(ctx)
 	}
 
-	sender := q.gate.home.Outbox()
-	session := cmp.Or(q.attempts.Next, sender.SessionPrefix(q.gate.purposeOf(pending, q.request))+store.NewID())
-	proof, err := sender.SubmitStepIn(ctx, session, pending.Agent, step.Step())
-	if errors.Is(err, outbox.ErrAttemptExists) {
-		q.overtaken = true
-		return proof
-	}
+	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.purposeOf(pending, q.request), pending.Agent, step.Step())
 	if err != nil {
 		q.silence = err
 		q.inDoubt = proof.Session
@@ -80,7 +73,10 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	pending.Data.Approval = approvalID
 
 	q.att.Ticket = &record.Ticket{
-		Entry: *proof.Index, Digest: proof.Digest, Attachments: step.Find(step.Input, step.Meta.Key),
+		Entry:       *proof.Index,
+		Digest:      proof.Digest,
+		Earlier:     proof.Earlier,
+		Attachments: step.Find(step.Input, step.Meta.Key),
 	}
 	q.att.Line.Proofs = []store.Proof{proof}
 	q.att.Line.Approval = approvalID
@@ -123,10 +119,7 @@ func lacksApproval(proof *store.Proof) bool {
 func (q *Inquiry) commit(ctx context.Context) (_ Response, settled bool) {
 	limits := q.att.Ruling.Limits()
 	if len(limits) > 0 && q.isKnownToExceed() {
-		named := slices.IndexFunc(limits, func(rule *effect.Rule) bool {
-			return slices.Contains(q.known.Rules, rule.Name)
-		})
-		q.att.Overrule(effect.Ask, limits[max(named, 0)].Name, "The agent has reached its limit.")
+		q.holdForLimit(limits)
 		return Response{}, false
 	}
 
@@ -139,17 +132,33 @@ func (q *Inquiry) commit(ctx context.Context) (_ Response, settled bool) {
 	case q.att.Pending.InLedger():
 		q.endWait(ctx)
 		return Response{Verdict: effect.Allow}, true
-	case q.overtaken:
-		return Response{}, true
 	case q.silence != nil && q.att.WriteAhead:
 		return q.denyUnconfirmed(), true
 	case q.silence != nil:
 		return q.withoutCount()
+	case lacksApproval(&proof) && proof.Ruling.Rule == fate.RepeatRuleName:
+		q.att.Overrule(effect.Ask, proof.Ruling.Rule, fmt.Sprintf("The earlier call is entry %d.", proof.Earlier))
+		return Response{}, false
 	case lacksApproval(&proof):
 		q.att.Overrule(effect.Ask, proof.Ruling.Rule, excessIn(&proof))
 		return Response{}, false
 	}
 	return q.deniedByRegion(&proof), true
+}
+
+// holdForLimit overrules a call that [Inquiry.isKnownToExceed], with the limit that its request names.
+func (q *Inquiry) holdForLimit(limits []*effect.Rule) {
+	if repeat := q.att.Ruling.Repeat; repeat != nil && q.known.Repeats != 0 {
+		q.att.Overrule(effect.Ask, repeat.Name, "")
+		return
+	}
+
+	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return slices.Contains(q.known.Rules, rule.Name) })
+	if rule := limits[max(named, 0)]; rule.Above.IsSet() {
+		q.att.Overrule(effect.Ask, rule.Name, "The agent has reached its limit.")
+	} else {
+		q.att.Overrule(effect.Ask, rule.Name, "")
+	}
 }
 
 // isKnownToExceed reports whether a call under a limit is a matter for a person already. Otherwise it must be
@@ -166,7 +175,7 @@ func (q *Inquiry) isKnownToExceed() bool {
 
 	tried := max(int64(q.known.Asked), q.note.At.UnixMilli())
 	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
-		if !asks(rule) {
+		if !asks(rule) || !rule.Above.IsSet() {
 			return false
 		}
 		_, end := rule.Above.Per.Bounds(tried)

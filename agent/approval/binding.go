@@ -19,10 +19,14 @@ type SentInput struct {
 	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
 }
 
-// Bind replaces the input, the directories and a repeat's key in a first step by those of its identified request. They
-// are the same in every attempt and on every instance, because an approval binds their digests. A private input stays
-// as it is.
+// Bind replaces the key, the input and the directories in a first step by those of its identified request. They are the
+// same in every attempt and on every instance, because the region compares their digests with those of an approval or
+// an earlier attempt. A private input stays as it is.
 func (req *Request) Bind(data *outbox.StepData) {
+	if req.Key != "" {
+		data.Attachments = data.Find(data.Meta.Conversation)
+		data.Meta.Key = data.AttachSalted(client.DeriveSalt(req.seed, req.Key))
+	}
 	if !req.Sent.Attached {
 		return
 	}
@@ -35,16 +39,9 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = policy.MaskInput(req.Tool, parseOwn(input))
 	}
 
-	if req.Repeats == "" {
-		data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
-	} else {
-		data.Attachments = data.Find(data.Meta.Conversation)
-		data.Meta.Key = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Repeats))
-		data.Meta.Repeat = true
-	}
-
-	data.Input = data.AttachSalted(client.DeriveSalt(req.shown.Salt, parseOwn(input).Canonical()))
-	data.Directories = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Directories))
+	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
+	data.Input = data.AttachSalted(client.DeriveSalt(req.seed, parseOwn(input).Canonical()))
+	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
 }
 
 // Bound returns [attachment.BoundFields] of the request's call, and the working directory in them, which may be "".

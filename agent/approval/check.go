@@ -27,12 +27,11 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 		return Ready
 	}
 
-	q.holdIfRepeat(ctx)
 	ruled := q.att.Ruling
 	switch {
-	case q.silence == nil && len(ruled.RegionalRules()) == 0:
+	case len(ruled.RegionalRules()) == 0:
 		return Ready
-	case q.silence != nil, !ruled.MayNeedApproval():
+	case !ruled.MayNeedApproval():
 		return Undecided
 	}
 

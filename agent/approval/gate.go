@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
@@ -65,9 +64,6 @@ type Inquiry struct {
 	silence error             // why the region has not responded
 	inDoubt string            // the session of a step that was submitted, and has no receipt
 
-	attempts  outbox.Attempts // only of a call that runs once
-	overtaken bool            // another attempt has opened attempts.Next since it was read
-
 	remark   string // for the reason of a call that waits
 	askerKey string // of the stored name under which the call waits in its session
 	canClick bool   // the integration can ask a person, and the agent is attended
@@ -79,29 +75,14 @@ type Inquiry struct {
 func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
 
 // Resolve decides about a call for which a rule asks or has a limit, or that must be written ahead. It may use up an
-// approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored]. After
-// [record.ErrOvertaken], it must call Resolve again.
+// approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	ctx, cancel := forRegion(ctx)
 	defer cancel()
 
-	q.overtaken = false
-	response, err := q.resolve(ctx)
-	if q.overtaken {
-		return Response{}, record.ErrOvertaken
-	}
-	return response, err
-}
-
-func (q *Inquiry) resolve(ctx context.Context) (Response, error) {
 	q.identify()
 	if q.runsApproved() || q.sharesDecision(ctx) {
 		return Response{Verdict: effect.Allow}, nil
-	}
-
-	q.holdIfRepeat(ctx)
-	if q.silence != nil {
-		return q.denyUnconfirmed(), nil //nolint:nilerr // the denial says why
 	}
 
 	att := q.att
@@ -150,9 +131,6 @@ func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
 
 	if q.useStanding(ctx) {
 		return Response{Verdict: effect.Allow}, nil
-	}
-	if q.overtaken {
-		return Response{}, nil
 	}
 	if q.clickIsEnough() {
 		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -53,11 +54,7 @@ type Request struct {
 	Context      json.RawMessage `json:"context,omitempty"` // facts from the application
 	Effects      []effect.Effect `json:"effects"`
 	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
-
-	// These are set if an earlier attempt of the call may have run. Call covers them too, so only an approval of this
-	// very repeat lets it run.
-	Repeats string `json:"repeats,omitempty"` // idempotency key
-	Attempt string `json:"attempt,omitempty"` // see [outbox.Attempts.Next]
+	Key          string          `json:"key,omitempty"`       // the idempotency key, if the region remembers it
 
 	At        string    `json:"at"`         // time of the first attempt
 	ExpiresAt time.Time `json:"kept_until"` // then a workstation deletes its copy
@@ -75,6 +72,7 @@ type Request struct {
 
 	shown  attachment.Attachment // what an approver on another machine reads
 	digest attachment.Digest
+	seed   [32]byte // of the salts in [Request.Bind]
 }
 
 // Command returns the call in one line, without secrets.
@@ -116,7 +114,7 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 
 	return m.settings.CallSalt(homefile.Marshal([]any{
 		agent, req.Conversation, req.Project, req.Dir, req.Tool, req.ToolVersion,
-		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed, req.Attempt,
+		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed, req.Key,
 	}))
 }
 
@@ -127,6 +125,13 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 func (m *Manager) Identify(req *Request) {
 	req.ID = ""
 	req.Call = ""
+
+	// The digests of a call with a key depend on nothing else, so that the region recognizes it in another context.
+	fingerprint := m.Fingerprint(req)
+	req.seed = fingerprint
+	if req.Key != "" {
+		req.seed = m.settings.CallSalt([]byte("key " + req.Key))
+	}
 	if len(req.Input.Canonical()) > ReadableMax {
 		return
 	}
@@ -134,11 +139,10 @@ func (m *Manager) Identify(req *Request) {
 	shown := wire.RequestText{
 		Tool:    req.Tool,
 		Dir:     secret.Mask(req.Dir),
-		Context: redact.MaskedInFull(req.Context),
-		Args:    redact.MaskedInFull(req.signedArguments()),
-		Repeats: req.Repeats,
+		Context: policy.MaskShown(req.Context, req.Effects),
+		Args:    policy.MaskShown(req.signedArguments(), req.Effects),
 	}
-	req.shown = attachment.Attachment{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
+	req.shown = attachment.Attachment{Salt: fingerprint, Text: string(homefile.Encode(shown))}
 
 	digest, err := req.shown.Digest()
 	if err != nil {

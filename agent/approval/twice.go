@@ -56,6 +56,9 @@ func (g *Gate) asFirstSawIt(first *record.Pending, call *policy.Call) (_ *Reques
 	}
 
 	request.Input = call.Input
+	if request.Key != "" {
+		request.Input = call.KeyedInput()
+	}
 	if len(request.Context) > 0 && call.FromSDK() {
 		request.Context = call.Context.AppendCanonical(nil) // what was approved for one customer is not for another
 	}

@@ -2,7 +2,6 @@ package approval
 
 import (
 	"context"
-	"errors"
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
@@ -11,10 +10,6 @@ import (
 
 // standing describes the standing approval that the call needs.
 func (q *Inquiry) standing() (*StandingApproval, error) {
-	if q.attempts.MayHaveRun {
-		return nil, errors.New("each repeat of a call requires its own approval")
-	}
-
 	call := q.att.Call
 	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), call.ToolVersion())
 }

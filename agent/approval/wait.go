@@ -42,6 +42,12 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		Effects:      att.Ruling.Effects,
 		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
+	if repeat := att.Ruling.Repeat; repeat != nil {
+		request.Key = att.Call.Key
+		request.Input = att.Call.KeyedInput()
+		request.Text = request.Input.AppendCanonical(nil)
+		request.Disclosed = request.Disclosed || repeat.ApproverTeam() != ""
+	}
 	if sent := &att.Ruling.Sent; sent.Input != "" {
 		request.Sent = SentInput{Attached: true, Masked: sent.Masked, Directories: sent.Directories}
 	}
@@ -120,8 +126,6 @@ func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
 			_ = q.gate.requests.DropCopy(q.request) // it expires in any case
 		}
 		return Response{Verdict: effect.Allow}, nil
-	case q.overtaken:
-		return Response{}, nil
 	case q.silence != nil:
 		return q.wait(" " + approvalInDoubt)
 	case lacksApproval(&proof):
@@ -181,7 +185,13 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 func (q *Inquiry) pendingResponse(entry int64) Response {
 	name := wire.RequestName(q.request.Call, entry)
 	whoApproves, advice := q.howToGoOn(name, entry != 0)
-	reason := q.att.Ruling.Reason() + q.remark + whoApproves
+	reason := q.att.Ruling.Reason()
+
+	// This machine's rules may have held the call before the region recognized it.
+	if repeat := q.att.Ruling.Repeat; repeat != nil && q.known.Repeats != 0 && q.att.Ruling.Rule != repeat.Name {
+		reason += " " + repeat.Message
+	}
+	reason += q.remark + whoApproves
 	return Response{Verdict: effect.Deny, Approval: name, Reason: reason, Advice: advice}
 }
 
@@ -312,6 +322,9 @@ func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) 
 
 	note := sender.DeliverRequest(ctx, q.request.Call)
 	if note.Refusal == "" {
+		if q.request.Key != "" {
+			q.Refresh(ctx) // only the request says whether the call is a repeat
+		}
 		return q.pendingResponse(note.Entry), true
 	}
 
@@ -342,14 +355,13 @@ func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Respons
 
 // Withdraw ends the request and the approval of a call, if it can have any.
 func (q *Inquiry) Withdraw(ctx context.Context) error {
-	if !q.att.Ruling.MayNeedApproval() && !q.att.RunsOnce {
+	if !q.att.Ruling.MayNeedApproval() {
 		return nil
 	}
 
 	q.identify()
-	q.holdIfRepeat(ctx)
-	if q.request.Call == "" || !q.att.Ruling.MayNeedApproval() {
-		return q.silence
+	if q.request.Call == "" {
+		return nil
 	}
 	return q.gate.requests.Withdraw(ctx, q.request)
 }

@@ -78,15 +78,27 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	ruled, line := p.evaluate(call, began)
 	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
+	// Equal payments in one conversation are one payment, and so are the calls of an idempotent tool. Any other call
+	// may be repeated on purpose, so it has a key only if the application names a step.
+	isRemembered := effect.MovesMoney(ruled.Effects) || (call.Declared != nil && call.Declared.IdempotentMillis > 0)
+	if call.Step == "" && !isRemembered {
+		call.Key = ""
+		line.Key = ""
+	}
+
 	att := p.recorder.NewAttempt(call, ruled, line, began)
-	att.RunsOnce = p.runsOnce(att)
-	att.WriteAhead = att.RunsOnce || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
+	needsProof := p.needsProof(att)
+	if needsProof && isRemembered {
+		who := p.factsOf(call).Who
+		ruled.Repeat = p.evaluator.RepeatRule(effect.Call{Who: who, Tool: call.Tool, Effects: ruled.Effects})
+	}
+	att.WriteAhead = needsProof || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
 	return att
 }
 
-// runsOnce reports whether the region must rule out an earlier attempt of a call.
-func (p *pipeline) runsOnce(att *record.Attempt) bool {
+// needsProof reports whether a call has a key, and may run only with the region's receipt.
+func (p *pipeline) needsProof(att *record.Attempt) bool {
 	if att.Call.Key == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
 		return false
 	}

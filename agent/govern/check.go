@@ -18,9 +18,9 @@ func (p *pipeline) forecast(ctx context.Context, att *record.Attempt) approval.F
 	switch {
 	case ruled.RatingErr != nil, len(ruled.Secrets) > 0: // only the region can confirm a false alarm
 		return approval.Undecided
-	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.RunsOnce:
+	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0:
 		return approval.Ready
-	case ruled.Verdict == effect.Deny, !ruled.MayNeedApproval() && !att.RunsOnce:
+	case ruled.Verdict == effect.Deny, !ruled.MayNeedApproval():
 		return approval.Undecided
 	}
 	return p.gate.Inquiry(att).Forecast(ctx)

@@ -287,13 +287,14 @@ func connectToRegion(t *testing.T, node *nodetest.Node) *testRegion {
 	return &testRegion{t: t, node: node, client: connection}
 }
 
-// startRegionWithRules starts a region that has only the given rules, and declares that the tool refund pays. It skips
-// the test in the first tier.
+// startRegionWithRules starts a region that has only the given rules, and declares that the tools refund and credit
+// pay. Only credit is idempotent. It skips the test in the first tier.
 func startRegionWithRules(t *testing.T, rules ...string) *testRegion {
 	t.Helper()
 	check.E2E(t)
 
-	text := "version: 4\ntools: {refund: {does: pays}}\nrules: [" + strings.Join(rules, ", ") + "]\n"
+	const tools = "tools: {refund: {does: pays}, credit: {does: pays, idempotent: 12h}}"
+	text := "version: 4\n" + tools + "\nrules: [" + strings.Join(rules, ", ") + "]\n"
 	parsed, err := constitution.Parse([]byte(text))
 	check.NoError(t, err)
 	region := connectToRegion(t, startRegion(t, func(document *federation.Document) {

@@ -119,7 +119,7 @@ func refundInConversation(t *testing.T, conversation, user string) *policy.Call 
 
 const (
 	ticketName    = "ticket-7-jane.doe"
-	earlierMayRun = "An earlier attempt of this call"
+	earlierMayRun = "An equal call was allowed before"
 )
 
 // keyedRefund returns a new attempt of the refund in a step of one conversation.

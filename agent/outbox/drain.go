@@ -399,16 +399,12 @@ func (sub *submitter) submit(ctx context.Context, item *work) error {
 	queue := newSessionQueue(item.Session)
 	queue.agent = item.Agent
 	queue.items = []*work{item}
-	queue.mustOpen = sub.isAttempt(item.Session)
 	for !item.finished {
 		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
 			return pause
 		}
 
 		ready := sub.prepare(ctx, []*sessionQueue{queue})
-		if queue.wasOpened {
-			return ErrAttemptExists
-		}
 		if len(ready) > 0 {
 			sub.sign(queue)
 			sub.send(ctx, ready)

@@ -222,12 +222,7 @@ func (o *Outbox) SessionPrefix(purpose string) string {
 // The error matches [ErrUndecided] if the region has not decided. The proof then has only the session, in which the
 // region may still commit the step.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
-	return o.SubmitStepIn(ctx, o.SessionPrefix(purpose)+store.NewID(), agentID, step)
-}
-
-// SubmitStepIn is [Outbox.SubmitStep] with the id of the new session. If that is [Attempts.Next], and the session
-// exists by now, the error is [ErrAttemptExists].
-func (o *Outbox) SubmitStepIn(ctx context.Context, session, agentID string, step store.Step) (store.Proof, error) {
+	session := o.SessionPrefix(purpose) + store.NewID()
 	sub := o.newSubmitter(true)
 	defer sub.region.Close()
 

@@ -33,9 +33,6 @@ type sessionQueue struct {
 	terms string      // see [admission.Terms]; from before the envelopes were sent
 
 	unattended bool // the region has said that it takes no click from the agent
-
-	mustOpen  bool // the step may neither continue its session nor move to another; see attempt.go
-	wasOpened bool // by another step
 }
 
 func newSessionQueue(session string) *sessionQueue {
@@ -187,9 +184,6 @@ func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 	switch {
 	case errors.Is(err, wire.ErrNotFound):
 		queue.chain.Reset(wire.Tip{})
-	case queue.mustOpen:
-		queue.wasOpened = err == nil
-		return err
 	case lacksToken(err): // a new session needs no reading
 		queue.rename(queue.session + ".")
 	case err != nil:
@@ -345,16 +339,6 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 	fields["session"] = s.queue.name()
 	if own := s.item.Serial; own.Number > 0 {
 		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
-	}
-
-	// Other instances can read only the state of a session. So it is suspended exactly if the call did not run, also
-	// after a stand-in.
-	if s.isAttempt(s.queue.name()) {
-		if stored.At("meta", "result").String() == store.ResultBlocked {
-			fields["to"] = StateSuspended
-		} else if s.item.Kind == store.ItemCall {
-			fields["to"] = StateTerminated
-		}
 	}
 
 	parent := s.queue.chain.Ahead()

@@ -187,6 +187,7 @@ func (queue *sessionQueue) noteProof(item *work, receipt *outcome.Receipt) {
 func (queue *sessionQueue) proofOf(to string, r *outcome.Receipt) store.Proof {
 	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.name(), Reason: r.Reason}
 	p.Verdict = r.Verdict
+	p.Earlier = cmp.Or(r.Retries, r.Repeats)
 	if r.Ruling != nil {
 		p.Ruling = *r.Ruling
 		p.Request = r.Ruling.Request

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -48,10 +49,10 @@ type Call struct {
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
 	Conversation string
 
-	// Step identifies the call within its conversation, and is the same when a recovered run repeats the call. It is ""
-	// if the integration knows no step or no conversation.
+	// Step is the application's name for a part of its conversation, or "". It tells equal calls apart. It is never a
+	// framework's call ID, which changes when a model retries.
 	Step string
-	// Key is the result of [Call.KeyFor]. A call with a key runs only once without an approval.
+	// Key is the result of [Call.KeyFor]. The governor drops it unless the call pays, has a step or is idempotent.
 	Key string
 
 	// Context has facts of the application for conditions, such as the customer who is signed in. It is an object of
@@ -118,10 +119,11 @@ func (c *Call) Validate() error {
 	return nil
 }
 
-// KeyFor returns the call's idempotency key as 64 hexadecimal digits, or "" if it has no step. agent is the name that
-// all instances of the agent share. No secret goes into the key, so it outlasts every rotation.
+// KeyFor returns the call's idempotency key as 64 hexadecimal digits, or "" if it has neither a step nor a
+// conversation. agent is the name that all instances of the agent share. No secret goes into the key, so it outlasts
+// every rotation.
 func (c *Call) KeyFor(agent string) string {
-	if c.Step == "" {
+	if c.Step == "" && c.Conversation == "" {
 		return ""
 	}
 
@@ -129,8 +131,24 @@ func (c *Call) KeyFor(agent string) string {
 	for _, name := range []string{agent, c.ConversationName(), c.Step, c.Tool} {
 		names = pci.AppendString(names, name)
 	}
-	sum := sha256.Sum256(c.Input.AppendCanonical(names))
+	sum := sha256.Sum256(c.KeyedInput().AppendCanonical(names))
 	return hex.EncodeToString(sum[:])
+}
+
+// KeyedInput returns the input as the key covers it, so that equal keys have equal inputs.
+func (c *Call) KeyedInput() pci.Value {
+	input, _ := ParseInput([]byte(withoutTrailingZeros(c.Input.Canonical()))) // it was valid before
+	return input
+}
+
+// stringOrFraction matches strings too, in order to skip them.
+var stringOrFraction = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\.[0-9]+[eE]?`)
+
+// withoutTrailingZeros shortens the numbers in JSON, because a model that retries may write 90 as 90.0.
+func withoutTrailingZeros(text string) string {
+	return stringOrFraction.ReplaceAllStringFunc(text, func(token string) string {
+		return strings.TrimSuffix(strings.TrimRight(token, "0"), ".")
+	})
 }
 
 // MayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an

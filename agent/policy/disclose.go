@@ -52,6 +52,7 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 
 	declared := e.inRegion.Tools.Find(about.Tool)
 	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
+	evidence.Rules = e.inRegion.Rules
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
 	demanded := effect.AnySelects(e.disclosuresFor(about.who), ifPrivate)
 
@@ -88,7 +89,7 @@ func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
 // memory is sent only if it is needed, and then masked.
 func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
-	if needed && len(sent.Input) <= attachment.TextBytesMax {
+	if needed && !isExactPayment(sent.Input, signed) && len(sent.Input) <= attachment.TextBytesMax {
 		masked, _ := ParseInput(MaskInput(about.Tool, about.Args)) // it was valid before
 		sent.Masked = masked.Canonical() != sent.Input
 		sent.Input = masked.Canonical()
@@ -133,6 +134,20 @@ func obstacleToInput(about *subject, text string, needed bool) string {
 	default:
 		return ObstacleTo(text, attachment.TextBytesMax, false)
 	}
+}
+
+// MaskShown returns the JSON of a call's arguments or context as the region may show it.
+func MaskShown(text []byte, effects []effect.Effect) json.RawMessage {
+	if len(text) > 0 && isExactPayment(string(text), effects) {
+		return text
+	}
+	return redact.MaskedInFull(text)
+}
+
+// isExactPayment reports whether a text belongs to a payment, and has no certain secret. It is then never masked,
+// because an approver must see which payment it is, and a server that requires proof compares the arguments.
+func isExactPayment(text string, effects []effect.Effect) bool {
+	return effect.MovesMoney(effects) && findObstacle(text, attachment.TextBytesMax) == ""
 }
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -72,5 +73,56 @@ func TestEvaluator_NotesWhenLeaderWillReadTime(t *testing.T) {
 		if got := simulate(policy, env, "ship", `{"order":7}`); got.ClearedByTime != c.want {
 			t.Errorf("%s: ClearedByTime is %t, want %t", c.name, got.ClearedByTime, c.want)
 		}
+	}
+}
+
+func TestEvaluator_MasksPaymentOnlyForCertainSecret(t *testing.T) {
+	policy := settings.DefaultPolicy()
+	policy.Tools = effect.Declarations{"refund": {Does: "pays"}}
+	pays := []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}
+	random := rand.New(rand.NewPCG(1, 1))
+	draw := func(alphabet string, size int) string {
+		text := make([]byte, size)
+		for i := range text {
+			text[i] = alphabet[random.IntN(len(alphabet))]
+		}
+		return string(text)
+	}
+
+	const base62 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	for range 200 {
+		for _, id := range []string{"pi_3" + draw(base62, 23), "ORD-" + draw(base62[:16], 8), draw(base62+"_-", 21)} {
+			input := `{"payment":"` + id + `"}`
+			if got := simulate(policy, Environment{}, "refund", input).Sent.Input; got != input {
+				t.Fatalf("the region gets %s, want %s", got, input)
+			}
+			if got := string(MaskShown([]byte(input), pays)); got != input {
+				t.Fatalf("the context %s is shown as %s", input, got)
+			}
+		}
+	}
+
+	secret := "sk_live_" + draw(base62, 24)
+	input := `{"key":"` + secret + `"}`
+	if got := simulate(policy, Environment{}, "refund", input).Sent.Input; strings.Contains(got, secret) {
+		t.Errorf("the region gets %s, want the secret masked", got)
+	}
+	if got := string(MaskShown([]byte(input), pays)); strings.Contains(got, secret) {
+		t.Errorf("the context is shown as %s, want the secret masked", got)
+	}
+}
+
+// Otherwise the guard would let a call run that the region then holds.
+func TestEvaluator_AddsUnknownToolAsRegionDoes(t *testing.T) {
+	policy := settings.DefaultPolicy()
+	policy.Rules = []effect.Rule{
+		{Name: "strict", Decision: effect.Ask, Match: effect.Match{What: []effect.Noun{effect.UnknownNoun}}},
+	}
+
+	args, _ := ParseInput([]byte(`{"order":7}`))
+	call := &Call{Tool: "frobnicate", Input: args, Declared: &effect.Declaration{Does: "reads"}}
+	got := NewEvaluator(policy).Simulate(call, Environment{Who: &effect.Who{Unattended: true}})
+	if got.Verdict != effect.Ask {
+		t.Errorf("a tool that only the application declares gets %s with the effects %v, want ask", got.Verdict, got.Effects)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
@@ -84,6 +85,15 @@ func (e *Evaluator) Declare(call *Call) *Call {
 	declared := *call
 	declared.Declared = declaration.Override(call.Declared)
 	return &declared
+}
+
+// RepeatRule returns the rule that would hold a repeat of a call, with the approver that the region would require.
+func (e *Evaluator) RepeatRule(call effect.Call) *effect.Rule {
+	repeat := fate.RepeatRule()
+	if rule := effect.FindApproverRule(e.policy.Rules, call); rule != nil {
+		repeat.By = rule.By
+	}
+	return &repeat
 }
 
 // Facts is what the rules know about a call that an agent makes now, besides the call itself. The functions are called

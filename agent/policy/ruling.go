@@ -30,6 +30,9 @@ type Ruling struct {
 	// reputation, because a stranger may have written a project's rules.
 	Forbidden bool
 
+	// Repeat is set if the region remembers the key of the call, and may hold it as a repeat; see [Ruling.Limits].
+	Repeat *effect.Rule
+
 	// NeedsLicense says that the constitution declares a resource for the tool; see [Ruling.Limits].
 	NeedsLicense bool
 
@@ -146,10 +149,13 @@ func backquoted(text string) string { return "`" + strings.ReplaceAll(text, "`",
 // ruleLicense takes the place of a rule's name for the License gate.
 const ruleLicense = "market/license"
 
-// Limits returns the rules whose limits the region must check before the call runs. A license is such a limit too, so
-// it appears as a built-in rule without [effect.Rule.Above].
+// Limits returns the rules whose limits the region must check before the call runs. A license and the check
+// for a repeat are such limits too, so they appear as built-in rules without [effect.Rule.Above].
 func (r *Ruling) Limits() []*effect.Rule {
 	limits := slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Trial })
+	if r.Repeat != nil {
+		limits = append(limits, r.Repeat)
+	}
 	if r.NeedsLicense {
 		limits = append(limits, &effect.Rule{
 			Name:     ruleLicense,
@@ -172,6 +178,10 @@ func (r *Ruling) MayNeedApproval() bool {
 // ApproverTeam returns the team whose signature a rule may demand, or "".
 func (r *Ruling) ApproverTeam() string {
 	for _, rule := range r.RegionalRules() {
+		// The team that would approve a repeat has no say in a first attempt.
+		if rule == r.Repeat && rule.Name != r.Rule {
+			continue
+		}
 		if team := rule.ApproverTeam(); team != "" {
 			return team
 		}

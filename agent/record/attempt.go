@@ -24,9 +24,6 @@ type Attempt struct {
 
 	// WriteAhead says that the call may run only after the region has committed it, even if no rule applies.
 	WriteAhead bool
-	// RunsOnce says that the call requires approval if an earlier attempt with its key may have run. It implies
-	// WriteAhead.
-	RunsOnce bool
 
 	// Package approval sets these.
 	Awaits  ApprovalRequest // nil unless the attempt is denied until a person approves it
@@ -56,6 +53,7 @@ type ApprovalRequest interface {
 type Ticket struct {
 	Entry       int64
 	Digest      string                  // of the proof
+	Earlier     int64                   // the entry that the call retries or repeats, or 0
 	Attachments []attachment.Attachment // the input and the idempotency key, as far as the region has them
 }
 

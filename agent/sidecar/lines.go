@@ -299,6 +299,9 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 			over = state.allowed
 			state.allowed = req
 			state.ticket = cmp.Or(decision.Ticket, state.ticket) // a repeated begin shares the first one's entry
+			if state.ticket != nil {
+				reply.Earlier = state.ticket.Earlier
+			}
 		}
 
 		s.answers = append(s.answers, reply)

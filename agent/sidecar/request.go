@@ -46,6 +46,7 @@ type answer struct {
 	Warning  string          `json:"warning,omitempty"`
 	Text     string          `json:"text,omitempty"`
 	Key      string          `json:"key,omitempty"`
+	Earlier  int64           `json:"earlier,omitempty"`
 
 	Retryable bool `json:"retryable,omitempty"`
 }

@@ -65,8 +65,9 @@ type Proof struct {
 	Request int64           `json:"request,omitempty"` // entry of the call's approval request
 
 	// These are from the receipt, and are never stored.
-	Reason string               `json:"-"` // of a refusal
-	Ruling outcome.RuleDecision `json:"-"`
+	Reason  string               `json:"-"` // of a refusal
+	Ruling  outcome.RuleDecision `json:"-"`
+	Earlier int64                `json:"-"` // the entry that the call retries or repeats, or 0
 }
 
 // Turn is the work of an agent between two prompts. Each turn has its own session in the ledger.

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -23,6 +24,7 @@ import (
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
@@ -42,12 +44,13 @@ type agingVoter struct {
 	key     string
 }
 
-func startAgingVoter(t *testing.T, daysAgo int, archive string) *agingVoter {
+func startAgingVoter(t *testing.T, daysAgo int, archive string, changes ...func(*federation.Document)) *agingVoter {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
 
 	options := nodetest.Options{DaysAgo: daysAgo, Configure: nodetest.WithRetention(2, archive)}
-	voter, err := nodetest.StartWith(t.Context(), options, fsmtest.ShortHistory, fsmtest.Lenient)
+	changes = append([]func(*federation.Document){fsmtest.ShortHistory, fsmtest.Lenient}, changes...)
+	voter, err := nodetest.StartWith(t.Context(), options, changes...)
 	check.NoError(t, err)
 	t.Cleanup(func() { _ = voter.Stop() })
 	t.Setenv("BIZRA_NODE", voter.URL)
@@ -293,6 +296,53 @@ func TestErase_SparesAttachmentThatRequestOnlyNames(t *testing.T) {
 	check.Eventually(t, check.Patience, "the session is erased", func() bool { return !hasAttachments(forged) })
 	if !hasAttachments(other) {
 		t.Error("the call of another session has lost its arguments")
+	}
+}
+
+func TestErase_FindsCustomerByContextAndCoversRetries(t *testing.T) {
+	v := startAgingVoter(t, 0, retention.NoArchive, func(d *federation.Document) {
+		d.Constitution.Rules = nil
+		d.Constitution.Tools = effect.Declarations{"refund": {Does: "pays", IdempotentMillis: time.Hour.Milliseconds()}}
+	})
+	pay := func(session, order, customer string) *outcome.Receipt {
+		context := attachment.Attachment{Salt: fsmtest.Key(session).Seed(), Text: `{"context":{"user":"` + customer + `"}}`}
+		meta := map[string]any{"key": attachment.Attachment{Text: "key of " + order}, "conversation": context}
+		return v.call(session, order, "tool", "refund", "input", inputOf(order, order), "meta", meta)
+	}
+	search := func(command ...string) string {
+		stdout, _ := v.mustRun(root.ExitOK, append(command, "--text", "cus_NffrFeUfNV2Hib")...)
+		return stdout
+	}
+
+	first := pay("first", "order-a", "cus_NffrFeUfNV2Hib")
+	retry := pay("retry", "order-a", "cus_NffrFeUfNV2Hib")
+	pay("other", "order-b", "cus_Other")
+	check.Must(v.region.Bundle(t.Context(), retry.Digest, true))
+	for _, command := range [][]string{{"log"}, {"ledger", "audit"}} {
+		found := search(command...)
+		if strings.Count(found, "order-a") != 2 || strings.Contains(found, "order-b") {
+			t.Errorf("bizra %v finds\n%s\nwant the customer's two calls", command, found)
+		}
+		if want := fmt.Sprint("retry of ", *first.Index); !strings.Contains(found, want) {
+			t.Errorf("bizra %v finds\n%s\nwant %q", command, found, want)
+		}
+	}
+
+	v.mustErase(root.ExitOK, "--call", fmt.Sprint(*first.Index))
+	check.Eventually(t, check.Patience, "the retry is erased too", func() bool {
+		return len(check.Must(v.region.Attachments(t.Context(), retry.Digest, ""))) == 0
+	})
+
+	// A later retry has the same digests, but the erasure does not cover it.
+	later := pay("later", "order-a", "cus_NffrFeUfNV2Hib")
+	check.Must(v.region.Bundle(t.Context(), later.Digest, true))
+	for _, command := range [][]string{{"log"}, {"ledger", "audit"}} {
+		if found := search(command...); strings.Count(found, "order-a") != 1 {
+			t.Errorf("bizra %v finds\n%s\nwant only the later retry", command, found)
+		}
+	}
+	if found := search("ledger", "audit"); !strings.Contains(found, "2 erased") {
+		t.Errorf("the audit says\n%s\nwant that it could not search two calls", found)
 	}
 }
 

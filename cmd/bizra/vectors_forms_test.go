@@ -493,7 +493,12 @@ func (f *forger) addDocumentFormCases() {
 	f.add("endorsements in another order", "document", first, f.newStepBundle(second, firstDocument(first), adoptionByVotes(first, second, 1, true, "b", "a", "c")))
 	f.add("only the trusted document", "", second, f.newStepBundle(second, firstDocument(second)))
 	f.add("a first document with endorsements", "document", second, f.newStepBundle(second, chosen))
-	f.add("documents that begin after the trusted one", "document", first, f.newStepBundle(second, firstDocument(second)))
+	f.add("documents that begin after the trusted one", "", first, f.newStepBundle(second, firstDocument(second)))
+	rekeyed := first.Next(func(d *federation.Document) {
+		region, _ := d.Region("d")
+		d.SetKeys(region, fsmtest.Key("new log key").Public(), region.CosignKey)
+	})
+	f.add("documents that begin after a change of keys", "document", first, f.newStepBundle(rekeyed, firstDocument(rekeyed)))
 	f.add("documents that end after the certificate's", "document", first, f.newStepBundle(first, firstDocument(first), chosen))
 	f.add("documents that end before the certificate's", "document", second, f.newStepBundle(second, firstDocument(first)))
 }

@@ -25,7 +25,7 @@ type Count struct {
 // were the next ledger entry. It reads the whole store, as the erasure would. It does not block pruning, so it may miss
 // an attachment that is being moved to another segment. It returns [ErrDamaged] if damage may hide one.
 func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
-	// An erasure of a session or an agent covers only the entries before its own index.
+	// An erasure covers only the entries before its own index.
 	erasure.Index = math.MaxInt64
 	erased := entry.NewErasureSet([]entry.Erasure{erasure})
 

@@ -127,17 +127,17 @@ func TestErase_OverwritesDamagedAttachment(t *testing.T) {
 	}
 }
 
-func TestErase_CoversLaterProofsOnlyByDigest(t *testing.T) {
-	dir := t.TempDir()
-	log := openLog(t, raft.NewInmemStore(), dir, 0)
-	secret := attachment.Attachment{Text: "a secret"}
-	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Attachments: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
+// A retry sends the attachments of its first attempt again, with equal digests.
+func TestErase_CoversOnlyEarlierProofs(t *testing.T) {
+	log := openLog(t, raft.NewInmemStore(), t.TempDir(), 0)
+	input := attachment.Attachment{Text: "an input"}
+	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Attachments: [][32]byte{input.Sum()}}, {Index: 6, Session: "s"}})
 
-	mustStage(t, log, 1, secret.Text, "a later reason")
-	check.NoError(t, log.Apply(mustGetLog(t, log, 1), []fsm.Receipt{acceptedReceipt(7), acceptedReceipt(8)}))
+	mustStage(t, log, 1, input.Text, input.Text, "a later reason")
+	receipts := []fsm.Receipt{acceptedReceipt(4), acceptedReceipt(7), acceptedReceipt(8)}
+	check.NoError(t, log.Apply(mustGetLog(t, log, 1), receipts))
 
+	checkTexts(t, log.Attachments, 4)
+	checkTexts(t, log.Attachments, 7, input.Text)
 	checkTexts(t, log.Attachments, 8, "a later reason")
-	if dirContains(t, dir, secret.Text) {
-		t.Error("an erased attachment was written again")
-	}
 }

@@ -207,7 +207,8 @@ func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := fsmrig.NewCaller(t, fsmrig.WithRules(rules))
 			c.ReportDenials(3) // so that a rise would show too
-			before := *c.MustAllow(nil).Agent
+			c.MustAllow(nil)
+			before := agentStatus(c)
 
 			for range 2 * fsmrig.ViolationsToOpenBreaker {
 				work(c)
@@ -224,7 +225,8 @@ func TestReputation_IsUnchangedByHeldCalls(t *testing.T) {
 	before := r.OpenAndAdvanceSession(alice, "s", "active")
 	data := fsmrig.CallData("s", []effect.Effect{fsmrig.SendsOutside}, "targets", effect.Targets{Noise: 1}.Fields())
 
-	for i := range 100 { // more than refusals_per_minute
+	before.Agent.Name = "alice" // only the outcome of a call has it
+	for i := range 100 {        // more than refusals_per_minute
 		held := r.SubmitExpect(pci.RejectFateViolation, alice.Sign("session.transition", data, before.Head))
 		if *held.Agent != *before.Agent {
 			t.Fatalf("after %d held steps the agent's record is %+v, want %+v", i+1, held.Agent, before.Agent)

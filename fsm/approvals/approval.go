@@ -1,4 +1,5 @@
-// Package approvals is the state machine module that records approval requests and approvers' decisions.
+// Package approvals is the state machine module that records approval requests, approvers' decisions, and the
+// idempotency keys of payments.
 //
 // An approval is bound to one call and its effects, or to one rule, and is valid only while its signer remains
 // authorized to grant it. All instances of an agent share requests and approvals. The FATE gate, not this package,

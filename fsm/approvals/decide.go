@@ -44,9 +44,12 @@ func (a *Action) Read(name string, data *pci.Object) {
 		data.Failf("data.effects is required: an approval must list the call's effects")
 	}
 
-	p.Effects = digestOfEffects(effect.ReadUnion(data))
+	effects := effect.ReadUnion(data)
+	p.Effects = digestOfEffects(effects)
 	p.UntilMillis = data.Int("until")
-	p.Once = data.Bool("once")
+
+	// A reusable approval of a payment would pay under any number of new idempotency keys.
+	p.Once = data.Bool("once") || effect.MovesMoney(effects)
 
 	// The binding is a digest of the call's input. It ties the approval to that input.
 	if data.Has("binding") && !pci.DecodeHex(p.Binding[:], data.Text("binding", 64)) {

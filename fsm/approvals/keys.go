@@ -6,5 +6,7 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 const (
 	stateApproval      kv.Prefix = "approval/"      // ‖ account: approvals of its calls; see [registry.Agent.Account]
 	stateRequest       kv.Prefix = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ ID of a call, both in hexadecimal
+	stateKeyedCall     kv.Prefix = "keyed/"         // ‖ digest of an account, a tool, an idempotency key and an input
+	stateSpentApproval kv.Prefix = "redeemed/"      // ‖ SHA-256 of an account ‖ "-" ‖ ID of a call, both in hexadecimal
 	stateLatestRequest kv.Prefix = "newest-request" // index of the latest entry that created a request
 )

@@ -226,7 +226,7 @@ func RequireApproval(ex *module.Exec, attempt *Attempt) (added *NewRequest, err 
 		Agent:          attempt.Sender.Agent.ID,
 		Entry:          ex.EntryIndex,
 		Effects:        digestOfEffects(call.Effects),
-		Terms:          termsDigest(call, attempt.action()),
+		Terms:          termsDigest(attempt, attempt.action()),
 		Binding:        attempt.binding(),
 		Memory:         attempt.action() == action.MemoryStore,
 		Rules:          call.ApprovalRuleNames(),
@@ -338,8 +338,14 @@ func ForgetAccount(ex *module.Exec, account string) error {
 	return err
 }
 
-// Sweeper returns the garbage collector of approval requests; see [sweepRequest].
-func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
+// Sweepers returns the garbage collectors of approval requests, idempotency keys and spent approvals.
+func Sweepers() []module.Sweeper {
+	return []module.Sweeper{
+		{Prefix: stateRequest, Sweep: sweepRequest},
+		{Prefix: stateKeyedCall, Sweep: sweepKeyedCall},
+		{Prefix: stateSpentApproval, Sweep: sweepSpentApproval},
+	}
+}
 
 // sweepRequest deletes an approval request that is no longer pending, approved or denied, once its entry is before the
 // horizon, the ledger's retention cutoff. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not

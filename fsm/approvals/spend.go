@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/toolcall"
@@ -23,6 +24,9 @@ type Attempt struct {
 	Sender   *registry.Sender  // an agent
 	Call     *toolcall.Call    // after the rules were applied
 	Outcome  *outcome.Details  // receives the request, and its approver or deadline
+
+	retried *keyedCall     // set by [FindEarlier] if the call is a retry
+	spent   *spentApproval // set by [Spend] if the call has used up the approval of a request
 }
 
 func (attempt *Attempt) action() string { return attempt.Proof.Payload.Action }
@@ -39,19 +43,29 @@ func (attempt *Attempt) binding() [32]byte {
 
 // termsDigest hashes what an approver sees of a request besides its off-ledger text: the action, tool, effects,
 // resource and amounts. An approval is valid only for the same terms.
-func termsDigest(call *toolcall.Call, actionName string) [32]byte {
+func termsDigest(attempt *Attempt, actionName string) [32]byte {
+	call := attempt.Call
 	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, call.Tool, digestOfEffects(call.Effects))
 	text = fmt.Appendf(text, "%d %d\n", call.Needs.Kind, call.Needs.Quantity)
 	for _, given := range call.Amounts {
 		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
+	}
+
+	// Whoever approves a retry or a repeat relies on the earlier entry, and so on its key.
+	if out := attempt.Outcome; out.Retries != 0 || out.Repeats != 0 {
+		text = fmt.Appendf(text, "retries %d repeats %d\n", out.Retries, out.Repeats)
 	}
 	return sha256.Sum256(text)
 }
 
 // Spend uses the approval that a tool call or a memory.store references, and records it in the outcome's rule decision
 // (Ruling). It denies the proof if the approval cannot be used. A single-use approval, or any that a memory uses, is
-// then marked as spent, and its request is deleted.
+// then marked as spent, and its request is deleted. Only the retries of the call can use it again.
 func Spend(ex *module.Exec, attempt *Attempt) error {
+	if isReused, err := reuseApproval(ex, attempt); isReused || err != nil {
+		return err
+	}
+
 	agent := &attempt.Sender.Agent
 	used, err := readerOf(ex).findUsable(attempt, ex.Now)
 	if err != nil {
@@ -67,6 +81,13 @@ func Spend(ex *module.Exec, attempt *Attempt) error {
 
 	if !used.Once && attempt.action() != action.MemoryStore {
 		return nil
+	}
+
+	if used.Request != 0 {
+		attempt.spent = &spentApproval{Approval: *used}
+		if _, err := kv.Load(ex.Tx, requestKey(agent, used.Call), &attempt.spent.Request); err != nil {
+			return err
+		}
 	}
 	ex.Tx.Delete(requestKey(agent, used.Call))
 	return markSpent(ex, agent, used.Call)
@@ -126,18 +147,18 @@ func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	case a.Request != 0:
 		// A memory's approval may have been requested by a tool call (a transition) on its behalf. The agent's machine
 		// does that if only its own rules require approval, or to withhold the text.
-		sameTerms := state.Terms == termsDigest(call, attempt.action()) ||
-			state.Terms == termsDigest(call, action.SessionTransition)
+		sameTerms := state.Terms == termsDigest(attempt, attempt.action()) ||
+			state.Terms == termsDigest(attempt, action.SessionTransition)
 		return a.Request == state.Entry && sameTerms
 	}
 
 	// The approval was given in advance, without a request. It then has no deadline, and binds a private call only by
-	// its effects, so it does not satisfy a rule that specifies the approver (By) or a timeout. A memory is exempt,
-	// because its call ID covers all of it.
+	// its effects, so it does not satisfy a rule that specifies the approver (By) or a timeout. Nor does it cover a
+	// repeat, of which its signer has not been told. A memory is exempt, because its call ID covers all of it.
 	needsRequest := slices.ContainsFunc(call.ApprovalRules, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
-	return isMemory || !needsRequest
+	return isMemory || (!needsRequest && attempt.Outcome.Repeats == 0)
 }
 
 // rulingWithApproval adds the approval that a call has used to its ruling, the rule decision that the ledger records,

@@ -2,6 +2,7 @@ package approvals_test
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -44,7 +45,7 @@ func TestSpend(t *testing.T) {
 	// A step that another gate denies spends nothing.
 	r.SubmitExpect(pci.RejectInvariantFailed, alice.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", fsmrig.CallID(1), "previous", "done"), head))
 	used := r.SubmitExpect(pci.Success, fsmrig.DiscardEditsProof(alice, "s", head, fsmrig.CallID(1)))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme", Grant: granted.Index}); used.Ruling == nil || *used.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme", Grant: granted.Index}); !reflect.DeepEqual(used.Ruling, &want) {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
 	}
 	if list, err := r.View().Approvals().List("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {

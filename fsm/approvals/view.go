@@ -1,6 +1,7 @@
 package approvals
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -98,6 +99,9 @@ type Request struct {
 
 	Conversation string // its tag, or ""
 
+	Retries, Repeats int64    // see [outcome.Details]
+	RepeatedKey      [32]byte // of a repeat: digest of the attachment with its idempotency key
+
 	Tool    string
 	Effects []effect.Effect
 	Amounts map[string]int64 // in millionths
@@ -130,7 +134,12 @@ func (v View) Request(agentID string, call [32]byte, nowMillis int64) (*Request,
 		return nil, err
 	}
 	if state.state == requestGone {
-		return nil, fmt.Errorf("request of call %x: %w", call, store.ErrNotFound)
+		// A retry must find the approval that its first attempt has spent. No list shows it.
+		spent, err := v.loadSpentApproval(agent, call, nil, now)
+		if spent == nil {
+			return nil, cmp.Or(err, fmt.Errorf("request of call %x: %w", call, store.ErrNotFound))
+		}
+		state = callState{request: spent.Request, state: outcome.RequestApproved, approval: &spent.Approval}
 	}
 	return v.describeRequest(&state, now)
 }
@@ -273,6 +282,8 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 	recorded, err := v.readProofEntry(call.Entry)
 	if err == nil {
 		described.AskedMillis = recorded.ClockMillis()
+		described.Retries = recorded.Outcome.Retries
+		described.Repeats = recorded.Outcome.Repeats
 		described.Session = recorded.Outcome.Session
 		described.readTerms(recorded, call.Memory)
 	} else if !errors.Is(err, merkle.ErrPruned) {
@@ -323,6 +334,9 @@ func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 	}
 	if call.InputReceived(recorded.Analysis) {
 		r.Data = recorded.Envelope.Payload.Data
+	}
+	if r.Repeats != 0 {
+		r.RepeatedKey = *call.Key
 	}
 
 	// A call's ID is the digest of the off-ledger text that the approver reads.

@@ -250,7 +250,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 
 // rejoinAgent gives holder, a new grant (access record), to an agent that joins again after its lease has lapsed. The
 // agent keeps its ID, so it can finish its sessions. It denies one that is revoked, did not join by invitation, or
-// would change its owner or role.
+// would change its owner, role or name.
 func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) error {
 	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
@@ -260,11 +260,13 @@ func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) 
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
 	case holder.Role != grant.Agent || !agent.isInvitationHolder() || agent.Owner != holder.Owner:
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
+	// Under another name, the agent would escape its limits, its rules and the revocation of its invitation.
+	case agent.Name != holder.Invitation:
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
-	// The agent may have come through another invitation. Via is its key, and Invitation its name.
+	// The invitation may have been rotated. Via is its key.
 	agent.Admitted.Invitation = holder.Via
-	agent.Name = holder.Invitation
 	agent.Teams = holder.Teams
 	agent.bindToGrant(holder)
 	if err := r.putAgent(ex, agent); err != nil {

@@ -301,13 +301,14 @@ func TestLease(t *testing.T) {
 	r.MustDenyWithoutEntry(r.ReleaseProof("two"), grant.ReasonUnchanged)
 	r.MustAccept(r.JoinProof("pods", grant.Agent, "one"), r.OpenSessionProof("one"))
 
-	// A lapsed key keeps its id with a new invitation, but only with one for its owner.
+	// A lapsed key keeps its id, so it can return only under the same name.
 	r.MustAccept(
 		r.InviteProof(grant.Invite{Name: "next", Role: grant.Agent, Owner: "pods"}),
 		r.InviteProof(grant.Invite{Name: "foreign", Role: grant.Agent}),
 	)
 	r.MustDenyWithoutEntry(r.JoinProof("foreign", grant.Agent, "two"), "key-taken")
-	r.MustAccept(r.JoinProof("next", grant.Agent, "two"), r.OpenSessionProof("two"))
+	r.MustDenyWithoutEntry(r.JoinProof("next", grant.Agent, "two"), "key-taken")
+	r.MustAccept(r.JoinProof("pods", grant.Agent, "two"), r.OpenSessionProof("two"))
 }
 
 func TestLease_FixedTermCannotBeRenewedOrReleased(t *testing.T) {

@@ -41,6 +41,9 @@ type Call struct {
 	// Conversation is the keyed tag of the call's conversation, or empty. The sender chooses it.
 	Conversation string
 
+	Key          *[32]byte // digest of the attachment with the idempotency key, or nil
+	EarlierRules []string  // if the call is a retry, the rules that held its first attempt
+
 	InputIsAttached bool // data.input is the digest of an attachment
 
 	Spent         budget.Amount
@@ -135,7 +138,7 @@ func (c *Call) IsDescribed() bool {
 }
 
 // readMeta validates the description and rationale in data.meta, the sender's own account of the call, and reads
-// whether a rule on the agent's machine denied it. It ignores other fields.
+// its idempotency key and whether a rule on the agent's machine denied it. It ignores other fields.
 func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	// List the fields once, because each lookup by name would scan the object again.
 	fields := meta.AppendFields(make([]pci.Field, 0, metaFieldsMax))
@@ -150,6 +153,10 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 			if !isStringOrDigest(field.Value, descriptionBytesMax) {
 				data.Failf("data.meta.%s must be a string of at most %d bytes, or the digest of one",
 					field.Name, descriptionBytesMax)
+			}
+		case "key":
+			if digest, ok := attachment.ParseDigest(field.Value); ok {
+				c.Key = new(digest.SHA256)
 			}
 		case "verdict":
 			c.DeniedLocally = field.Value.String() == outcome.VerdictDenied

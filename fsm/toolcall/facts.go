@@ -46,7 +46,7 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 
 	out.Added = c.mergeEvidence(policy, known.Analysis, &facts)
 	facts.EffectsUnknown = areAllUnknown(c.Effects)
-	facts.EffectsPartial = slices.ContainsFunc(c.Effects, isUnknown)
+	facts.EffectsPartial = slices.ContainsFunc(c.Effects, effect.Effect.IsUnknown)
 	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, c.toEffectCall(known.Who))
 
 	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
@@ -61,6 +61,15 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 	// Built-in rules require approval for an open circuit breaker or a low SNR.
 	for _, rule := range facts.ApprovalRules(policy.FateMin) {
 		c.Hold(rule, out)
+	}
+
+	// A retry is not counted, so the amounts of its excess would be made up.
+	if out.Retries != 0 && out.Ruling != nil {
+		out.Ruling.Above = nil
+	}
+	if out.Repeats != 0 {
+		c.holdRepeat(policy.Rules, known.Who, out)
+		facts.RuleAsks = true
 	}
 
 	// A click is attested only by the agent's own key, so it does not satisfy a rule that specifies the approver.
@@ -92,7 +101,7 @@ func (c *Call) InputReceived(analysis *outcome.Analysis) bool {
 // Evidence returns what is known about the call's effects, which describe what it does: those that the sender signed,
 // the constitution's declaration of its tool, and the leader's analysis of its input, which may be nil.
 func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis) *effect.Evidence {
-	evidence := &effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool)}
+	evidence := &effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool), Rules: policy.Rules}
 	if analysis != nil {
 		evidence.Found = analysis.Effects
 		evidence.DryRun = analysis.DryRun
@@ -162,17 +171,11 @@ func (c *Call) classifyInput(analysis *outcome.Analysis) fate.Input {
 		return fate.InputNeedsDisk
 	case areAllUnknown(analysis.Effects):
 		return fate.InputOpaque
-	case slices.ContainsFunc(analysis.Effects, isUnknown):
+	case slices.ContainsFunc(analysis.Effects, effect.Effect.IsUnknown):
 		return fate.InputPartial
 	default:
 		return fate.InputAnalyzed
 	}
-}
-
-// isUnknown reports whether an effect, a description of what a call does, represents a tool, a program or code that the
-// analysis of the call's input could not follow.
-func isUnknown(e effect.Effect) bool {
-	return e.What == effect.UnknownNoun || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }
 
 // areAllUnknown reports whether a call has effects, which describe what it does, but none says what it acts on.

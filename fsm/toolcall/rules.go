@@ -53,15 +53,18 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 		return effect.Allow
 	}
 
-	name := rules[decision.Rule].Name
+	out.Ruling = &outcome.RuleDecision{Rule: rules[decision.Rule].Name, Verdict: decision.Verdict}
+	for _, i := range decision.Applied {
+		out.Ruling.AddRule(rules[i].Name)
+	}
 
 	// Two rules require approvers from different teams, which denies the call.
 	if decision.Conflict > 0 {
-		out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: effect.Deny, Conflict: rules[decision.Conflict].Name}
+		out.Ruling.Conflict = rules[decision.Conflict].Name
 		return effect.Deny
 	}
 
-	out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: decision.Verdict, Above: exceeded[name]}
+	out.Ruling.Above = exceeded[out.Ruling.Rule]
 	if decision.Effect >= 0 {
 		out.Ruling.Effect = c.Effects[decision.Effect]
 	}
@@ -74,6 +77,18 @@ func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
 	c.ApprovalRules = append(c.ApprovalRules, &rule)
 	if out.Ruling == nil {
 		out.Ruling = &outcome.RuleDecision{Rule: rule.Name, Verdict: effect.Ask}
+	}
+	out.Ruling.AddRule(rule.Name)
+}
+
+// holdRepeat makes a repeated call require approval by whoever approves such calls.
+func (c *Call) holdRepeat(rules []effect.Rule, who *effect.Who, out *outcome.Details) {
+	c.Hold(fate.RepeatRule(), out)
+
+	// A call has only one approver, so a rule that holds it anyway comes first.
+	hasApprover := slices.ContainsFunc(c.ApprovalRules, func(rule *effect.Rule) bool { return rule.By != "" })
+	if rule := effect.FindApproverRule(rules, c.toEffectCall(who)); rule != nil && !hasApprover {
+		c.Hold(*rule, out)
 	}
 }
 
@@ -114,11 +129,10 @@ func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
 	return excess
 }
 
-// Messages joins the messages of the named rules, including the built-in ones for an open circuit breaker and for a low
-// signal-to-noise ratio.
+// Messages joins the messages of the named rules, including the built-in ones.
 func Messages(rules []effect.Rule, names []string) string {
 	var messages []string
-	for _, list := range [][]effect.Rule{rules, {fate.BreakerRule(), fate.SNRRule()}} {
+	for _, list := range [][]effect.Rule{rules, {fate.BreakerRule(), fate.SNRRule(), fate.RepeatRule()}} {
 		for i := range list {
 			if list[i].Message != "" && slices.Contains(names, list[i].Name) {
 				messages = append(messages, list[i].Message)

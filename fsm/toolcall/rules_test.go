@@ -1,6 +1,8 @@
 package toolcall_test
 
 import (
+	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -42,7 +44,7 @@ func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
 	} {
 		rec := r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
 		fsmrig.WantReason(t, rec, c.reason)
-		if (rec.Ruling == nil) != (c.ruling == nil) || c.ruling != nil && *rec.Ruling != *c.ruling {
+		if !reflect.DeepEqual(rec.Ruling, c.ruling) {
 			t.Errorf("%s: ruling %+v, want %+v", name, rec.Ruling, c.ruling)
 		}
 		for _, says := range c.says {
@@ -67,7 +69,7 @@ func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
 	}
 
 	clicked := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", "click"), head))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalClick}); !reflect.DeepEqual(clicked.Ruling, &want) {
 		t.Errorf("a click is recorded as %+v, want %+v", clicked.Ruling, want)
 	}
 }
@@ -107,4 +109,32 @@ func TestRules_InvisibleCharactersDoNotHideTool(t *testing.T) {
 			t.Errorf("%q: pays is %v and denied is %v, want %v", tool, pays, denied, want)
 		}
 	}
+}
+
+func TestApplyRules_ListsEveryRuleThatApplies(t *testing.T) {
+	for count, want := range map[int][]string{
+		1:                         nil,
+		outcome.OtherRulesMax + 1: {"r1", "r2", "r3", "r4", "r5", "r6", "r7", "r8"},
+		outcome.OtherRulesMax + 2: {"r1", "r2", "r3", "r4", "r5", "r6", "r7", outcome.AnyRule},
+	} {
+		rules := "- {name: unrelated, deny: {tool: other}}\n- {name: tried, deny: {tool: Bash}, trial: true}\n"
+		for i := range count {
+			rules += fmt.Sprintf("- {name: r%d, ask: {tool: Bash}}\n", i)
+		}
+
+		ruling := fsmrig.NewCaller(t, fsmrig.WithRules(rules)).Call(nil).Ruling
+		if !slices.Equal(ruling.OtherRules, want) {
+			t.Errorf("with %d rules, those beside %s are %q, want %q", count, ruling.Rule, ruling.OtherRules, want)
+		}
+	}
+}
+
+func TestApplyRules_SignedEffectDoesNotEscapeRuleAboutUnknownTools(t *testing.T) {
+	c := fsmrig.NewCaller(t, fsmrig.WithRules("- {name: strict, ask: {what: unknown}}\n"))
+	reads := effect.Effect{Does: effect.Read, What: effect.Data, Where: effect.UnknownPlace}
+	c.CallExpect(outcome.ReasonApprovalNeeded, fsmrig.AnalysisOf(effect.UnknownTool()), "tool", "lookup", "effects", reads)
+
+	// The constitution declares this one.
+	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	c.MustAllow(fsmrig.AnalysisOf(effect.UnknownTool()), "tool", "refund", "effects", pays)
 }

@@ -32,19 +32,30 @@ func (r *reader) readTools(n *node) effect.Declarations {
 			r.addProblem(name, path, "%v", err)
 		}
 		tools[name.text] = r.readTool(n.values[i], path)
+		if tools[name.text].IdempotentMillis > 0 && strings.HasSuffix(name.text, "*") {
+			r.addProblem(name, path, "idempotent requires the exact name of a tool whose server stores keys")
+		}
 	}
 	return tools
 }
 
-// readTool reads and validates the declaration of one tool: what it does, the kinds of its arguments, the arguments
-// that rules can read in later calls ("keep"), and the compute resource that it uses.
+// readTool reads and validates the declaration of one tool: what it does, the kinds of its arguments, how long its
+// server stores idempotency keys, the arguments that rules can read in later calls ("keep"), and the compute resource
+// that it uses.
 func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
-	m := r.asMapping(n, path, "does", "arguments", "keep", "resource")
+	m := r.asMapping(n, path, "does", "arguments", "idempotent", "keep", "resource")
 	if m == nil {
 		return tool
 	}
 
 	m.readString("does", &tool.Does, NameBytesMax)
+	if at := m.get("idempotent"); at != nil {
+		tool.IdempotentMillis = parseWithin(at.text)
+		if tool.IdempotentMillis == 0 || tool.Does == "" {
+			r.addProblem(at, m.fieldPath("idempotent"), "must be a duration of at most 30d, and requires does, "+
+				"as in {does: pays, idempotent: 12h}")
+		}
+	}
 	tool.Keep = m.readStringSet("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
 	tool.Resource = r.readResource(m.get("resource"), m.fieldPath("resource"))
 
@@ -117,6 +128,7 @@ func writeTool(m *pci.Fields, tool effect.Declaration) {
 		})
 	}
 	writeOptionalString(m, "does", tool.Does)
+	writeOptionalString(m, "idempotent", FormatWithin(tool.IdempotentMillis))
 	writeOptionalStrings(m, "keep", tool.Keep)
 	if tool.Resource.Quantity > 0 {
 		m.Object("resource", func(m *pci.Fields) {

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestTools_ParseResource(t *testing.T) {
@@ -36,6 +37,30 @@ func TestTools_ParseResource(t *testing.T) {
 	} {
 		if _, err := parse(resource); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("resource: %s gives %v, want an error about %s", resource, err, want)
+		}
+	}
+}
+
+func TestTools_ParseIdempotent(t *testing.T) {
+	parse := func(tool string) (*constitution.Constitution, error) {
+		return constitution.Parse([]byte("version: 4\nextends: default\ntools: {" + tool + "}"))
+	}
+
+	written := check.Must(parse("refund: {does: pays, idempotent: 30d}"))
+	read := check.Must(constitution.ParseCanonical(written.Canonical()))
+	if got, want := read.Tools.IdempotentMillis("refund"), 30*effect.Day.Millis(); got != want {
+		t.Errorf("the canonical form has a window of %d ms, want %d", got, want)
+	}
+
+	for tool, want := range map[string]string{
+		"refund: {does: pays, idempotent: 31d}":    "at most 30d",
+		"refund: {does: pays, idempotent: true}":   "must be a duration",
+		"refund: {does: pays, idempotent: 0s}":     "must be a duration",
+		"refund: {keep: [id], idempotent: 1h}":     "requires does",
+		`"refund*": {does: pays, idempotent: 12h}`: "exact name",
+	} {
+		if _, err := parse(tool); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s gives %v, want an error with %q", tool, err, want)
 		}
 	}
 }

@@ -5,6 +5,16 @@ import "slices"
 // Changes reports whether the effect writes, deletes or sends something.
 func (e Effect) Changes() bool { return e.Does == Write || e.Does == Delete || e.Does == Send }
 
+// IsUnknown reports whether the effect stands for a tool, a program or code that an analysis could not follow.
+func (e Effect) IsUnknown() bool {
+	return e.What == UnknownNoun || (e.What == Code && e.Where == UnknownPlace)
+}
+
+// MovesMoney reports whether one of the effects is a payment.
+func MovesMoney(effects []Effect) bool {
+	return slices.ContainsFunc(effects, func(e Effect) bool { return e.What == Money && e.Does != Read })
+}
+
 // OnlyReads reports whether effects show that a call is read-only. It returns false for an empty list.
 func OnlyReads(effects []Effect) bool {
 	return len(effects) > 0 && !slices.ContainsFunc(effects, func(e Effect) bool { return e.Does != Read })
@@ -35,6 +45,7 @@ type Evidence struct {
 	Found    []Effect     // found by the leader's analysis
 	DryRun   bool         // the leader saw that the declared dry_run argument is true
 	Complete bool         // the leader analyzed the whole input
+	Rules    []Rule       // of the policy
 }
 
 // Added returns the effects of a tool call that the region adds to those that the sender signed: the ones that the
@@ -50,11 +61,9 @@ func (e *Evidence) Added() []Effect {
 	}
 
 	declared, isDeclared := e.Declared.Effect(e.DryRun)
-	isDescribed := isDeclared || len(e.Signed) > 0
 	for _, found := range e.Found {
-		// "Unknown tool" only says that the leader does not know the tool. Skip it if the sender or the constitution
-		// describes the tool.
-		if found != UnknownTool() || !isDescribed {
+		// "Unknown tool" only says that the leader does not know the tool.
+		if found != UnknownTool() || (!isDeclared && !e.acceptsSendersDescription()) {
 			add(found)
 		}
 	}
@@ -68,6 +77,17 @@ func (e *Evidence) Added() []Effect {
 
 	slices.SortFunc(added, Compare)
 	return added
+}
+
+// acceptsSendersDescription reports whether the signed effects describe a tool that the leader does not know. They do
+// not if a rule is about unknown tools, which a sender could otherwise escape by signing any effect.
+func (e *Evidence) acceptsSendersDescription() bool {
+	for i := range e.Rules {
+		if !e.Rules[i].Trial && slices.Contains(e.Rules[i].Match.What, UnknownNoun) {
+			return false
+		}
+	}
+	return len(e.Signed) > 0
 }
 
 // Union returns the sorted, deduplicated union of two sorted lists. The result may alias either argument.

@@ -29,6 +29,7 @@ type Decision struct {
 	// Forbidden reports whether a rule denies the call outright, rather than because of a limit or a conflict.
 	Forbidden bool
 
+	Applied []int // all enforced rules that deny the call or require approval
 	Asking  []int // rules requiring approval, including deny rules that matched a guess; an approval must satisfy all
 	Trials  []int // audit-mode rules that would have denied the call or required approval
 	Guessed []int // rules that match only a guess and name no tool, and therefore cannot deny the call
@@ -102,6 +103,17 @@ func ExplainConflict(rule, other string) string {
 		"approver. Ask an operator to change one of the rules.", rule, other)
 }
 
+// FindApproverRule returns the first enforced rule that selects the call and specifies its approver, or nil. It ignores
+// conditions and limits, so it also finds the team of a payment that is too small to require approval.
+func FindApproverRule(rules []Rule, call Call) *Rule {
+	for _, i := range Decide(rules, Call{Who: call.Who, Tool: call.Tool, Effects: call.Effects}).Asking {
+		if rules[i].By != "" {
+			return &rules[i]
+		}
+	}
+	return nil
+}
+
 // AnySelects reports whether any of the matches selects the call.
 func AnySelects(matches []Match, call Call) bool {
 	tool := newToolName(call.Tool)
@@ -150,6 +162,8 @@ func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectInd
 		d.Trials = append(d.Trials, ruleIndex)
 		return
 	}
+
+	d.Applied = append(d.Applied, ruleIndex)
 
 	// A denial is outright (Forbidden) unless it is due to an exceeded limit (Above).
 	if verdict == Ask {

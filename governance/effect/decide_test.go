@@ -31,11 +31,14 @@ func TestDecide(t *testing.T) {
 			[]effect.Effect{{Does: "read", What: "files", Where: "project"}},
 			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
 		},
-		"no effects":           {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"approval is required": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0, Asking: []int{0}}},
+		"no effects": {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
+		"approval is required": {
+			[]effect.Effect{edits},
+			effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0, Applied: []int{0}, Asking: []int{0}},
+		},
 		"the strictest verdict wins": {
 			[]effect.Effect{edits, home},
-			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Forbidden: true, Asking: []int{0}},
+			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Forbidden: true, Applied: []int{0, 1, 2}, Asking: []int{0}},
 		},
 		"a part is not the whole": {
 			[]effect.Effect{{Does: "delete", What: "files", Where: "system"}},
@@ -43,7 +46,7 @@ func TestDecide(t *testing.T) {
 		},
 		"a label": {
 			[]effect.Effect{production},
-			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0, Asking: []int{3}},
+			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0, Applied: []int{3}, Asking: []int{3}},
 		},
 	} {
 		if got := effect.Decide(rules, effect.Call{Effects: c.effects}); !reflect.DeepEqual(got, c.want) {

@@ -27,6 +27,9 @@ type Declaration struct {
 	Keep []string `json:"keep,omitempty"`
 	// Resource is what each call needs a license for. Only the constitution sets it; see [Declarations.FindResource].
 	Resource Resource `json:"resource,omitzero"`
+	// IdempotentMillis is for how long after a call's first attempt the tool's server acts only once for the call's
+	// idempotency key. Only the constitution sets it.
+	IdempotentMillis int64 `json:"-"`
 }
 
 // Resource is a number of licensed units that a call uses. Quantity is 0 if it uses none.
@@ -229,4 +232,10 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 		merged.Keep = other.Keep
 	}
 	return merged
+}
+
+// IdempotentMillis returns [Declaration.IdempotentMillis] of a tool, or 0 if the tool is not declared.
+func (ds Declarations) IdempotentMillis(tool string) int64 {
+	// Only the exact name counts. Another spelling may reach a server that stores no keys.
+	return ds[tool].IdempotentMillis
 }

@@ -255,7 +255,7 @@ func (m *Match) selectsVerb(e *Effect) bool {
 }
 
 // selectsCall reports whether m selects the call, and returns the index of the matching effect, or -1 if m has no
-// effect selectors or does not match. tool is that of the call, and labels is from [Call.labelsByEffect].
+// effect selectors or does not match. The caller precomputes the call's tool name and [Call.labelsByEffect].
 func (m *Match) selectsCall(call *Call, tool toolName, labels [][]string) (effectIndex int, selected bool) {
 	if !m.selectsTool(tool) || !m.selectsAgent(call.Who) {
 		return -1, false

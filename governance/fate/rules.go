@@ -9,6 +9,9 @@ const (
 	SNRRuleName     = "fate/snr"
 )
 
+// RepeatRuleName is the name of [RepeatRule].
+const RepeatRuleName = "repeat"
+
 // BreakerRule returns the built-in rule that requires approval for all calls except reads while an agent's circuit
 // breaker is open, which it is after repeated violations.
 func BreakerRule() effect.Rule {
@@ -18,6 +21,16 @@ func BreakerRule() effect.Rule {
 		Message: "The agent's circuit breaker is open because too many calls were denied. It closes after a period " +
 			"without denials, or when an operator runs `bizra agent reset AGENT`. " +
 			"Run `bizra status` to find the agent's name.",
+	}
+}
+
+// RepeatRule returns the built-in rule that requires approval for a call that equals an allowed one with the same
+// idempotency key, unless it is a retry.
+func RepeatRule() effect.Rule {
+	return effect.Rule{
+		Name:     RepeatRuleName,
+		Decision: effect.Ask,
+		Message:  "An equal call was allowed before, and may have run. Do not make a new call in its place.",
 	}
 }
 

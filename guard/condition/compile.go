@@ -11,6 +11,7 @@ import (
 
 	"cel.dev/cel-go/cel"
 	"cel.dev/cel-go/common/ast"
+	"cel.dev/cel-go/common/operators"
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/ref"
 
@@ -82,6 +83,10 @@ type Uses struct {
 	Variables []string // such as "args" and "earlier", sorted
 	Kept      []string // arguments of earlier calls, sorted
 	Never     bool     // it is false for every call; not all such conditions are found
+
+	// MixesClaim says that a part that reads only the call makes the condition true by itself, while another part reads
+	// context or earlier. The leader then evaluates neither.
+	MixesClaim bool
 }
 
 // Check compiles a condition. The error is one line, and says what is wrong.
@@ -126,6 +131,8 @@ func compile(text string) (*compiled, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	uses.MixesClaim = readsClaim(uses.Variables) && hasCheckOfCall(parsed.NativeRep().Expr(), false)
 
 	addCosts(parsed.NativeRep())
 	checked, issues := env.Check(parsed)
@@ -176,6 +183,29 @@ func inspect(root ast.Expr) (Uses, error) {
 	found.Variables = slices.Compact(slices.Sorted(slices.Values(found.Variables)))
 	found.Kept = slices.Compact(slices.Sorted(slices.Values(found.Kept)))
 	return found.Uses, found.err
+}
+
+// readsClaim reports whether some of the variables have values that only the agent's machine knows.
+func readsClaim(variables []string) bool {
+	return slices.Contains(variables, "context") || slices.Contains(variables, "earlier")
+}
+
+// hasCheckOfCall reports whether an expression, or its negation, has an alternative that reads args and no claim.
+func hasCheckOfCall(expr ast.Expr, isNegated bool) bool {
+	alternatives := operators.LogicalOr
+	if isNegated {
+		alternatives = operators.LogicalAnd
+	}
+
+	switch call := expr.AsCall(); call.FunctionName() {
+	case operators.LogicalNot:
+		return hasCheckOfCall(call.Args()[0], !isNegated)
+	case alternatives:
+		return slices.ContainsFunc(call.Args(), func(operand ast.Expr) bool { return hasCheckOfCall(operand, isNegated) })
+	}
+
+	uses, _ := inspect(expr) // the whole condition has passed
+	return slices.Contains(uses.Variables, "args") && !readsClaim(uses.Variables)
 }
 
 func (in *inspection) visit(expr ast.Expr) {

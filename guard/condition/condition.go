@@ -73,12 +73,8 @@ func (c *Cache) get(text string) (*compiled, error) {
 // NeedsOnlyCall reports whether the tool, its arguments and the time decide a condition. That is also true of one that
 // does not compile, because it always holds.
 func (c *Cache) NeedsOnlyCall(text string) bool {
-	needsMore := func(variable string) bool {
-		return !slices.Contains([]string{"tool", "args", "texts", "programs", "now"}, variable)
-	}
-
 	condition, err := c.get(text)
-	return err != nil || !slices.ContainsFunc(condition.uses.Variables, needsMore)
+	return err != nil || !readsClaim(condition.uses.Variables)
 }
 
 // ReadsNow reports whether a condition reads the time.

@@ -372,7 +372,7 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 		AgentID: request.Agent.ID, Name: cmp.Or(request.Agent.Name, request.Agent.ID), Owner: request.Agent.Payer(),
 		Tool: request.Tool, Effects: request.Effects, Rules: request.Rules, Message: request.Message, By: request.By,
 		Approver: request.Approver, Decided: request.Decided, Once: request.Once, Hidden: visible < visibleAll,
-		Disclosed: request.Data.Kind() != pci.NullKind,
+		Disclosed: request.Data.Kind() != pci.NullKind, Retries: request.Retries, Repeats: request.Repeats,
 	}
 	if visible < visibleReason {
 		return shown, nil
@@ -397,6 +397,12 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 		}
 	}
 
+	key, err := s.findAttachment(request.Entry, request.RepeatedKey)
+	if err != nil {
+		return shown, err
+	}
+	shown.Key = key.Text
+
 	text, err := s.findAttachment(request.Entry, request.Text)
 	if text.Text != "" {
 		shown.Salt = hexOf(text.Salt)
@@ -409,9 +415,7 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 func (s *Server) addBoundFields(shown *wire.Request, request *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(request.Data)
 
-	for _, field := range []pci.Value{
-		request.Data.At("input"), request.Data.At("folders"), request.Data.At("meta", "key"),
-	} {
+	for _, field := range []pci.Value{request.Data.At("input"), request.Data.At("folders")} {
 		digest, _ := attachment.ParseDigest(field) // zero for a plain value
 		text, err := s.findAttachment(request.Entry, digest.SHA256)
 		if err != nil {

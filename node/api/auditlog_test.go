@@ -48,12 +48,12 @@ type disguisedCall struct {
 	index   int64
 	verdict outcome.Verdict
 	order   string
-	rule    string
+	rule    string // "" if none of the rules about refunds applies
 }
 
 // String returns the line that every reader must show for the call.
 func (c disguisedCall) String() string {
-	return fmt.Sprintf("%d %s eve refund order=%s", c.index, c.verdict, c.order)
+	return fmt.Sprintf("%d %s eve refund amount=9000 order=%s", c.index, c.verdict, c.order)
 }
 
 // disguises has values for each field of data.meta, with which a sender could try to hide a call or to relabel it.
@@ -99,6 +99,7 @@ func newDisguisedShop(t *testing.T) *disguisedShop {
 	rules := fsmtest.Constitution(`version: 4
 tools: {refund: {does: pays}}
 rules:
+- {name: decoy, ask: {what: files}}
 - {name: never, deny: {tool: refund}, when: 'args.order.startsWith("never")'}
 - {name: review, ask: {tool: refund}, when: 'args.order.startsWith("review")'}
 `)
@@ -127,8 +128,10 @@ func (s *disguisedShop) refund(t *rapid.T) {
 	switch kind {
 	case "review":
 		call.verdict = outcome.Held
+		call.rule = kind
 	case "never":
 		call.verdict = outcome.Denied
+		call.rule = kind
 	case "unsure":
 		call.verdict = outcome.Denied
 		claims = func(draft *pci.Draft) { draft.IhsanScore = 0.1 }
@@ -137,8 +140,25 @@ func (s *disguisedShop) refund(t *rapid.T) {
 		data["to"] = "suspended"
 	}
 
+	// The first rule is about the effect of the decoy, which is also more severe than a payment.
+	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	decoy := effect.Effect{Does: effect.Delete, What: effect.Files, Where: effect.InHome, Whole: true, Lost: true}
+	var signed []any
+	for _, one := range rapid.SampledFrom([][]effect.Effect{nil, {pays}, {decoy}, {decoy, pays}}).Draw(t, "effects") {
+		signed = append(signed, one.Fields())
+		data["effects"] = signed
+		if one == decoy && call.verdict == outcome.Allowed {
+			call.verdict = outcome.Held
+		}
+	}
+
 	call.order = fmt.Sprint(kind, len(s.calls))
-	texts := []attachment.Attachment{{Text: fmt.Sprintf(`{"order":%q}`, call.order)}}
+	spelling := rapid.SampledFrom([]string{
+		`{"amount":9000,"order":%q}`,
+		`{ "\u006frder" : %q, "amount": 90000E-1 }`,
+		`{"amount":9.` + strings.Repeat("0", 240) + `e3,"order":%q}`,
+	}).Draw(t, "spelling")
+	texts := []attachment.Attachment{{Text: fmt.Sprintf(spelling, call.order)}}
 	data["input"] = check.Must(texts[0].Digest()).Fields()
 
 	proof := s.eve.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()), claims)
@@ -149,9 +169,6 @@ func (s *disguisedShop) refund(t *rapid.T) {
 	}
 
 	call.index = receipt.Index
-	if receipt.Ruling != nil {
-		call.rule = receipt.Ruling.Rule
-	}
 	s.calls = append(s.calls, call)
 	s.attachments[call.index] = texts
 }
@@ -217,9 +234,21 @@ func TestAuditLog_SenderCannotHideOrRelabelCall(t *testing.T) {
 		expect("the index", listIndex(t, index, query), nil)
 	}
 
+	for _, rule := range []string{"review", "never"} {
+		var want []string
+		for _, call := range shop.calls {
+			if call.rule == rule {
+				want = append(want, call.String())
+			}
+		}
+
+		expect("the index", listIndex(t, index, wire.CallQuery{Rule: rule}), want)
+		expect("the audit", shop.listAudit(t, wire.CallQuery{Rule: rule}), want)
+	}
 	for _, want := range shop.calls {
-		if got := check.Must(index.Get(t.Context(), fmt.Sprint(want.index))); got.Gate == "" && got.Rule != want.rule {
-			t.Errorf("%v is listed under the rule %q, want %q", want, got.Rule, want.rule)
+		shown := describe.MainEffect(check.Must(index.Get(t.Context(), fmt.Sprint(want.index))))
+		if !strings.Contains(shown, "money") {
+			t.Errorf("%v is listed with the effect %q, want the payment", want, shown)
 		}
 	}
 
@@ -325,5 +354,39 @@ func (s *disguisedShop) expectBundle(t *testing.T, want disguisedCall) {
 	verified := check.Must(check.Must(verify.NewTrust(s.Document().Canonical(), "")).Verify(bundle))
 	if got := verified.Call; got == nil || got.Verdict != want.verdict || got.Tool != "refund" {
 		t.Errorf("the bundle proves %+v, want %v", got, want)
+	}
+}
+
+func TestAuditLog_AgentKeyReadsNoAttachment(t *testing.T) {
+	shop := newDisguisedShop(t)
+	eve := shop.Enroll("eve", "mallory")
+	secret := attachment.Attachment{Text: `{"name":"` + marker + `","order":"` + marker + `"}`}
+	digest := check.Must(secret.Digest()).Fields()
+	meta := object{"description": digest, "conversation": digest, "key": digest, "output": digest}
+
+	data := object{"region": "a", "session": "s", "tool": "ship", "input": digest, "reason": digest, "meta": meta}
+	proof := eve.Sign(action.SessionTransition, data, fmt.Sprintf("%x", shop.Document().Digest()))
+	analysis := leaderanalysis.New(shop.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{secret}, 0)
+	receipt := shop.Apply(fsm.EncodeProofs(shop.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
+	certify(shop.Region)
+
+	cfg, _ := configWithTokens()
+	cfg.CallIndex = newCallIndex(t, shop.Region)
+	cfg.CallIndex.UseAttachments(func(int64) ([]attachment.Attachment, error) { return []attachment.Attachment{secret}, nil })
+	server, _ := newServer(t, &fakeBackend{region: shop.Region, attachmentText: secret.Text}, cfg)
+
+	entry := fmt.Sprint(receipt.Index)
+	if response := (visitor{token: readerToken}).send(server, http.MethodGet, "/v1/entries/"+entry, ""); !hasMarker(response) {
+		t.Fatalf("a reader gets %d %s, want the attachments", response.Code, response.Body)
+	}
+
+	signer := visitor{peer: eve.Key}
+	if response := signer.send(server, http.MethodGet, "/v1/entries/"+entry, ""); !strings.Contains(response.Body.String(), "ship") {
+		t.Fatalf("the signer gets %d %s, want its call", response.Code, response.Body)
+	}
+	for _, target := range allRequestTargets(entry, "s", "eve", hexOf(receipt.Digest)) {
+		if hasMarker(signer.send(server, http.MethodGet, target, "")) {
+			t.Errorf("the signer reads an attachment at %s", target)
+		}
 	}
 }

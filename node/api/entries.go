@@ -212,9 +212,9 @@ func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 			shown := v.visibleEntry(r, e, attested)
 			var isDigest bool
 			if shown.Action == action.SessionRollback && reasonLookups < reasonLookupsMax {
-				isDigest, err = s.resolveReason(&shown)
+				isDigest, err = s.resolveReason(principalOf(r), &shown)
 			}
-			if err := cmp.Or(err, s.addCallRow(ctx, e, &shown)); err != nil {
+			if err := cmp.Or(err, s.addCallRow(ctx, principalOf(r), e, &shown)); err != nil {
 				return nil, err
 			}
 			if isDigest {
@@ -243,8 +243,8 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 		}
 
 		shown := v.visibleEntry(r, e, attested)
-		hasReason, err := s.resolveReason(&shown)
-		if err := cmp.Or(err, s.addCallRow(ctx, e, &shown)); err != nil {
+		hasReason, err := s.resolveReason(principalOf(r), &shown)
+		if err := cmp.Or(err, s.addCallRow(ctx, principalOf(r), e, &shown)); err != nil {
 			return nil, err
 		}
 
@@ -256,13 +256,14 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 }
 
 // addCallRow sets shown.Call, if the entry is a tool call and the sender may see what its agent sent.
-func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) (err error) {
+func (s *Server) addCallRow(ctx context.Context, who *auth.Principal, e *entry.Entry, shown *wire.Entry) (err error) {
 	if shown.Sent == nil || !e.IsCall() {
 		return nil
 	}
 
 	// Prefer the index, because only it knows about erasures and about later entries, such as the call's result.
-	if s.cfg.CallIndex == nil {
+	// But it adds attachments, which an agent's key must not unlock; see [view.attachmentFilter].
+	if s.cfg.CallIndex == nil || !who.Has(auth.Reader) {
 		shown.Call = &calls.Of(e).Call
 	} else if shown.Call, err = s.cfg.CallIndex.Describe(ctx, e); err != nil {
 		return err
@@ -272,10 +273,11 @@ func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Ent
 	return nil
 }
 
-// resolveReason replaces a reason that is a digest with the text of the entry's matching attachment. The digest stays
-// if this node does not have the attachment. It reports whether the reason was a digest, and fails only on damage.
-func (s *Server) resolveReason(shown *wire.Entry) (isDigest bool, err error) {
-	if shown.Sent == nil || !strings.HasPrefix(shown.Sent.Reason, "sha256:") {
+// resolveReason replaces a reason that is a digest with the text of the entry's matching attachment, but only for a
+// reader. The digest stays if this node does not have the attachment. It reports whether it looked for one, and fails
+// only on damage.
+func (s *Server) resolveReason(who *auth.Principal, shown *wire.Entry) (isDigest bool, err error) {
+	if !who.Has(auth.Reader) || shown.Sent == nil || !strings.HasPrefix(shown.Sent.Reason, "sha256:") {
 		return false, nil
 	}
 

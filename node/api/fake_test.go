@@ -55,6 +55,7 @@ type fakeBackend struct {
 	changed            chan struct{} // nil: never
 	stateUnavailable   bool          // the state is being replaced
 	panics             bool          // Document panics
+	attachmentText     string        // of every entry; "": "why"
 	justStarted        bool          // it has no certificate yet, so it cannot prove sessions
 }
 
@@ -214,7 +215,7 @@ func (f *fakeBackend) View(_ context.Context, c api.Consistency) (*fsm.View, err
 }
 
 func (f *fakeBackend) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
-	return []attachmentstore.Record{{Entry: first, Attachment: attachment.Attachment{Text: "why"}}}, last + 1, nil
+	return []attachmentstore.Record{{Entry: first, Attachment: attachment.Attachment{Text: cmp.Or(f.attachmentText, "why")}}}, last + 1, nil
 }
 
 func (*fakeBackend) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {

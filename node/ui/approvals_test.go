@@ -124,7 +124,8 @@ func TestApprovalsPage_ShowsRepeatNoticeAboveSenderText(t *testing.T) {
 
 	waiting := newApprovals(time.Now())
 	waiting.calls[0].Context = []operate.Argument{{Name: "REPEAT", Text: "An earlier attempt may have run."}}
-	waiting.calls[1].MarkRepeat("key-1")
+	waiting.calls[1].Repeats = 7
+	waiting.calls[1].Key = "key-1"
 	s := newSite(t, func(c *ui.Config) { c.Approvals = waiting })
 
 	first := regexp.MustCompile(`<div class="what">\s*<p class="repeat".*`)

@@ -26,6 +26,26 @@ func Word(text string) string {
 	return strconv.Quote(text)
 }
 
+// stringOrExponent matches strings too, in order to skip them.
+var stringOrExponent = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[0-9][0-9.]*[eE][-+]?[0-9]+`)
+
+// PlainJSON returns the JSON of a value without misleading exponents. A person would read 19.990000000000000e3 as
+// 19.99. Only a number with very many zeros keeps one, after as few digits as possible.
+func PlainJSON(value pci.Value) string {
+	const digitsMax = 40
+	return stringOrExponent.ReplaceAllStringFunc(value.Canonical(), func(token string) string {
+		number, err := strconv.ParseFloat(token, 64)
+		if err != nil { // the token is a string
+			return token
+		}
+
+		if plain := strconv.FormatFloat(number, 'f', -1, 64); len(plain) <= digitsMax {
+			return plain
+		}
+		return strconv.FormatFloat(number, 'e', -1, 64)
+	})
+}
+
 // FormatCall formats a tool and its input on one line, as in `refund amount=900 note="a gift"` or `Bash "make test"`.
 // Every reader of the ledger displays arguments with it. The input is usually JSON, and may be "".
 //
@@ -42,7 +62,7 @@ func FormatCall(tool, input string, valueBytesMax int) string {
 		if value.Kind() == pci.StringKind {
 			return Word(truncate(value.String()))
 		}
-		return truncate(value.Canonical())
+		return truncate(PlainJSON(value))
 	}
 
 	// Set no size limit. It would also apply to the canonical form, which escaping can make longer than the input.

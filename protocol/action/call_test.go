@@ -21,6 +21,9 @@ func TestFormatCall_ValuesCannotSpoofOrHideOthers(t *testing.T) {
 		`{"a":"900","b":"true","c":[1]}`:  `Bash a="900" b="true" c=[1]`,
 		`{"a":"` + long + `","b":1}`:      "Bash a=" + shortened + " b=1",
 		`{"a":"é","b":1}`:                 `Bash a="é" b=1`,
+		`{"a":19.990000000000000e3}`:      "Bash a=19990",
+		`{"a":[1E2,"1e2",-5e-1]}`:         `Bash a=[100,"1e2",-0.5]`,
+		`{"a":0.00100e300}`:               "Bash a=1e+297",
 		`"ls -l"`:                         `Bash "ls -l"`,
 		"x\nsigned  by all":               `Bash "x\nsigned  by all"`,
 	} {

@@ -2,7 +2,6 @@ package attachment
 
 import (
 	"crypto/sha256"
-	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/pci"
@@ -15,14 +14,6 @@ func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"folders", "input", "resource", "tool"} {
 		fields = append(fields, `"`+name+`":`+data.At(name).Canonical())
-	}
-
-	// A repeat is a call that may already have run. Whoever approves it relies on the tool to recognize its idempotency
-	// key, so bind the key too. Do not bind it for a first attempt, because a model retries an approved call under a
-	// new key.
-	if data.At("meta", "repeat").Canonical() == "true" {
-		fields = append(fields, `"key":`+data.At("meta", "key").Canonical())
-		slices.Sort(fields)
 	}
 	return "{" + strings.Join(fields, ",") + "}"
 }

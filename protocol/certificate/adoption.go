@@ -53,6 +53,16 @@ func followBundleDocuments(
 	return client.Latest().document, nil
 }
 
+// isLaterWithSameKeys reports whether a bundle's documents end with a later version of doc that has the same regions
+// and keys. Call it after [followBundleDocuments], which checks that the checkpoint covers the digest of that version.
+func isLaterWithSameKeys(documents []entry.Adoption, doc *federation.Document) bool {
+	if len(documents) == 0 {
+		return false
+	}
+	last, err := documents[len(documents)-1].Parse()
+	return err == nil && last.Name == doc.Name && last.KeysSince() <= doc.Version && doc.Version < last.Version
+}
+
 // beginBundleHistory starts the light client's chain of federation documents at the first one in a bundle, the offline
 // proof of an entry. That document only serves to verify the second one, so it must not have signatures.
 func (c *Client) beginBundleHistory(a *entry.Adoption) error {

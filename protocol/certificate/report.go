@@ -260,7 +260,7 @@ func (v *bundleVerifier) checkLedgerPath() (string, error) {
 }
 
 // checkDocument checks that the certificate references the federation document that the caller trusts, a successor that
-// the bundle proves, or an earlier version with the same keys. It advances v.doc to that successor, if any.
+// the bundle proves, or another version with the same keys. It advances v.doc to that successor, if any.
 func (v *bundleVerifier) checkDocument() (string, error) {
 	point, err := checkpoint.ParseUnverified(v.trustedCertificate)
 	if err != nil {
@@ -276,6 +276,11 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 	if err == nil && isEarlierWithSameKeys(point, v.doc) {
 		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
 	}
+
+	// A bundle has room for only the latest documents, so they may begin after the trusted one.
+	if err == nil && !isOtherFederation && isLaterWithSameKeys(v.documents, v.doc) {
+		return fmt.Sprintf("version %d, which has the same regions and keys", point.Document), nil
+	}
 	if err == nil {
 		err = checkKeys(point, v.doc)
 	}
@@ -288,6 +293,9 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 		err = fmt.Errorf(
 			"%w. Use that federation's document. To verify against the root federation's document, "+
 				"save the bundle with --wait root", err)
+	} else if err != nil && len(v.documents) > 0 && v.documents[0].Version > trustedVersion {
+		err = fmt.Errorf("%w. The bundle's documents begin after the provided one: "+
+			"update that with `bizra federation show FILE --follow --json`", err)
 	}
 
 	if err != nil {

@@ -16,7 +16,7 @@ type Erasure struct {
 	Session     string
 	Agent       string
 	Memories    []MemoryAttachment
-	// Index is the entry's index. The attachments of a memory, session or agent are erased only from earlier proofs.
+	// Index is the entry's index. Attachments are erased only from earlier proofs.
 	Index int64 `cbor:"-"`
 }
 

@@ -1,10 +1,9 @@
 package entry
 
-// ErasureSet indexes a list of erasures by what they cover. An erasure by digest covers that attachment in any entry.
-// For a session, an agent or a memory, the map has the ledger index of the latest erasure, which covers only earlier
-// entries.
+// ErasureSet indexes a list of erasures by what they cover. Each map has the ledger index of the latest erasure, which
+// covers only earlier entries. That includes an erasure by digest, because the retries of a call have equal digests.
 type ErasureSet struct {
-	digests  map[[32]byte]struct{}
+	digests  map[[32]byte]int64
 	sessions map[string]int64
 	agents   map[string]int64
 	memories map[MemoryAttachment]int64
@@ -13,7 +12,7 @@ type ErasureSet struct {
 // NewErasureSet indexes erasures, which may be in any order.
 func NewErasureSet(erasures []Erasure) *ErasureSet {
 	set := &ErasureSet{
-		digests:  map[[32]byte]struct{}{},
+		digests:  map[[32]byte]int64{},
 		sessions: map[string]int64{},
 		agents:   map[string]int64{},
 		memories: map[MemoryAttachment]int64{},
@@ -22,7 +21,7 @@ func NewErasureSet(erasures []Erasure) *ErasureSet {
 	for i := range erasures {
 		erasure := &erasures[i]
 		for _, sum := range erasure.Attachments {
-			set.digests[sum] = struct{}{}
+			set.digests[sum] = max(set.digests[sum], erasure.Index)
 		}
 
 		for _, memory := range erasure.Memories {
@@ -46,11 +45,11 @@ func (s *ErasureSet) HasDigest(digest [32]byte) bool {
 	return named
 }
 
-// Covers reports whether one of the erasures applies to an attachment of the ledger entry with this index: by its
-// digest, or because its session, its agent or its memory (an agent's note) was erased at a later index. session is ""
-// for a proof outside of sessions.
+// Covers reports whether one of the erasures applies to an attachment of the ledger entry with this index, because
+// its digest, its session, its agent or its memory (an agent's note) was erased at a later index. session is "" for a
+// proof outside of sessions.
 func (s *ErasureSet) Covers(index int64, session, agent string, digest [32]byte) bool {
-	if s.HasDigest(digest) || index < s.sessions[session] || index < s.agents[agent] {
+	if index < s.digests[digest] || index < s.sessions[session] || index < s.agents[agent] {
 		return true
 	}
 

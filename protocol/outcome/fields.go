@@ -59,6 +59,12 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	pci.Nullable(fields, "ntu", &p.NTU, ntuFields)
 	fields.Text("reason", &p.Reason, reasonBytesMax)
 	fields.Text("record", &p.Record, hashHexBytes)
+	if p.Repeats != 0 || fields.Has("repeats") {
+		fields.Int("repeats", &p.Repeats)
+	}
+	if p.Retries != 0 || fields.Has("retries") {
+		fields.Int("retries", &p.Retries)
+	}
 	pci.Nullable(fields, "ruling", &p.Ruling, (*RuleDecision).fields)
 	fields.Text("session", &p.Session, session.IDBytesMax)
 	fields.Text("state", &p.State, tokenBytesMax)
@@ -83,12 +89,16 @@ func (r *Rating) fields(m *pci.Fields) {
 	m.Int("signal", &r.Signal)
 }
 
-// fields reads or writes an agent's owner, reputation and circuit breaker in a ledger entry. Closes is when an open
-// breaker will close. It omits Until, the end of an exhausted quota, which is set only for denials that get no entry.
+// fields reads or writes an agent's name, owner, reputation and circuit breaker in a ledger entry. Closes is when an
+// open breaker will close. It omits Until, the end of an exhausted quota, which is set only for denials that get no
+// entry.
 func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
 	if s.Closes != 0 || m.Has("closes") {
 		m.Int("closes", (*int64)(&s.Closes))
+	}
+	if s.Name != "" || m.Has("name") {
+		m.Text("name", &s.Name, pci.AgentIDBytesMax)
 	}
 	m.Text("owner", &s.Owner, market.OwnerBytesMax)
 	m.Float("reputation", &s.Reputation)
@@ -166,6 +176,9 @@ func (r *RuleDecision) fields(fields *pci.Fields) {
 	}
 	if r.Grant != 0 || fields.Has("grant") {
 		fields.Int("grant", &r.Grant)
+	}
+	if len(r.OtherRules) > 0 || fields.Has("other_rules") {
+		fields.Texts("other_rules", &r.OtherRules, OtherRulesMax, ruleBytesMax)
 	}
 	if r.Request != 0 || fields.Has("request") {
 		fields.Int("request", &r.Request)

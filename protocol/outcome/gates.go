@@ -21,6 +21,8 @@ type RuleDecision struct {
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
 	Expires  Time           `json:"expires,omitempty"`  // when the approval request expires, if it is pending
 
+	// OtherRules lists the further rules that denied the call or required approval; see [RuleDecision.AddRule].
+	OtherRules []string `json:"other_rules,omitempty"`
 	// Conflict is a second rule, if the call is denied because the two require approval by different teams.
 	Conflict string `json:"conflict,omitempty"`
 	// ApprovedBy is the signer's owner, so that a bundle can identify the approver without the registry. It is empty
@@ -30,6 +32,24 @@ type RuleDecision struct {
 	Grant int64 `json:"grant,omitempty"`
 	// Request is the index of the entry that requested the call's approval, or 0. A retry keeps the first one.
 	Request int64 `json:"request,omitempty"`
+}
+
+// OtherRulesMax limits [RuleDecision.OtherRules], because an entry has little room.
+const OtherRulesMax = 8
+
+// AnyRule ends a list of rules that is too long for an entry. A reader must assume that any rule may have applied.
+const AnyRule = "*"
+
+// AddRule notes a rule that applies to the call. A sender can make more rules apply by signing more effects, so the
+// deciding rule alone would let it hide the one that matters.
+func (r *RuleDecision) AddRule(name string) {
+	switch {
+	case name == r.Rule:
+	case len(r.OtherRules) < OtherRulesMax:
+		r.OtherRules = append(r.OtherRules, name)
+	default:
+		r.OtherRules[OtherRulesMax-1] = AnyRule
+	}
 }
 
 // Because returns a clause that explains why a rule applied to a call, such as ", because it would move money": the
@@ -106,6 +126,10 @@ type Budget struct {
 
 // AgentStatus describes who is responsible for an agent and what the agent is currently allowed to do.
 type AgentStatus struct {
+	// Name is what rules and limits call the agent and its instances. It is set only for a call, and only if the agent
+	// did not register itself.
+	Name string `json:"name,omitempty"`
+
 	Owner      string       `json:"owner"`      // empty if the agent registered itself
 	Reputation float64      `json:"reputation"` // from 0 to 1; 0.83 without violations
 	Breaker    BreakerState `json:"breaker"`    // closed or open
@@ -205,4 +229,16 @@ type Epoch struct {
 	Pot          int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
 	Index        int64 `json:"index"`     // entry index; not part of the entry's own outcome
 	Time         Time  `json:"time"`      // entry time
+}
+
+// DescribeEarlier names the entry that a call retries or repeats, as in "retry of 12". It returns "" if both are 0.
+func DescribeEarlier(retries, repeats int64) string {
+	switch {
+	case retries != 0:
+		return fmt.Sprint("retry of ", retries)
+	case repeats != 0:
+		return fmt.Sprint("repeat of ", repeats)
+	default:
+		return ""
+	}
 }

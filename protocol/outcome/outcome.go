@@ -104,6 +104,11 @@ type Details struct {
 	// Ends is the entry of the earlier call that this proof follows up, or 0. A session step ends the running call
 	// at its tip. A decision or a new request ends the wait of a held call.
 	Ends int64 `json:"ends,omitempty" cbor:"35,keyasint,omitempty"`
+	// Retries is the entry that was charged for an equal call with the same idempotency key, if the tool acts only once
+	// for both. A retry counts toward no limit.
+	Retries int64 `json:"retries,omitempty" cbor:"36,keyasint,omitempty"`
+	// Repeats is the entry of such a call if the tool may act again. A repeat requires approval.
+	Repeats int64 `json:"repeats,omitempty" cbor:"37,keyasint,omitempty"`
 
 	Session string `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
 	// From is the state of the tip that the proof references. It is empty if the proof opens its session.

@@ -42,7 +42,6 @@ type CallMeta struct {
 	// The digests of two erasable attachments: a [Conversation], and the call's idempotency key.
 	Conversation json.RawMessage `json:"conversation,omitempty"`
 	Key          json.RawMessage `json:"key,omitempty"`
-	Repeat       bool            `json:"repeat,omitempty"` // an earlier attempt may have run, so an approval binds Key
 
 	// The decision made on the agent's machine.
 	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
@@ -200,8 +199,6 @@ func (m *CallMeta) setOther(name string, value pci.Value) {
 		m.Output = value.AppendCanonical(nil)
 	case "conversation":
 		m.Conversation = value.AppendCanonical(nil)
-	case "repeat":
-		m.Repeat = value.Bool()
 	case "key":
 		m.Key = value.AppendCanonical(nil)
 	case "inference":

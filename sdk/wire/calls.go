@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -55,8 +56,10 @@ type Call struct {
 	At      string `json:"at"`
 	Claimed string `json:"claimed,omitempty"` // time reported by the agent, if it differs by a minute or more
 
-	AgentID  string `json:"agent_id"`
-	Agent    string `json:"agent,omitempty"` // name shared by its instances, or its program, such as "claude-code"
+	AgentID string `json:"agent_id"`
+	// Agent is the name that the region recorded, which the agent's instances share. A self-registered agent has none.
+	// In the local log, it is the program, such as "claude-code".
+	Agent    string `json:"agent,omitempty"`
 	Subagent string `json:"subagent,omitempty"`
 	Person   string `json:"person,omitempty"` // the agent's registered owner
 	Host     string `json:"host,omitempty"`
@@ -74,6 +77,8 @@ type Call struct {
 	Effects []effect.Effect `json:"effects"`           // signed by the agent or added by the region
 	// Main is the effect that the rule matched, or the most severe effect if no rule matched.
 	Main *effect.Effect `json:"main,omitempty"`
+	// Established is the most severe effect that the region itself found. It is omitted if Main is of the same kind.
+	Established *effect.Effect `json:"established,omitempty"`
 	// Targets holds the counts from which the measured SNR is computed.
 	Targets effect.Targets `json:"targets,omitzero"`
 
@@ -110,6 +115,8 @@ type Call struct {
 	Verdict outcome.Verdict `json:"verdict,omitempty"`
 
 	Rule string `json:"rule,omitempty"` // rule or check that decided the call
+	// OtherRules lists the further rules that denied the call or required approval. "*" stands for any number of them.
+	OtherRules []string `json:"other_rules,omitempty"`
 	// ClaimedRule is the rule that the agent reports from its own machine, if no rule of the region decided the call,
 	// or if another one holds it.
 	ClaimedRule string `json:"claimed_rule,omitempty"`
@@ -132,6 +139,9 @@ type Call struct {
 	Expires      string               `json:"expires,omitempty"`       // when it expires unless it is decided
 	Decided      int64                `json:"decided,omitempty"`       // index of the entry that decided or ended it
 
+	Retries int64 `json:"retries,omitempty"` // entry of an equal call, if the tool acts only once for both
+	Repeats int64 `json:"repeats,omitempty"` // entry of an equal call, if the tool may act again
+
 	Equal *EqualCalls `json:"equal,omitempty"` // other calls that ran under the same ID; omitted in lists
 
 	ResultEntry int64 `json:"result_entry,omitempty"` // index of a later entry that reported the result
@@ -151,6 +161,15 @@ type Call struct {
 // IsEvent reports whether the row is not a call, but a change of the rules or a restore of the region. The log lists
 // these between the calls.
 func (c *Call) IsEvent() bool { return c.Verdict == "" }
+
+// ChargedEntry returns the entry that counted an allowed call toward its limits: that of its first attempt if it is a
+// retry, and otherwise its own. It returns 0 for any other call. A sum of payments must take each such entry once.
+func (c *Call) ChargedEntry() int64 {
+	if c.Verdict != outcome.Allowed || c.Entry == nil {
+		return 0
+	}
+	return cmp.Or(c.Retries, *c.Entry)
+}
 
 // MayHaveRun reports whether the region did not stop the call, or its sender reports that it ran anyway.
 func (c *Call) MayHaveRun() bool {
@@ -248,16 +267,16 @@ type AverageScores struct {
 // CallQuery is a filter for calls. Fields with zero values are ignored.
 type CallQuery struct {
 	Since, Until time.Time // see [Call.At]; Since is inclusive, Until exclusive
-	Agent        string    // agent_id or program
+	Agent        string    // agent_id, name or program
 	Person       string
 	Verdict      string // one of [outcome.Verdicts]
 	Effect       string // effect keywords, such as "delete" or "production"; all must match
 	By           string // "click" or the agent_id of the approver
 	Tool         string // as in a rule: in any case, and with * at the end for a prefix
-	Rule         string // rule that decided the call, or would have in audit mode
+	Rule         string // rule that applied to the call, or would have in audit mode
 	Session      string // ledger session or conversation
 	Result       string
-	Text         string // words to find in the command, arguments, or other text; "ord*" matches a prefix
+	Text         string // words to find in the command, arguments, context or other text; "ord*" matches a prefix
 	Before       int64  // only calls before the one with this number
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64

@@ -34,7 +34,8 @@ var errNotPacked = errors.New("decode outcome: string is not a packed receipt")
 func CanPack(r *outcome.Receipt) bool {
 	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
-	hasMore := hasRuling || hasTrade || r.ClockTime != 0
+	hasEarlier := r.Retries != 0 || r.Repeats != 0
+	hasMore := hasRuling || hasTrade || hasEarlier || r.ClockTime != 0
 
 	return r.Accepted() && r.Head == r.Digest && !hasMore
 }
@@ -98,7 +99,7 @@ func (p *packer) receipt(receipt *outcome.Receipt) {
 	}
 
 	if packPresence(p, &receipt.Agent) {
-		p.texts(&receipt.Agent.Owner)
+		p.texts(&receipt.Agent.Name, &receipt.Agent.Owner)
 		p.floats(&receipt.Agent.Reputation)
 		packInts(p, &receipt.Agent.Closes, &receipt.Agent.Until)
 		p.token(&receipt.Agent.Breaker)

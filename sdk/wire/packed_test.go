@@ -53,6 +53,8 @@ func unpackableFields(r *outcome.Receipt) map[string]func() {
 		"code":       func() { r.Code = 0 },
 		"clock time": func() { r.ClockTime = 0 },
 		"head":       func() { r.Head = r.Digest },
+		"retries":    func() { r.Retries = 0 },
+		"repeats":    func() { r.Repeats = 0 },
 		"ruling":     func() { r.Ruling = nil },
 		"trials":     func() { r.Trials = nil },
 		"targets":    func() { r.Targets = nil },

@@ -46,6 +46,10 @@ type Request struct {
 	Owner   string `json:"owner"`
 	Session string `json:"session,omitempty"`
 
+	Retries int64  `json:"retries,omitempty"` // entry of an equal call, if the tool acts only once for both
+	Repeats int64  `json:"repeats,omitempty"` // entry of an equal call, if the tool may act again
+	Key     string `json:"key,omitempty"`     // idempotency key of a repeat; omitted if hidden or erased
+
 	Tool    string          `json:"tool,omitempty"`
 	Effects []effect.Effect `json:"effects,omitempty"`
 	Rules   []string        `json:"rules,omitempty"`   // rules requiring approval; empty if only local rules do
@@ -100,8 +104,7 @@ type RequestText struct {
 	Tool    string          `json:"tool"`
 	Dir     string          `json:"folder,omitempty"`
 	Context json.RawMessage `json:"context,omitempty"`
-	Args    json.RawMessage `json:"args,omitempty"`    // with secrets masked
-	Repeats string          `json:"repeats,omitempty"` // the call's idempotency key, if an earlier attempt may have run
+	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
 
 	Resource string `json:"-"` // data.resource of a disclosed call as JSON, or ""
 }
@@ -186,14 +189,6 @@ func (r *Request) readBound(details *RequestText) error {
 	folders, foldersErr := r.resolve(bound.At("folders"))
 	if err := cmp.Or(inputErr, foldersErr); err != nil {
 		return err
-	}
-
-	// Without a bound key, the agent could run a "repeat" under a new one.
-	details.Repeats = ""
-	if key, isBound := bound.Get("key"); isBound {
-		if details.Repeats, err = r.findAttachment(key); err != nil {
-			return err
-		}
 	}
 
 	details.Args = input.AppendCanonical(nil)

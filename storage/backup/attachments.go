@@ -192,7 +192,8 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 		return err
 	}
 
-	missing, err := r.countUnerased(ctx, &inputs, from)
+	erased, err := r.readErasures(newErasures(), from)
+	missing := inputs.Missing(erased.list, nil)
 	r.report.MissingInputs = missing
 
 	_, readErr := r.Dir.read(incompleteName)
@@ -208,33 +209,13 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 	}
 }
 
-// countUnerased counts the absent inputs of the entries from an index on that no erasure covers.
-func (r *run) countUnerased(ctx context.Context, inputs *audit.Inputs, from int64) (audit.MissingInputs, error) {
-	found, err := r.readErasures(newErasures(), from)
-	missing := inputs.Missing(found.list, nil)
-	if err != nil || missing.Count == 0 {
-		return missing, err
-	}
-
-	// An erasure by digest also covers later entries. Reading all entries is slow, so it comes last.
-	found = newErasures()
-	err = r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
-		found.add(e)
-		return nil
-	})
-	if err == nil {
-		found, err = r.readErasures(found, r.start.First)
-	}
-	return inputs.Missing(found.list, nil), err
-}
-
 // readAttachments returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
 func (r *run) readAttachments(ctx context.Context, from int64) (*wire.EntryAttachments, error) {
 	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
 	skipped := &wire.EntryAttachments{Next: &r.first}
 
-	// Only a repair needs them, so an ordinary run does not depend on the node's archive.
-	if copiedAndPruned && !r.readsAll {
+	// Only a repair needs them, or a backup that still lacks inputs. An ordinary run does not depend on the archive.
+	if copiedAndPruned && r.firstIncompleteEntry() >= r.first {
 		return skipped, nil
 	}
 

@@ -125,8 +125,8 @@ func (r *Report) Err() error {
 	case r.Missing > 0:
 		return fmt.Errorf("%w: it is missing %d entries", ErrIncomplete, r.Missing)
 	case r.MissingInputs.SinceRecovery() > 0 && !r.NoAttachments:
-		return fmt.Errorf("%w: the node did not supply every input: run the backup again, against another voter if "+
-			"there is one", ErrIncomplete)
+		return fmt.Errorf("%w: the node did not supply every input: run the backup again with --all, against "+
+			"another voter if there is one", ErrIncomplete)
 	}
 	return nil
 }

@@ -42,8 +42,8 @@ func (w *Writer) addErasure(entry *entry.Entry) {
 	}
 }
 
-// isErased follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
-const isErased = `SELECT EXISTS (SELECT 1 FROM erased WHERE kind = 'sha256' AND name = ?1)
+// isErased follows [entry.Erasure]: an erasure covers only earlier entries.
+const isErased = `SELECT EXISTS (SELECT 1 FROM erased WHERE kind = 'sha256' AND name = ?1 AND entry > ?4)
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'session' AND name = ?2 AND entry > ?4)
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'agent' AND name = ?3 AND entry > ?4)`
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
-	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -335,13 +334,8 @@ func (w *Writer) addCall(reader *callreader.Reader, e *entry.Entry) error {
 		return err
 	}
 
-	agent, err := reader.Agent(call.AgentID)
-	if err != nil {
-		return err
-	}
-
 	at := time.UnixMilli(e.ClockMillis())
-	row := &Row{Row: *call, Instances: instancesOf(agent)}
+	row := &Row{Row: *call, Instances: instancesOf(call.Person, call.Agent)}
 	w.score(&e.Outcome.Details, at)
 
 	// If the local log was indexed first, a row for this call already exists.
@@ -353,12 +347,12 @@ func (w *Writer) addCall(reader *callreader.Reader, e *entry.Entry) error {
 	return w.Add(at, row)
 }
 
-// instancesOf returns the value of [Row.Instances] for an agent.
-func instancesOf(agent *registry.Agent) string {
-	if agent.Name == "" {
+// instancesOf returns the value of [Row.Instances] for an agent's owner and its name, which may be "".
+func instancesOf(owner, name string) string {
+	if name == "" {
 		return ""
 	}
-	return agent.Owner + " " + agent.Name
+	return owner + " " + name
 }
 
 // addFollowup notes what an entry says about an earlier call. Searches join it with that call's row.

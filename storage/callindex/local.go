@@ -111,9 +111,13 @@ func (r *Row) takeEntry(of *Row) {
 	r.Amounts = of.Amounts
 	r.Trials = of.Trials
 	r.Gate = of.Gate
+	r.OtherRules = of.OtherRules
+	r.Retries = of.Retries
+	r.Repeats = of.Repeats
 	if of.Rule != "" && of.Rule != r.Rule {
 		r.Rule = of.Rule
 		r.Main = of.Main
+		r.Established = of.Established
 		r.Message = cmp.Or(of.Message, r.Message)
 	}
 

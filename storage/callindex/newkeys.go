@@ -61,7 +61,7 @@ func (x *Index) LastKeyChange(view *fsm.View) (*KeyChange, error) {
 // Uncompared describes the latest approved call of a tool that may be equal to a request of an agent, although it has
 // another ID. It returns nil if there is none.
 func (k *KeyChange) Uncompared(ctx context.Context, agent *registry.Agent, tool string) (*wire.EqualCalls, error) {
-	wanted := comparison{instancesOf(agent), tool, agent.RegisteredEntry >= k.entry}
+	wanted := comparison{instancesOf(agent.Owner, agent.Name), tool, agent.RegisteredEntry >= k.entry}
 	if k.entry == 0 || wanted.instances == "" {
 		return nil, nil //nolint:nilnil // there is none
 	}

@@ -69,8 +69,7 @@ func wordsOf(call *Row) string {
 	add(facetPerson, call.Person)
 	add(facetApprover, call.Approver, call.ApprovedBy)
 	add(facetTool, toolKey(call.Tool))
-	add(facetRule, call.Rule, call.ClaimedRule)
-	add(facetRule, call.Trials...)
+	add(facetRule, calls.RuleNames(&call.Call)...)
 	add(facetSession, call.Session, call.Conversation)
 	add(facetEffect, calls.EffectWords(call.Effects)...)
 	if call.InputSum != nil {
@@ -108,7 +107,9 @@ func match(query *wire.CallQuery) string {
 	add(facetAgent, query.Agent)
 	add(facetPerson, query.Person)
 	add(facetVerdict, query.Verdict)
-	add(facetRule, query.Rule)
+	if query.Rule != "" {
+		terms = append(terms, "("+facet(facetRule, query.Rule)+" OR "+facet(facetRule, outcome.AnyRule)+")")
+	}
 	if query.Session != "" {
 		known := facet(facetSession, calls.SessionKey(query.Session))
 		terms = append(terms, "("+known+" OR "+facet(facetNamed, attached)+")")
@@ -134,7 +135,8 @@ func match(query *wire.CallQuery) string {
 
 	// The index lacks the words of attachments, so each call with one is a candidate; see [Index.scan].
 	if len(words) > 0 {
-		terms = append(terms, "(("+strings.Join(words, " AND ")+") OR "+facet(facetAttached, attached)+")")
+		hasAttachments := facet(facetAttached, attached) + " OR " + facet(facetNamed, attached)
+		terms = append(terms, "(("+strings.Join(words, " AND ")+") OR "+hasAttachments+")")
 	}
 	return strings.Join(terms, " AND ")
 }
@@ -315,9 +317,12 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 	if err := row.ReadArguments(x.attachmentReader(ctx)); err != nil {
 		return false, err
 	}
+	if missing, err = row.ReadConversation(x.attachmentReader(ctx)); err != nil {
+		return false, err
+	}
 
 	hasWords := calls.HasWords(&row.Call, words)
-	if !hasWords && row.ArgumentsState == wire.ArgumentsUnavailable {
+	if !hasWords && (row.ArgumentsState == wire.ArgumentsUnavailable || missing == wire.ArgumentsUnavailable) {
 		result.unsearched++
 	}
 	return hasWords, nil

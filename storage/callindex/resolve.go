@@ -162,7 +162,7 @@ func (x *Index) withApprovalID(ctx context.Context, digits string) (found []*Row
 // EqualCalls describes the calls that an agent and its instances have run under the id of an approval. It returns nil
 // if there are none.
 func (x *Index) EqualCalls(ctx context.Context, id string, agent *registry.Agent) (*wire.EqualCalls, error) {
-	return x.equalCalls(ctx, id, agent.ID, instancesOf(agent), 0)
+	return x.equalCalls(ctx, id, agent.ID, instancesOf(agent.Owner, agent.Name), 0)
 }
 
 // equalCalls leaves out the row whose [Row.Ran] is except.

@@ -38,6 +38,8 @@ type Coverage struct {
 	WithoutArguments Missing `json:"without_arguments"` // calls in the list
 	Unsearched       Missing `json:"unsearched"`        // calls that are not listed, but may match
 
+	// Retries counts the allowed calls in the list that retry an earlier one; see [wire.Call.ChargedEntry].
+	Retries int64 `json:"retries,omitempty"`
 	// WithClaims counts the calls in the list with a condition that only their sender has cleared.
 	WithClaims int64 `json:"with_claims,omitempty"`
 
@@ -138,6 +140,10 @@ func (c *Coverage) Statement() []string {
 	}
 	if c.WithoutArguments != (Missing{}) {
 		say("listed without arguments: %s", &c.WithoutArguments)
+	}
+	if c.Retries > 0 {
+		say("listed as a retry, which pays nothing more: %s; in a count or a sum, take each charged_entry of the CSV once",
+			format.Count(c.Retries, "allowed call", "allowed calls"))
 	}
 	if c.WithClaims > 0 {
 		say("listed with a condition that only the agent claims is false: %s; see claimed_cleared in CSV or JSON",

@@ -83,8 +83,7 @@ func (n *names) addEntry(recorded *entry.Entry, row *calls.Row) {
 	if row != nil {
 		n.tool.add(row.Tool)
 		n.agent.add(calls.AgentNames(row.AgentID, row.Agent)...)
-		n.rule.add(row.Rule, row.ClaimedRule)
-		n.rule.add(row.Trials...)
+		n.rule.add(calls.RuleNames(&row.Call)...)
 	}
 
 	if recorded.Accepted(action.RegionRules) {
@@ -101,7 +100,7 @@ func (n *names) addRules(rules []effect.Rule) {
 
 // check adds the names in the state, and returns an [*UnknownNameError] for the first filter that matches none.
 func (n *names) check(view *fsm.View, coverage *Coverage) error {
-	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName)
+	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName, fate.RepeatRuleName)
 	n.addRules(view.Policy().Rules)
 	if err := n.addConstitutions(view); err != nil {
 		return err

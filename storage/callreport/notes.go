@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/bizra/bizra/pci"
@@ -90,7 +89,7 @@ func (n *notes) add(ctx context.Context, recorded *entry.Entry, source *audit.At
 	return n.addFollowup(ctx, recorded, source)
 }
 
-// addErasure follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
+// addErasure follows [entry.Erasure]: an erasure covers only earlier entries.
 func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
 	erasure, erases := recorded.Erasure()
 	if !erases {
@@ -98,19 +97,20 @@ func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
 	}
 	n.hasErasures = true
 
-	before := map[string]int64{}
+	var names []string
 	for _, sum := range erasure.Attachments {
-		before[fmt.Sprintf("sha256 %x", sum)] = math.MaxInt64
+		names = append(names, fmt.Sprintf("sha256 %x", sum))
 	}
 	if erasure.Session != "" {
-		before["session "+erasure.Session] = recorded.Index
+		names = append(names, "session "+erasure.Session)
 	}
 	if erasure.Agent != "" {
-		before["agent "+erasure.Agent] = recorded.Index
+		names = append(names, "agent "+erasure.Agent)
 	}
 
-	for name, index := range before {
-		if _, err := n.tx.ExecContext(ctx, `INSERT OR REPLACE INTO erased VALUES (?, ?)`, name, index); err != nil {
+	const add = `INSERT OR REPLACE INTO erased VALUES (?, ?)`
+	for _, name := range names {
+		if _, err := n.tx.ExecContext(ctx, add, name, recorded.Index); err != nil {
 			return err
 		}
 	}

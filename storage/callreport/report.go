@@ -177,11 +177,14 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		if inSession, err := l.searchSession(row, read); !inSession || err != nil {
 			return err
 		}
-		if err := row.ReadAttachments(read); err != nil || !l.search(&row.Call) {
+		if isListed, err := l.search(row, read); !isListed || err != nil {
 			return err
 		}
 
 		coverage.Listed++
+		if row.Retries != 0 && row.Verdict == outcome.Allowed {
+			coverage.Retries++
+		}
 		coverage.WithoutArguments.add(row.ArgumentsState)
 		if len(row.ClaimedCleared) > 0 {
 			coverage.WithClaims++
@@ -194,7 +197,12 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 func (l *listing) hasClaimedEffects(recorded *entry.Entry, reader *callreader.Reader) bool {
 	analysis := recorded.Analysis
 	isReadable := analysis != nil && analysis.Gap != outcome.GapUnreadable
-	isAnalyzed := isReadable && !slices.Contains(analysis.Effects, effect.UnknownTool())
+
+	// An analysis that gave up reports unknown code, and may have missed any other effect.
+	isUnknown := func(e effect.Effect) bool {
+		return e == effect.UnknownTool() || (e.What == effect.Code && e.IsUnknown())
+	}
+	isAnalyzed := isReadable && !slices.ContainsFunc(analysis.Effects, isUnknown)
 	if isAnalyzed || recorded.Envelope.Payload.Action == action.MemoryStore {
 		return false
 	}
@@ -229,22 +237,34 @@ func (l *listing) searchSession(row *calls.Row, read calls.ReadFunc) (inSession 
 	return inSession, err
 }
 
-// search applies the remaining filters to a call that [listing.mayMatch]. It counts a call that does not pass them.
-func (l *listing) search(call *wire.Call) (isListed bool) {
+// search reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It counts a call
+// that does not pass them.
+func (l *listing) search(row *calls.Row, read calls.ReadFunc) (isListed bool, err error) {
+	if err := row.ReadAttachments(read); err != nil {
+		return false, err
+	}
+
+	// The words may be in the arguments or in the context.
+	call := &row.Call
+	missing := call.ArgumentsState
+	if missing == "" && l.Query.Text != "" {
+		missing, err = row.ReadConversation(read)
+	}
+
 	hasWords := calls.HasWords(call, calls.SearchWords(l.Query.Text)) && (l.Search == nil || l.Search(call))
 	switch {
 	case !hasWords && call.ArgumentsInvalid:
 		l.coverage.Unsearched.Invalid++
-	case !hasWords && call.ArgumentsState == "":
+	case !hasWords && missing == "":
 		l.coverage.Excluded++
 	case !hasWords:
-		l.coverage.Unsearched.add(call.ArgumentsState)
+		l.coverage.Unsearched.add(missing)
 	case !calls.HasEffects(call, l.Query.Effect):
 		l.coverage.Unsearched.ClaimedEffects++
 	default:
-		return true
+		return true, err
 	}
-	return false
+	return false, err
 }
 
 // newCoverage returns what the state says about the range of a list.

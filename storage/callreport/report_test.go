@@ -176,6 +176,16 @@ func TestReport_IgnoresClaimedEffects(t *testing.T) {
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
 }
 
+func TestReport_KeepsCallWhoseAnalysisGaveUp(t *testing.T) {
+	s := newReportRig(t)
+	s.recordCall("hidden", strings.Repeat("$(", 3000), map[string]any{"tool": "refund"})
+
+	listed, coverage := s.list(s.config(wire.CallQuery{Effect: "money"}))
+	if len(listed) == 0 && coverage.Complete {
+		t.Errorf("the report omits the call, and says: %q", coverage.Statement())
+	}
+}
+
 func TestReport_ShowsClaimedConditions(t *testing.T) {
 	s := newReportRig(t)
 	s.recordCall("plain", "A-1", nil)

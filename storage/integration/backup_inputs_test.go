@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/guard/leaderanalysis"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -50,13 +52,12 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	t.Parallel()
 	r := newBackupRig(t)
 
-	// The third input is erased before its call, in an earlier run.
 	r.submitCall("kept", "kept")
-	r.erase("attachments", []any{fmt.Sprintf("%x", inputOf("erased by digest").Sum())})
 	r.appendEntries(300)
 	r.runBackup()
 
 	r.submitCall("by-digest", "erased by digest")
+	r.erase("attachments", []any{fmt.Sprintf("%x", inputOf("erased by digest").Sum())})
 	r.submitCall("by-session", "erased by session")
 	r.erase("session", "by-session")
 	want := audit.MissingInputs{Count: 2, FirstEntry: r.submitCall("first", "lost 1")}
@@ -88,6 +89,37 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	check.NoError(t, new(r.runBackup()).Err())
 	if contents := check.Must(r.auditAndCheck()); contents.Missing != 0 {
 		t.Errorf("after a run against an intact voter, the backup has %v, want none missing", contents)
+	}
+}
+
+func TestBackup_FetchesMissingInputsAfterPruning(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	archive := t.TempDir()
+	options := nodetest.Options{DaysAgo: agedDays, Configure: nodetest.WithRetention(2, archive)}
+	r := newBackupRigWith(t, options, fsmtest.ShortHistory)
+
+	input := inputOf("old")
+	agent := r.node.Agent()
+	data := map[string]any{"region": "a", "session": "s", "tool": "lookup", "input": check.Must(input.Digest()).Fields()}
+	r.mustAccept(agent.Sign(action.SessionTransition, data, agent.Document), *input)
+	for range agedDays {
+		check.Must(r.node.PassDay(t.Context(), sessionsPerDay))
+	}
+
+	// The archive is complete, so the node prunes, but the other backup has only had a read replica.
+	toArchive := r.config()
+	toArchive.Dir = backup.Dir(archive)
+	fromReplica := r.config()
+	fromReplica.Source = replicaSource{r}
+	check.Must(backup.Run(t.Context(), toArchive))
+	check.Must(backup.Run(t.Context(), fromReplica))
+	if first, why := r.prune(); first == 0 {
+		t.Fatalf("the node has not pruned: %s", why)
+	}
+
+	if got := r.runBackup().MissingInputs; got.Count != 0 {
+		t.Errorf("a run against the voter leaves %+v, want no input missing", got)
 	}
 }
 

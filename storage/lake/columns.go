@@ -35,11 +35,11 @@ func Schema() *arrow.Schema {
 		}
 	}
 
-	add(text, "agent", "owner", "session", "action", "outcome", "reason", "state")
+	add(text, "agent", "agent_name", "owner", "session", "action", "outcome", "reason", "state")
 	add(text, "tool", "verdict", "rule", "approver", "approved_by", "result")
-	add(long, "request", "ends")
+	add(long, "request", "ends", "charged_entry")
 	add(text, "previous")
-	add(arrow.ListOf(text), "effects", "labels")
+	add(arrow.ListOf(text), "effects", "labels", "other_rules")
 	add(text, "amounts")
 	add(double, "ihsan", "claimed_snr", "measured_snr", "fate")
 	add(text, "model")
@@ -106,6 +106,7 @@ func (r row) addProof(recorded *entry.Entry) {
 // addCall adds the row that all other readers show too, without what its attachments and later entries add.
 func (r row) addCall(call *wire.Call) {
 	r["verdict"] = string(call.Verdict)
+	r.set("agent_name", call.Agent)
 	r.set("tool", call.Tool)
 	r.set("rule", call.Rule)
 	r.set("approver", call.Approver)
@@ -114,6 +115,12 @@ func (r row) addCall(call *wire.Call) {
 	r.addEffects(call.Effects)
 	if call.RequestEntry != 0 {
 		r["request"] = call.RequestEntry
+	}
+	if charged := call.ChargedEntry(); charged != 0 {
+		r["charged_entry"] = charged
+	}
+	if len(call.OtherRules) > 0 {
+		r["other_rules"] = call.OtherRules
 	}
 
 	// All engines can read JSON, and a number in it keeps every digit of the amount.

@@ -113,7 +113,11 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
+	attrs.addList("bizra.other_rules", call.OtherRules)
 	attrs.addList("bizra.trials", call.Trials)
+	if call.Retries != 0 {
+		attrs.set("bizra.retries", number(call.Retries))
+	}
 	if call.Targets.Rated() {
 		attrs.set("bizra.targets.signal", number(call.Targets.Signal))
 		attrs.set("bizra.targets.noise", number(call.Targets.Noise))

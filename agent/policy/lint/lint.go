@@ -133,6 +133,10 @@ func (l ruleLint) condition(uses condition.Uses) {
 	if uses.Never {
 		l.warn("when", "can never match: the condition is always false")
 	}
+	if uses.MixesClaim {
+		l.warn("when", "the region can't enforce the check of args, because the condition also reads context or "+
+			"earlier, which only the agent knows: move that check to a rule of its own")
+	}
 
 	for _, argument := range uses.Kept {
 		kept := false

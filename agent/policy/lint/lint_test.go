@@ -41,6 +41,13 @@ func TestWarnings(t *testing.T) {
 		`ask: {tool: a}, by: "team:support"`:                         "has no approver",
 		`ask: {tool: a}, by: "team:finance"`:                         "",
 
+		`deny: {tool: a}, when: "args.n > 9 || args.user != context.user"`:     "a rule of its own",
+		`deny: {tool: a}, when: "!(args.n <= 9 && args.user == context.user)"`: "a rule of its own",
+		`deny: {tool: a}, when: "size(earlier) > 3 || (args.n > 9 || false)"`:  "a rule of its own",
+		`deny: {tool: a}, when: "context.plan == 'free' && args.tip > 10"`:     "",
+		`deny: {tool: a}, when: "!(context.plan == 'paid' || args.tip <= 10)"`: "",
+		`deny: {tool: a}, when: "args.n > 9 || args.tip > 10"`:                 "",
+
 		`ask: {tool: a}, by: owner}, {name: b, ask: {tool: a}, by: "team:finance"`: "can never be approved",
 
 		`ask: {tool: a}, by: "team:finance"}, {name: b, ask: {tool: a}, by: "team:legal"`: "can never be approved",

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -26,13 +27,16 @@ func Matches(query *wire.CallQuery, call *wire.Call) bool {
 		{query.Verdict, []string{string(call.Verdict)}},
 		{query.Result, []string{call.Result}},
 		{query.By, []string{call.Approver, call.ApprovedBy}},
-		{query.Rule, append([]string{call.Rule, call.ClaimedRule}, call.Trials...)},
 	} {
 		if filter.wanted != "" && !slices.Contains(filter.values, filter.wanted) {
 			return false
 		}
 	}
 
+	rules := RuleNames(call)
+	if query.Rule != "" && !slices.Contains(rules, query.Rule) && !slices.Contains(call.OtherRules, outcome.AnyRule) {
+		return false
+	}
 	if query.Tool != "" && !effect.ToolMatches(query.Tool, call.Tool) {
 		return false
 	}
@@ -49,12 +53,19 @@ func isInPeriod(query *wire.CallQuery, call *wire.Call) bool {
 	return !isEarly && !isLate
 }
 
+// RuleNames returns the rules that a call's row names. Some may be "".
+func RuleNames(call *wire.Call) []string {
+	return slices.Concat([]string{call.Rule, call.ClaimedRule}, call.OtherRules, call.Trials)
+}
+
 // AgentNames returns the values of [wire.CallQuery.Agent] that select an agent. name is [wire.Call.Agent].
 func AgentNames(agentID, name string) []string {
-	names := []string{agentID, name}
+	// The agents of a workstation have the ID MACHINE.PROGRAM.
+	_, program, _ := strings.Cut(agentID, ".")
+	names := []string{agentID, name, program}
 
 	// `--agent claude` becomes claude-code, and must still find an invitation that is named claude.
-	for _, own := range []string{agentID, name} {
+	for _, own := range []string{agentID, name, program} {
 		if cli := agents.Lookup(own); cli != nil && cli.Name == own {
 			names = append(names, cli.Agent)
 		}
@@ -138,9 +149,15 @@ func Words(call *wire.Call) (words []string) {
 	}
 
 	// In JSON, an escape sequence would become part of the next word.
-	if call.Arguments != "" {
-		arguments, _ := parseArguments(call.Arguments) // it was encoded from a value
-		texts = appendScalars(texts, arguments)
+	for _, encoded := range []string{call.Arguments, call.Context} {
+		if encoded == "" {
+			continue
+		}
+		if value, err := parseArguments(encoded); err == nil {
+			texts = appendScalars(texts, value)
+		} else { // a long context is truncated
+			texts = append(texts, encoded)
+		}
 	}
 
 	for _, text := range texts {

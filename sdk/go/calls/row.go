@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -72,11 +71,12 @@ func Of(recorded *entry.Entry) *Row {
 		Effects: append([]effect.Effect{}, recorded.Effects()...),
 		Verdict: recorded.Outcome.Verdict,
 		Trials:  recorded.Outcome.Trials,
+		Retries: recorded.Outcome.Retries,
+		Repeats: recorded.Outcome.Repeats,
 	}}
 
-	// The agents of a workstation are named MACHINE.PROGRAM.
-	_, row.Agent, _ = strings.Cut(row.AgentID, ".")
 	if recorded.Outcome.Agent != nil {
+		row.Agent = recorded.Outcome.Agent.Name
 		row.Person = recorded.Outcome.Agent.Owner
 	}
 	if recorded.Outcome.Targets != nil {
@@ -84,6 +84,7 @@ func Of(recorded *entry.Entry) *Row {
 	}
 
 	row.addRule(recorded)
+	row.SetEstablished(recorded)
 	row.addApproval(recorded)
 	row.addRuleInputs(recorded)
 	row.addInput(recorded)
@@ -95,6 +96,7 @@ func Of(recorded *entry.Entry) *Row {
 func (r *Row) addRule(e *entry.Entry) {
 	ruling := cmp.Or(e.Outcome.Ruling, &outcome.RuleDecision{})
 	r.Rule = ruling.Rule
+	r.OtherRules = ruling.OtherRules
 
 	// A rule about agents or tools names no effect.
 	if r.Rule != "" && ruling.Effect != (effect.Effect{}) {
@@ -106,6 +108,24 @@ func (r *Row) addRule(e *entry.Entry) {
 	if receipt := ReceiptOf(e); r.Verdict == outcome.Denied && !wire.DeniedByRule(receipt) {
 		r.Rule = receipt.Reason
 		r.Gate = wire.GateOf(receipt)
+		if ruling.Rule != "" {
+			r.OtherRules = append([]string{ruling.Rule}, r.OtherRules...)
+		}
+	}
+}
+
+// SetEstablished sets [wire.Call.Established]. A caller that has the constitution passes the tool's declared effect,
+// because the entry does not tell it from an equal one that the sender has signed.
+func (r *Row) SetEstablished(e *entry.Entry, declared ...effect.Effect) {
+	found := slices.Concat(declared, e.Outcome.Added, cmp.Or(e.Analysis, &outcome.Analysis{}).Effects)
+	found = slices.DeleteFunc(found, effect.Effect.IsUnknown)
+
+	r.Established = nil
+	if len(found) == 0 || r.Main == nil {
+		return
+	}
+	if worst := slices.MinFunc(found, effect.BySeverity); worst.Does != r.Main.Does || worst.What != r.Main.What {
+		r.Established = &worst
 	}
 }
 
@@ -227,8 +247,8 @@ func (r *Row) addReport(recorded *entry.Entry) {
 	}
 
 	// Without a rule of the region, a rule on the agent's machine may have stopped the call. One may also hold the call
-	// together with the region's rule, as for a repeat.
-	isAlsoHeld := r.Verdict == outcome.Held && meta.Rule != r.Rule
+	// together with the region's rules.
+	isAlsoHeld := r.Verdict == outcome.Held && meta.Rule != r.Rule && !slices.Contains(r.OtherRules, meta.Rule)
 	if isAlsoHeld || (r.Verdict != outcome.Allowed && r.Rule == "") {
 		r.ClaimedRule = format.Truncate(meta.Rule, nameBytesMax)
 	}

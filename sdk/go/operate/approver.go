@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -218,6 +219,7 @@ func (d *Approver) restoreText(request *wire.Request) {
 		if known := &(*revealed)[i]; known.Entry == request.Entry && known.Call == request.Call {
 			request.Hidden = known.Hidden
 			request.Amounts = known.Amounts
+			request.Key = known.Key
 			request.Salt = known.Salt
 			request.Text = known.Text
 			request.Memory = known.Memory
@@ -284,6 +286,8 @@ func (c *PendingCall) checkApproval(step Choice) error {
 		return errors.New("review this call's arguments before approving it")
 	case step != ApproveOnce && c.NeedsTeam():
 		return fmt.Errorf("%s must approve each call individually: approve this call once", c.Needs())
+	case step == ApproveFor && effect.MovesMoney(c.Effects):
+		return errors.New("an approval of a payment is single-use: approve this call once")
 	case step == ApproveAlways && c.Project == "":
 		return errors.New("a standing approval covers only one rule in a local project: approve this call once")
 	default:

@@ -114,6 +114,7 @@ type copySearch struct {
 	// The remaining fields matter only on a pruned node.
 	scan        *ledgerScan     // nil on any other node
 	known       map[string]bool // see [CopyFinder.Copies]
+	registered  outcome.Time    // when the erasure's agent was registered; 0 if it is unknown
 	hasOpening  bool            // the earliest entry read of the erasure's session has opened it
 	isOpenEnded bool            // nothing shows where the selection begins: a conversation, or the attempts of a call
 }
@@ -130,11 +131,15 @@ type kind struct {
 	requests, commands map[string]bool // call IDs and arguments
 	conversations      map[string]bool
 	approved           map[int64]bool // entries of requests
+	charged            map[int64]bool // entries of first attempts that may have retries
 }
 
 // includes reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
-// made its own request, or has run anyway.
+// made its own request, or has run without being a retry.
 func (k *kind) includes(call *wire.Call) bool {
+	if k.charged[call.Retries] || k.charged[call.ChargedEntry()] {
+		return true
+	}
 	if call.Verdict == outcome.Allowed {
 		return k.approved[call.RequestEntry]
 	}
@@ -172,9 +177,9 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 		decisions: map[int64]int64{},
 	}
 	if status.Ledger.First > 0 {
-		search.scan, err = f.newLedgerScan(ctx, status.Ledger.First, status.Ledger.Size)
+		search.scan = f.newLedgerScan(status.Ledger.First, status.Ledger.Size)
 	}
-	return search, err
+	return search, nil
 }
 
 // finish completes a search that has not failed, and returns the result.
@@ -252,6 +257,16 @@ func (s *copySearch) listCalls(ctx context.Context, query wire.CallQuery, visit 
 
 // addAgent adds the calls of the agent with an ID.
 func (s *copySearch) addAgent(ctx context.Context, id string) error {
+	// Pruned entries can have the agent's calls only if it was registered by then.
+	if s.scan != nil {
+		agent, err := s.region.Agent(ctx, id)
+		if err == nil {
+			s.registered = agent.Registered
+		} else if !errors.Is(err, wire.ErrNotFound) {
+			return err
+		}
+	}
+
 	return s.visitCalls(ctx, []wire.CallQuery{{Agent: id}}, func(call *wire.Call) error {
 		// The query also matches the name of a program.
 		if call.AgentID != id {
@@ -312,16 +327,11 @@ func (s *copySearch) addByArguments(ctx context.Context) error {
 			return err
 		}
 
-		if call := entry.Call; call == nil || (call.Request != digest && call.InputDigest != digest) {
+		call := entry.Call
+		if call == nil || (call.Request != digest && call.InputDigest != digest) {
 			continue
 		}
-
-		// Only the index has the name that the agent shares with its instances.
-		call, err := s.region.Calls("").Get(ctx, entry.Call.ID)
-		if err == nil {
-			err = s.addCall(ctx, call)
-		}
-		if err != nil {
+		if err := s.addCall(ctx, call); err != nil {
 			return err
 		}
 	}
@@ -341,6 +351,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 			commands:      map[string]bool{},
 			conversations: map[string]bool{},
 			approved:      map[int64]bool{},
+			charged:       map[int64]bool{},
 		}
 		s.attempts[nameOf(call)] = attempts
 	}
@@ -351,8 +362,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		attempts.commands[commandOf(call)] = true
 	}
 
-	// A scan also finds arguments missing that an erasure of an earlier entry covers, because it reads backward.
-	if call.ArgumentsState == wire.ArgumentsUnavailable && s.scan == nil {
+	if call.ArgumentsState == wire.ArgumentsUnavailable {
 		s.unmatched++
 	}
 
@@ -373,6 +383,9 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.RequestState == outcome.RequestApproved {
 		attempts.approved[call.RequestEntry] = true
 	}
+	if charged := call.ChargedEntry(); call.Retries != 0 || (call.Key != "" && charged != 0) {
+		attempts.charged[cmp.Or(call.Retries, charged)] = true
+	}
 	return s.addAttachments(ctx, call)
 }
 
@@ -380,7 +393,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 func (s *copySearch) addAttempts(ctx context.Context) error {
 	for agent, attempts := range s.attempts {
 		verdicts := []outcome.Verdict{outcome.Held, outcome.Denied}
-		if len(attempts.approved) > 0 {
+		if len(attempts.approved)+len(attempts.charged) > 0 {
 			verdicts = append(verdicts, outcome.Allowed)
 		}
 

@@ -36,8 +36,7 @@ func (s *copySearch) scanRows(ctx context.Context, visit func(*calls.Row) error)
 
 // scanCalls is [copySearch.visitCalls] with a single pass over the ledger.
 func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, visit func(*wire.Call) error) error {
-	var missing []*calls.Ref // attachments that name a conversation
-	err := s.scanRows(ctx, func(row *calls.Row) error {
+	return s.scanRows(ctx, func(row *calls.Row) error {
 		at := slices.IndexFunc(queries, func(query wire.CallQuery) bool { return calls.Matches(&query, &row.Call) })
 		if at < 0 {
 			return nil
@@ -45,7 +44,7 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 
 		inSession, state, err := row.MatchesSession(queries[at].Session, s.scan.attachmentReader(ctx))
 		if state == wire.ArgumentsUnavailable {
-			missing = append(missing, &calls.Ref{Entry: *row.Entry, Sum: row.ConversationSum})
+			s.unsearched++
 		}
 		if !inSession || err != nil {
 			return err
@@ -57,10 +56,6 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 		}
 		return visit(call)
 	})
-
-	// An erasure by SHA-256 also covers later entries, which the scan has read before it.
-	s.unsearched += int64(len(slices.DeleteFunc(missing, s.scan.isErased)))
-	return err
 }
 
 // scanForArguments is [copySearch.addByArguments]. It adds every call that has signed a digest, because the latest may
@@ -128,7 +123,7 @@ func (s *copySearch) mayMissCopies() bool {
 	case s.isOpenEnded:
 		return true
 	case s.erasure.AgentID != "":
-		return int64(s.scan.agents[s.erasure.AgentID].Registered) <= s.scan.oldest.TimeMillis
+		return int64(s.registered) <= s.scan.oldest.TimeMillis
 	case s.erasure.Session != "":
 		return !s.hasOpening
 	default:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -28,7 +27,6 @@ type ledgerScan struct {
 	progress func(done, total int64) // may be nil
 	first    int64                   // the node has pruned the entries before it
 	size     int64
-	agents   map[string]wire.Agent // by ID
 
 	oldest entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
 	erased map[string]int64 // for each value that an erasure names, the end of the entries that it covers
@@ -39,27 +37,8 @@ type ledgerScan struct {
 }
 
 // newLedgerScan prepares a scan of size entries, of which those before first are pruned.
-func (f CopyFinder) newLedgerScan(ctx context.Context, first, size int64) (*ledgerScan, error) {
-	scan := &ledgerScan{
-		region:   f.Region,
-		progress: f.Progress,
-		first:    first,
-		size:     size,
-		agents:   map[string]wire.Agent{},
-		erased:   map[string]int64{},
-	}
-
-	for after, more := "", true; more; more = after != "" {
-		page, err := f.Region.Agents(ctx, after, wire.PageItemsMax)
-		if err != nil {
-			return nil, err
-		}
-		for _, agent := range page.Agents {
-			scan.agents[agent.AgentID] = agent
-		}
-		after = page.Next
-	}
-	return scan, nil
+func (f CopyFinder) newLedgerScan(first, size int64) *ledgerScan {
+	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erased: map[string]int64{}}
 }
 
 // isPrunedIndex reports whether a call's name is the index of a pruned entry. No index has leading zeros.
@@ -136,19 +115,17 @@ func (l *ledgerScan) buildRow(recorded *entry.Entry, followups map[int64]*calls.
 		return nil
 	}
 
-	if name := l.agents[row.AgentID].Name; name != "" {
-		row.Agent = name
-	}
 	row.Complete(followups[row.Awaits], time.Now())
 	delete(followups, recorded.Index)
 	return row
 }
 
-// noteErasure follows [entry.Erasure]: erasing a session or an agent covers only earlier entries.
+// noteErasure follows [entry.Erasure]: an erasure covers only earlier entries.
 func (l *ledgerScan) noteErasure(recorded *entry.Entry) {
 	erasure, _ := recorded.Erasure()
 	for _, sum := range erasure.Attachments {
-		l.erased[fmt.Sprintf("sha256 %x", sum)] = math.MaxInt64
+		name := fmt.Sprintf("sha256 %x", sum)
+		l.erased[name] = max(l.erased[name], recorded.Index)
 	}
 	if name := "session " + erasure.Session; erasure.Session != "" {
 		l.erased[name] = max(l.erased[name], recorded.Index)

@@ -39,9 +39,6 @@ type PendingCall struct {
 	Context []Argument `json:"-"` // facts from the application
 	Excerpt string     `json:"-"` // untrusted input that a local call's target came from, or ""; see [ReportCall]
 
-	// Repeats is the idempotency key of a repeat. Show it apart from Context and Input, which could imitate it.
-	Repeats string `json:"repeats,omitempty"`
-
 	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
 	Local    bool   `json:"local,omitempty"`     // made by an agent on this machine
 	Project  string `json:"project,omitempty"`   // project in which its rule can be always approved, or ""
@@ -70,7 +67,7 @@ func Arguments(input pci.Value) (all []Argument) {
 func textOf(value pci.Value) string {
 	text := value.String()
 	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
-		return value.Canonical()
+		return action.PlainJSON(value)
 	}
 	return text
 }
@@ -117,18 +114,32 @@ func (c *PendingCall) readText() error {
 	}
 
 	c.Summary = format.Truncate(action.FormatCall(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
-	c.MarkRepeat(details.Repeats)
+	c.MarkRepeat()
 	return nil
 }
 
-// MarkRepeat tells the approver that an earlier attempt with an idempotency key may have run. key may be "".
-func (c *PendingCall) MarkRepeat(key string) {
-	if key == "" {
-		return
+// MarkRepeat labels the summary if the region holds the call as a repeat.
+func (c *PendingCall) MarkRepeat() {
+	if c.Repeats != 0 {
+		c.Summary = "REPEAT of " + c.Summary
+	}
+}
+
+// DescribeEarlier returns what the approver of a retry or a repeat must know, or "" for any other call. Show it apart
+// from Context and Input, which could imitate it.
+func (c *PendingCall) DescribeEarlier() string {
+	switch {
+	case c.Retries != 0:
+		return fmt.Sprintf("Entry %d allowed this call. The tool acts only once for both.", c.Retries)
+	case c.Repeats == 0:
+		return ""
 	}
 
-	c.Repeats = key
-	c.Summary = "REPEAT of " + c.Summary
+	text := fmt.Sprintf("Entry %d allowed an equal call, which may have run.", c.Repeats)
+	if c.Key != "" {
+		text += " Look up this idempotency key at the tool: " + action.Word(c.Key)
+	}
+	return text
 }
 
 // Approved reports whether the call has an approval that can still be used.

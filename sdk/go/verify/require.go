@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -24,7 +22,7 @@ const keyBytes = 32
 // Expected is the call that a tool is about to run. Take no field from the bundle.
 type Expected struct {
 	Region    string        // a region of the trusted federation
-	Agent     string        // an agent_id, or the name of the invitation that the agent's instances share
+	Agent     string        // the name of the agent's invitation, or the agent_id of one that has none
 	Tool      string        // exactly as the agent names it
 	Arguments []byte        // JSON of all arguments that the tool will act on
 	MaxAge    time.Duration // since the region recorded the call
@@ -52,8 +50,8 @@ func (t *Trust) RequireProof(bundle []byte, want Expected) (key string, err erro
 	}
 
 	if !pci.DecodeHex(make([]byte, keyBytes), report.Call.Key) {
-		return "", fmt.Errorf("%w: the bundle has no idempotency key: give the call a conversation and a step",
-			ErrRefused)
+		return "", fmt.Errorf("%w: the bundle has no idempotency key: give the call a conversation, "+
+			"and declare its tool as paying or idempotent", ErrRefused)
 	}
 	return report.Call.Key, nil
 }
@@ -83,18 +81,14 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 // checkCall requires that an allowed call is the expected one.
 func checkCall(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
-	sender := recorded.Envelope.Sender
-	mayBeInvitation := !strings.Contains(want.Agent, ".") // unlike MACHINE.PROGRAM on a workstation
-	isInstance := mayBeInvitation && sender.AgentID == want.Agent+federation.Key(sender.PublicKey).NameSuffix()
-
+	agent := cmp.Or(recorded.Outcome.Agent, &outcome.AgentStatus{}).Name
 	switch {
 	case recorded.Region != want.Region:
 		return fmt.Errorf("the call is from region %q, not %q", recorded.Region, want.Region)
-	case want.Agent != sender.AgentID && !isInstance:
-		return fmt.Errorf("the call is from agent %q, not %q", sender.AgentID, want.Agent)
-	case mayBeInvitation && (recorded.Outcome.Agent == nil || recorded.Outcome.Agent.Owner == ""):
-		// It could imitate an invitation or its instance, and would have limits of its own.
+	case agent == "":
 		return errors.New("the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+	case agent != want.Agent:
+		return fmt.Errorf("the call is from agent %q, not %q", agent, want.Agent)
 	case report.Call.Tool != want.Tool:
 		return fmt.Errorf("the call is of tool %q, not %q", report.Call.Tool, want.Tool)
 	case report.Call.Arguments == "":

@@ -15,9 +15,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -97,13 +99,44 @@ func (s refundRegion) refundBundle(agent *fsmtest.Sender, key string, changes ma
 
 // register returns an attended agent that an operator has registered.
 func (s refundRegion) register(id string) *fsmtest.Sender {
-	agent := s.Fed.Agent(id, s.Now)
-	operator := s.Fed.Operator("a", s.Now+int64(len(id)))
+	return s.registerSender(s.Fed.Agent(id, s.Now))
+}
+
+func (s refundRegion) registerSender(agent *fsmtest.Sender) *fsmtest.Sender {
+	id := agent.AgentID
+	operator := s.Fed.Operator("a", s.Now)
+	ownNonce := func(draft *pci.Draft) { draft.Nonce = agent.Key.Public() }
 	s.Accept(operator.Sign(action.AgentRegister, map[string]any{
 		"region": "a", "agent_id": id, "agent_type": "PAT", "public_key": fmt.Sprintf("%x", agent.Key.Public()),
 		"owner": "shop", "attended": true,
-	}, ""))
+	}, "", ownNonce))
 	return agent
+}
+
+// bundlesAfterPolicyChanges returns two bundles whose documents begin after the first one. Before the second, another
+// region has rotated its keys.
+func bundlesAfterPolicyChanges(t *testing.T) (sameKeys, newKeys string) {
+	region := newRefundRegion(t, 4)
+	bot := region.register("bot")
+	bundle := func() string {
+		bot.Follow(region.Document())
+		parsed := check.Must(certificate.ParseBundle([]byte(region.refundBundle(bot, signedKey, nil))))
+
+		// A node drops the oldest documents in this way once they exceed its limit.
+		parsed.Documents = []entry.Adoption{{Document: region.Document().Canonical()}}
+		return string(check.Must(parsed.Marshal()))
+	}
+
+	for edit := range 3 {
+		region.Adopt(func(d *federation.Document) {
+			d.Constitution.Rules = slices.Clone(d.Constitution.Rules)
+			d.Constitution.Rules[0].Message = fmt.Sprint("Edit ", edit, ".")
+		})
+	}
+	sameKeys = bundle()
+
+	region.AdoptNewKeys("b")
+	return sameKeys, bundle()
 }
 
 func makePermissions(t *testing.T) permissions {
@@ -123,6 +156,9 @@ func makePermissions(t *testing.T) permissions {
 	}
 	pods := testregion.NewPods(t, four.Now)
 
+	// An operator has registered this one, so it has an owner too.
+	lookalike := four.registerSender(imitate("store"))
+
 	bundles := map[string]string{
 		"allowed":     four.refundBundle(bot, signedKey, nil),
 		"held":        four.refundBundle(bot, signedKey, amount(900)),
@@ -134,8 +170,9 @@ func makePermissions(t *testing.T) permissions {
 		"short key":   four.refundBundle(bot, "ab", nil),
 		"large ID":    four.refundBundle(bot, signedKey, map[string]any{"input": map[string]any{"amount": 1, "id": 1<<53 + 1}}),
 		"imitation":   four.refundBundle(imitate("shop"), signedKey, nil),
-		"sibling":     four.refundBundle(imitate("pc.python"), signedKey, nil),
-		"workstation": four.refundBundle(four.Fed.Agent("mac.python", four.Now), signedKey, nil),
+		"lookalike":   four.refundBundle(lookalike, signedKey, nil),
+		"workstation": four.refundBundle(four.register("mac.python"), signedKey, nil),
+		"dotted":      four.refundBundle(four.Fed.Agent("pc.python", four.Now), signedKey, nil),
 		"self-named":  four.refundBundle(four.Fed.Agent("support", four.Now), signedKey, nil),
 		"alone":       one.refundBundle(one.register("bot"), signedKey, nil),
 		"instance":    refundRegion{pods.Region, t}.refundBundle(pods.Join("pod"), signedKey, map[string]any{"tool": "credit"}),
@@ -145,6 +182,7 @@ func makePermissions(t *testing.T) permissions {
 		"unreadable": four.refundBundle(bot, signedKey, map[string]any{"tool": "credit", "input": ""}),
 	}
 	bundles["another key"] = strings.Replace(bundles["allowed"], signedKey, strings.Repeat("ba", 32), 1)
+	bundles["changed policy"], bundles["changed keys"] = bundlesAfterPolicyChanges(t)
 
 	return permissions{
 		Key:     signedKey,
@@ -178,6 +216,7 @@ func listPermissions() (cases []permission) {
 	add("another spelling of a number", "allowed", "", arguments(`{"amount":9.0e1,"order":"A-1"}`))
 	add("a workstation's agent", "workstation", "", agent("mac.python"))
 	add("an instance", "instance", "", func(p *permission) { p.Document, p.Agent, p.Tool = "pods", "pods", "credit" })
+	add("a document from before many policies", "changed policy", "", nil)
 	add("an opt-out", "alone", "", func(p *permission) { p.Document, p.AllowUnattested = "one", true })
 
 	add("a single region", "alone", "nattested", func(p *permission) { p.Document = "one" })
@@ -192,7 +231,9 @@ func listPermissions() (cases []permission) {
 	add("another agent", "allowed", "from agent", agent("bo"))
 	add("an imitated instance", "imitation", "registered itself", agent("shop"))
 	add("an imitated invitation", "self-named", "registered itself", agent("support"))
-	add("a sibling of a workstation's agent", "sibling", "from agent", agent("pc.python"))
+	add("an imitated agent of a workstation", "dotted", "registered itself", agent("pc.python"))
+	add("an ID that ends like an instance's", "lookalike", "from agent", agent("store"))
+	add("a document from before new keys", "changed keys", "--follow", nil)
 	add("another tool", "allowed", "of tool", func(p *permission) { p.Tool = "Refund" })
 	add("another amount", "allowed", "different arguments", arguments(`{"order":"A-1","amount":90.5}`))
 	add("an amount as text", "allowed", "different arguments", arguments(`{"order":"A-1","amount":"90"}`))
@@ -226,6 +267,15 @@ func TestRequireProof(t *testing.T) {
 		for _, test := range all.Cases {
 			checkPermission(t, &all, &test)
 		}
+	}
+}
+
+func TestRequireProof_RejectsArgumentsThatAreNoJSON(t *testing.T) {
+	all := makePermissions(t)
+	for _, arguments := range []string{"", `{"order":"A-1","amount":NaN}`, `{"order":"A-1","amount":90,"amount":90}`} {
+		test := all.Cases[0]
+		test.Arguments, test.Refused = arguments, "cannot be compared"
+		checkPermission(t, &all, &test)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -65,8 +66,12 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	if entry.Outcome.Code != pci.Success {
 		verdict += " (" + entry.Outcome.Reason + ")"
 	}
+	if earlier := outcome.DescribeEarlier(entry.Outcome.Retries, entry.Outcome.Repeats); earlier != "" {
+		verdict += ", " + earlier
+	}
 	if report.Approval != nil {
-		verdict += approval(report.Approval, entry.Outcome.Ruling.Rule)
+		rules := append([]string{entry.Outcome.Ruling.Rule}, entry.Outcome.Ruling.OtherRules...)
+		verdict += approval(report.Approval, strings.Join(rules, ", "))
 		summary.Approver = report.Approval.Approver
 		summary.Grant = describeGrant(report)
 	}
@@ -78,6 +83,9 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	}
 
 	summary.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
+	if agent := entry.Outcome.Agent; agent != nil && agent.Name != "" && agent.Name != proof.Sender.AgentID {
+		summary.Who = agent.Name + ", as instance " + summary.Who
+	}
 	summary.What = verdict + ": " + request(report)
 	return summary
 }

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual, types } from "node:util";
 import { asSchema, type Tool, type ToolApprovalConfiguration, type ToolApprovalStatus, type ToolSet } from "ai";
 import { encode } from "./encode.js";
-import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, stepOf, withdraw, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, withdraw, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
@@ -85,13 +85,6 @@ const isAnswered = (question: any, approved: boolean, messages: any[]) =>
 const isResumed = (toolCallId: string, messages: any[]) =>
   questionsIn(messages).some((question) => question.toolCallId === toolCallId && isAnswered(question, true, messages.slice(-1)));
 
-/** Returns the step of a call. A resumed run has the model's message already, and a new call does not. */
-function stepIn(toolCallId: string, messages: any[]): string | undefined {
-  const responses = messages.filter(({ role }) => role === "assistant");
-  const hasCall = (message: any) => partsOf([message]).some((part) => part.type === "tool-call" && part.toolCallId === toolCallId);
-  return stepOf(isResumed(toolCallId, messages) ? responses.findLastIndex(hasCall) : responses.length, toolCallId);
-}
-
 const hasRejection = (messages: any[]) => questionsIn(messages).some((question) => isAnswered(question, false, messages));
 
 /** Names the arguments that have their default value. The gateway has seen the call as the model wrote it, perhaps without these. */
@@ -103,7 +96,7 @@ async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
 
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
-  const judge = async (input: unknown, step?: string) => begin(name, input, declaration, { step, defaults: await defaultsIn(input, tool) });
+  const judge = async (input: unknown) => begin(name, input, declaration, { defaults: await defaultsIn(input, tool) });
   const keyOf = (toolCallId: string, input: unknown) => JSON.stringify([currentSession(), toolCallId, encode(input, false)]);
 
   // Such a function can stream only if execute calls it at once.
@@ -113,11 +106,10 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
 
     const resumed = isResumed(toolCallId, messages);
-    const step = stepIn(toolCallId, messages);
     const ownType = typeof own === "object" ? own?.type : own;
 
     // The AI SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
-    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration, { step });
+    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration);
     if (ownType === "denied") return own;
 
     try {
@@ -126,9 +118,9 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
       allowed.delete(key);
 
       // The run may still end before execute, so the call begins as late as possible. But only here can it pause for a limit.
-      const ready = await check(name, input, declaration, { step, defaults: await defaultsIn(input, tool) });
+      const ready = await check(name, input, declaration, { defaults: await defaultsIn(input, tool) });
       if (ownType === "user-approval" && !resumed) return own;
-      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input, step));
+      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input));
       if (allowed.size > allowedMax) allowed.delete(allowed.keys().next().value!);
       return own;
     } catch (error) {
@@ -147,9 +139,8 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     if (call) return run(call);
 
     options.abortSignal?.throwIfAborted();
-    const step = stepIn(options.toolCallId, options.messages ?? []);
-    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input, step).then(run)) as AsyncGenerator; })();
-    return judge(input, step).then(run).then(async (result) => {
+    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input).then(run)) as AsyncGenerator; })();
+    return judge(input).then(run).then(async (result) => {
       if (isAsyncIterable(result)) for await (result of result); // it is too late to stream, and the last value is the output
       return result;
     });

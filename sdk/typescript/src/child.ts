@@ -14,6 +14,7 @@ const queueBytesMax = 128 << 20;
 export interface Answer {
   decision: "allow" | "deny" | "wait" | "ready" | "undecided" | "bundle";
   key?: string;
+  earlier?: number;
   text?: string;
   reason?: string;
   rule?: string;

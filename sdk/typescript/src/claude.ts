@@ -29,17 +29,15 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const running = new Map<string, { event: PreToolUseHookInput; call: Call }>();
   const { canUseTool } = options;
 
-  // Only a tool in this process can receive a key.
-  const isOwnTool = (tool: string) =>
-    Object.entries(options.mcpServers ?? {}).some(([name, server]) => server.type === "sdk" && tool.startsWith(`mcp__${name}__`));
-
   const forget = (id: string) => {
     if (running.delete(id)) admitted.delete(id);
   };
 
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
-  const originOf = (event: PreToolUseHookInput) =>
-    ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd, step: isOwnTool(event.tool_name) ? event.tool_use_id : undefined });
+  // A built-in tool has no conversation, because that hook knows none, and must ask for the same approval.
+  const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: folder }: PreToolUseHookInput) =>
+    ({ session, call, folder, conversation: tool.startsWith("mcp__") ? session : undefined });
+
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
   const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {
     try {

@@ -75,12 +75,13 @@ export async function close(): Promise<void> {
 
 /**
  * Records the calls that `work` makes as one session. All other calls share a process-wide session.
- * If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
+ * `name` names the conversation. Approvals and rejections then apply only to sessions with that name, in any process,
+ * and equal payments in it are one payment.
  * `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
- * `step` gives functions from `tool` an idempotency key. Use the same `name` and `step` when you retry the same work.
+ * `step` tells equal payments apart, and gives every call an idempotency key. Use the same one when you retry the work.
  */
 export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>, step?: string): Promise<Awaited<T>> {
-  const id = name ?? randomUUID();
+  const id = randomUUID(); // blocks of one conversation may overlap, and each ends only its own calls
   const conversation = name ?? sessions.getStore()?.conversation;
   if (name === undefined) step ??= sessions.getStore()?.step;
   if (step && !conversation) throw new TypeError('A step requires a conversation: use session(work, "NAME", context, step).');
@@ -126,24 +127,16 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; call?: string; folder?: string; defaults?: string[]; step?: string };
+export type Origin = { session?: string; conversation?: string; call?: string; folder?: string; defaults?: string[] };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
 
-export const currentStep = () => sessions.getStore()?.step;
-
-/** Returns the step of a model's call, if its conversation has a name. Models repeat IDs, so the position counts too. */
-export function stepOf(position: number, toolCallId: string): string | undefined {
-  // An agent that runs inside a tool begins at the same position each time.
-  const outer = insideTool.getStore();
-  const within = outer ? outer.key : currentStep() ?? "";
-  return sessions.getStore()?.conversation && within !== undefined ? `${within}/${position}/${toolCallId}` : undefined;
-}
-
 /** A tool call that bizra has allowed. */
 export interface RunningCall {
-  /** The idempotency key. Undefined if the call has no conversation or no step. */
+  /** The idempotency key. Undefined unless the call is in a conversation, and pays, is idempotent or has a step. */
   readonly key?: string;
+  /** The ledger entry of an equal call with this key that was allowed before, which may have run. */
+  readonly earlier?: number;
   /**
    * Waits until the call is attested, and returns its bundle as JSON. Throws {@link Denied} if there is none.
    * Send the bundle to the server behind the tool, which checks it with `requireProof`.
@@ -167,12 +160,12 @@ export function currentCall(extra?: unknown): RunningCall {
 /** Sends a begin, and returns the answer. It throws {@link ApprovalRequired} if the call is pending, and {@link Denied} after a fault. */
 async function ask(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin & { check?: true; rejected?: true }) {
   const ids = { session: origin.session ?? currentSession(), call: origin.call ?? randomUUID() };
-  // An agent CLI brings its own session. Its hook knows no name, and both must ask for the same approval.
-  const conversation = origin.session ? undefined : sessions.getStore()?.conversation;
+  // An agent CLI brings its own session and conversation.
+  const { conversation, step } = origin.session ? { conversation: origin.conversation } : sessions.getStore() ?? {};
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
-    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, conversation, tool, declared });
+    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, conversation, step, tool, declared });
     guard = startedChild();
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {
@@ -180,7 +173,7 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
   }
   if (answer.warning) process.emitWarning(answer.warning, "BizraWarning");
   if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reasonOf(answer), answer.rule, answer.approval);
-  return { answer, call: new Call(guard, ids, judged, answer.key) };
+  return { answer, call: new Call(guard, ids, judged, answer.key, answer.earlier) };
 }
 
 const reasonOf = (answer: Answer) => answer.reason ?? "bizra's guard did not allow the call.";
@@ -210,7 +203,7 @@ export async function withdraw(tool: string, input: unknown, declared: Declarati
 
 /** A call that the guard has allowed. */
 export class Call implements RunningCall {
-  constructor(private guard: Child, private ids: Origin, readonly judged: string, readonly key?: string) {}
+  constructor(private guard: Child, private ids: Origin, readonly judged: string, readonly key?: string, readonly earlier?: number) {}
 
   async bundle(): Promise<string> {
     const answer = await this.guard.ask(membersOf({ op: "bundle", ...this.ids })).catch((error) => {

@@ -1,7 +1,7 @@
 // Check and record the tool calls of an agent. This package has no rules: a child process, bizra-guard, judges each call.
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
-import { begin, currentStep, mayRunLater, pollDelays, type Call, type Declaration } from "./guard.js";
+import { begin, mayRunLater, pollDelays, type Call, type Declaration } from "./guard.js";
 
 export { ApprovalRequired, Denied, close, configure, currentCall, prompt, session, type Declaration, type RunningCall, type Settings } from "./guard.js";
 
@@ -38,7 +38,7 @@ export function tool<Args extends unknown[], Result>(
   if (!name) throw new TypeError('The function has no name. Give it one: tool(fn, { name: "refund" }).');
   async function call(this: unknown, ...args: Args) {
     const input = args.length === 1 && typeof args[0] === "object" && !Array.isArray(args[0]) && !ArrayBuffer.isView(args[0]) ? args[0] : { ...args };
-    return (await whenApproved(() => begin(name, input, declaration, { step: currentStep() }), wait)).run(input, () => fn.apply(this, args));
+    return (await whenApproved(() => begin(name, input, declaration), wait)).run(input, () => fn.apply(this, args));
   }
   async function* stream(this: unknown, ...args: Args) {
     return yield* (await call.apply(this, args)) as AsyncGenerator;

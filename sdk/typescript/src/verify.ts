@@ -6,7 +6,7 @@ import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRe
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkAttachments, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
-import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
+import { adoption, follow, hasSameKeys, isLaterWithSameKeys, readDocument } from "./verify/federation.js";
 import { checkPermission, type Expected } from "./verify/permission.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
@@ -118,6 +118,10 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     if (hasSameKeys(top, d)) {
       // The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
       holds(`the certificate references version ${top.version}, which had the same regions and keys`);
+    } else if (!above && b.documents[0] && readDocument(canonical(b.documents[0].document)).version > d.version) {
+      // A bundle has room for only the latest documents. The trusted keys still count if no version has changed them.
+      need(isLaterWithSameKeys(top, d, b.documents), "the keys have changed since the given document: update that with `bizra federation show FILE --follow --json`");
+      holds(`the certificate references version ${top.version}, which has the same regions and keys`);
     } else {
       const isEarlier = top.origin.startsWith(d.name + "/") && top.version < d.version;
       const advice = top.version < (d.last_restart ?? 0n)

@@ -6,15 +6,18 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Verdict returns the verdict of a call, and says if this machine's log contradicts the ledger about it.
+// Verdict returns the verdict of a call. It says if the call is a retry or a repeat, and if this machine's log
+// contradicts the ledger about it.
 func Verdict(c *wire.Call) string {
+	verdict := strings.TrimSuffix(string(c.Verdict)+", "+outcome.DescribeEarlier(c.Retries, c.Repeats), ", ")
 	if c.Changed {
-		return string(c.Verdict) + ", CHANGED"
+		return verdict + ", CHANGED"
 	}
-	return string(c.Verdict)
+	return verdict
 }
 
 // Agent returns the short name of a local call's agent. Any other call has its whole agent_id, because several agents
@@ -30,7 +33,7 @@ func Agent(c *wire.Call) string {
 func MainEffect(c *wire.Call) string {
 	// A sender can call any tool "model", so the usage never takes the place of another effect.
 	isOnlyPrompt := c.Main == nil || strings.HasPrefix(string(c.Main.Labels), "model-") && c.Main.What != effect.Money
-	if c.Inference != nil && c.Response != nil && c.Rule == "" && isOnlyPrompt {
+	if c.Inference != nil && c.Response != nil && c.Rule == "" && c.Established == nil && isOnlyPrompt {
 		return nameOf(c.Inference.Tier) + ": " + Usage(c.Response)
 	}
 	if c.IsEvent() {
@@ -38,6 +41,11 @@ func MainEffect(c *wire.Call) string {
 	}
 	if c.Main == nil {
 		return "none"
+	}
+
+	// The sender may have signed the main effect only to hide another.
+	if c.Established != nil {
+		return Does(*c.Established) + "; " + Does(*c.Main)
 	}
 	return Does(*c.Main)
 }

@@ -152,6 +152,8 @@ func BuiltInRule(name string) string {
 		return "The agent’s circuit breaker was open, so the call required approval."
 	case fate.SNRRuleName:
 		return "The call’s SNR was below the FATE threshold, so it required approval."
+	case fate.RepeatRuleName:
+		return "An equal call was allowed before and may have run, so the call required approval."
 	default:
 		return ""
 	}
@@ -260,15 +262,7 @@ func ethicsText(details *outcome.Details) string {
 	return text
 }
 
-func snrText(rating *outcome.Rating) string {
-	const ihsanMin = 0.95
-
-	text := "sender-measured SNR " + rating.String()
-	if rating.MeasuredSNR >= ihsanMin {
-		text += " (Ihsan)"
-	}
-	return text
-}
+func snrText(rating *outcome.Rating) string { return "sender-measured SNR " + rating.String() }
 
 func ruleText(ruling *outcome.RuleDecision) string {
 	if ruling.Rule == "" {

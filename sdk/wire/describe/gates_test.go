@@ -3,7 +3,6 @@ package describe_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/governance/budget"
@@ -124,16 +123,16 @@ func TestGates_NameCauseOfDenial(t *testing.T) {
 	}
 }
 
+// Only the sender knows where a target came from, so the text must not present its score as a passed check.
 func TestGates_AttributeSNRToSender(t *testing.T) {
-	for snr, want := range map[float64]bool{1: true, 0.95: true, 0.94: false} {
-		details := outcome.Details{
-			Fate:    fate.Evaluate(&fate.Facts{Input: fate.InputAnalyzed, ClaimedSNR: 1, MeasuredSNR: fate.NotMeasured}, 0.95),
-			Targets: &outcome.Rating{Targets: effect.Targets{Signal: 1}, MeasuredSNR: snr},
-		}
-		ethics := describe.Gates(pci.Success, "", &details)[3].Text
-		if !strings.Contains(ethics, "sender-measured SNR") || strings.HasSuffix(ethics, "(Ihsan)") != want {
-			t.Errorf("SNR %v: got %q, want Ihsan: %t", snr, ethics, want)
-		}
+	details := outcome.Details{
+		Fate:    fate.Evaluate(&fate.Facts{Input: fate.InputAnalyzed, ClaimedSNR: 1, MeasuredSNR: fate.NotMeasured}, 0.95),
+		Targets: &outcome.Rating{Targets: effect.Targets{Signal: 1}, MeasuredSNR: 1},
+	}
+	got := describe.Gates(pci.Success, "", &details)[3].Text
+	want := "no rule blocks the call; sender-measured SNR 1.00: no target comes from untrusted input"
+	if got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -24,12 +24,13 @@ func RuleReason(r *outcome.RuleDecision) string {
 	return "the agent is not allowed to make this call"
 }
 
-// RulesOf lists the rule that decided a call, followed by any matching audit-mode rules.
+// RulesOf lists the rule that decided a call, followed by the others that applied, and those in audit mode.
 func RulesOf(c *wire.Call) string {
 	var names []string
 	if c.Rule != "" {
 		names = append(names, c.Rule)
 	}
+	names = append(names, c.OtherRules...)
 	if c.ClaimedRule != "" {
 		names = append(names, action.Word(c.ClaimedRule)+" (claimed)")
 	}

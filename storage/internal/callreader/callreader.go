@@ -1,14 +1,12 @@
-// Package callreader adds to the row of a call what only the region's state knows: the active policy, the message of a
-// rule, and the name that an agent shares with its instances. The call index and the audit both read rows through it.
+// Package callreader adds to the row of a call what only the region's state knows: the active policy, the effect that
+// it declares for the tool, and the message of a rule. The call index and the audit both read rows through it.
 package callreader
 
 import (
-	"errors"
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
-	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -17,18 +15,13 @@ import (
 	"github.com/bizra/bizra/sdk/go/calls"
 )
 
-const (
-	// policyDigits is the length of a row's Policy. A whole hash would make each row a fifth longer.
-	policyDigits = 16
-	// agentsCachedMax bounds the memory of an audit, which reads a whole ledger through one reader.
-	agentsCachedMax = 10_000
-)
+// policyDigits is the length of a row's Policy. A whole hash would make each row a fifth longer.
+const policyDigits = 16
 
 // Reader reads the rows of consecutive entries. It is valid as long as its view, and is not safe for concurrent use.
 type Reader struct {
 	view        *fsm.View
 	generations documents.Generations
-	agents      map[string]*registry.Agent
 
 	document   *federation.Document // active at the current entry; nil until it is read
 	policyHash string               // of its constitution
@@ -37,7 +30,7 @@ type Reader struct {
 // New returns a reader of a state's entries.
 func New(view *fsm.View) (*Reader, error) {
 	generations, err := view.Documents().Generations()
-	return &Reader{view: view, generations: generations, agents: map[string]*registry.Agent{}}, err
+	return &Reader{view: view, generations: generations}, err
 }
 
 // Next returns the row of the next entry, or nil if that is not a call. The caller must not skip an entry.
@@ -63,12 +56,9 @@ func (r *Reader) Next(recorded *entry.Entry) (*calls.Row, error) {
 	row.Policy = r.policyHash[:policyDigits]
 	row.Generation = r.Generation(recorded)
 
-	agent, err := r.Agent(row.AgentID)
-	if err != nil {
-		return nil, err
-	}
-	if agent.Name != "" {
-		row.Agent = agent.Name
+	isDryRun := recorded.Analysis != nil && recorded.Analysis.DryRun
+	if declared, isDeclared := r.document.Constitution.Tools.Find(row.Tool).Effect(isDryRun); isDeclared {
+		row.SetEstablished(recorded, declared)
 	}
 	if row.Verdict == outcome.Held || row.Verdict == outcome.Denied {
 		row.Message = messageOf(new(r.view.ReceiptOf(recorded)), row)
@@ -90,26 +80,6 @@ func (r *Reader) Generation(e *entry.Entry) string {
 		return id
 	}
 	return ""
-}
-
-// Agent returns an agent's record. It is empty for an operator, and for an agent whose only proofs were denied.
-func (r *Reader) Agent(id string) (*registry.Agent, error) {
-	if known := r.agents[id]; known != nil {
-		return known, nil
-	}
-
-	agent, err := r.view.Registry().Agent(id)
-	if errors.Is(err, fsm.ErrNotFound) {
-		agent = &registry.Agent{}
-	} else if err != nil {
-		return nil, err
-	}
-
-	if len(r.agents) >= agentsCachedMax {
-		clear(r.agents)
-	}
-	r.agents[id] = agent
-	return agent, nil
 }
 
 // messageOf explains why a call was not allowed. If a rule decided, the row has its name and its effect already, and

@@ -113,7 +113,7 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 		return err
 	}
 
-	// Without a status, only the remark is missing.
+	// The grant is accepted already, so a failed status request only omits the note.
 	if status, err := region.Status(cmd.Context()); err == nil {
 		remarkOnReopening(cmd, status, grant.Role(named[0].Role))
 	}

@@ -73,8 +73,10 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 		row("owner", call.Owner)
 	}
 	row("tool", call.Tool)
-	if call.Repeats != "" {
-		row("REPEAT", "An earlier attempt may have run. Look up this idempotency key at the tool: "+call.Repeats)
+	if call.Repeats != 0 {
+		row("REPEAT", call.DescribeEarlier())
+	} else if call.Retries != 0 {
+		row("retry", call.DescribeEarlier())
 	}
 
 	lines = 0

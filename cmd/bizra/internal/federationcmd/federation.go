@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -36,6 +37,7 @@ type federationShowOptions struct {
 
 	pin       string
 	proposals bool
+	follow    bool
 }
 
 func newCmdShow() *cobra.Command {
@@ -52,21 +54,52 @@ When querying a node, the output also includes the version each region is using,
 proposals, and the approvals they still need. Use --proposals to show only this information, with or
 without --json.
 
-The document lists each region's initial voters. Run "bizra status" to see the current voters.`,
+The document lists each region's initial voters. Run "bizra status" to see the current voters.
+
+With --follow, the command fetches the successors of FILE from a node, verifies the signatures of each,
+and shows the latest. The node can withhold a version, but cannot forge one. A server that requires
+proof should update its document this way, for example every hour.`,
 		Example: "  bizra federation show demo/federation.json\n" +
-			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
+			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json\n" +
+			"  bizra federation show acme.json --follow --json > next.json && mv next.json acme.json",
 		RunE: opts.run,
 	}
 
 	opts.AddNodeFlag(cmd)
 	trust.AddPinFlag(cmd, &opts.pin)
 	cmd.Flags().BoolVar(&opts.proposals, "proposals", false, "show only pending proposals and each region's progress")
+	cmd.Flags().BoolVar(&opts.follow, "follow", false, "show the latest signed successor of FILE, fetched from a node")
 	return cmd
+}
+
+// fetchLatestSuccessor does not trust the node, because it verifies the signatures of each version.
+func (opts *federationShowOptions) fetchLatestSuccessor(
+	cmd *cobra.Command, trusted *federation.Document,
+) (*federation.Document, error) {
+	region, served, err := opts.DialForDocument(cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	// Without this check, the node of another federation would seem to have no later version.
+	if served.Name != trusted.Name {
+		return nil, fmt.Errorf("the node belongs to federation %q, not %q: choose another with --node",
+			served.Name, trusted.Name)
+	}
+
+	light := certificate.NewClient(trusted)
+	if err := light.Follow(cmd.Context(), region, served.Version); err != nil {
+		return nil, fmt.Errorf("cannot follow the document to the node's version %d: %w", served.Version, err)
+	}
+	return light.Latest().Federation(), nil
 }
 
 func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err error) {
 	if opts.proposals && len(args) == 1 {
 		return usage.Errorf("--proposals queries a node and cannot be used with the file %s", args[0])
+	}
+	if opts.follow && len(args) == 0 {
+		return usage.Errorf("--follow requires the FILE of a document that you trust")
 	}
 
 	var region *client.Client
@@ -82,6 +115,11 @@ func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err e
 	}
 	if err := trust.CheckPin(opts.pin, doc); err != nil {
 		return err
+	}
+	if opts.follow {
+		if doc, err = opts.fetchLatestSuccessor(cmd, doc); err != nil {
+			return err
+		}
 	}
 	if opts.proposals {
 		return showProposals(cmd, region, doc)

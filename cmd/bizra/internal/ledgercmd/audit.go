@@ -66,7 +66,8 @@ and audit.
 
 The exit code is 0 if the ledger is valid and 3 if it is invalid. It is 1 if the ledger could not be
 checked, or if the source has lost inputs or did not supply arguments required for the list. It is 2 if
-a filter names a tool, agent or rule that occurs in neither the ledger nor its constitutions.
+a filter names a tool, agent or rule that occurs in neither the ledger nor its constitutions. It is 8 if
+the ledger is valid, but the input of a call yields another analysis than the leader recorded.
 
 With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state,
 sessions and attachments without modifying them, and exits with 1 on any error.`,
@@ -207,10 +208,22 @@ func showAudit(
 
 	report := newAuditReport(found, contents, own, err)
 	showErr := cli.Show(cmd, report, report.writeTo)
+	if err == nil {
+		err = report.checkAnalyses()
+	}
 	if err == nil && found.MissingInputs.SinceRecovery() > 0 {
 		err = explainMissingInputs(contents != nil)
 	}
 	return errors.Join(showErr, err)
+}
+
+// checkAnalyses returns [trust.ErrNotConfirmed] if the input of a call yields another analysis than its entry has. A
+// lying leader can name another guard version, and the ledger then stays valid.
+func (r *auditReport) checkAnalyses() error {
+	if r.Calls == nil || !slices.ContainsFunc(slices.Collect(maps.Keys(r.Calls.Analyses)), leaderanalysis.IsDifferent) {
+		return nil
+	}
+	return trust.ErrNotConfirmed
 }
 
 // explainMissingInputs returns the error for a valid ledger whose source lacks inputs.

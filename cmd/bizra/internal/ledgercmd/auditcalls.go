@@ -64,6 +64,9 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	if err := output.end(result.Coverage, &report); err != nil {
 		return err
 	}
+	if err := report.checkAnalyses(); err != nil {
+		return err
+	}
 
 	if result.Coverage.WithoutArguments.Unavailable+result.Coverage.Unsearched.Unavailable > 0 {
 		return errors.New("the source did not supply the arguments for some calls, and no certified entry erased " +

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -344,8 +345,12 @@ func (opts *eraseOptions) submit(
 // text. An operator who may not read the status learns nothing.
 func checkVotersIntact(ctx context.Context, region *client.Client) (damage error) {
 	status, err := region.Status(ctx)
+	problem, _ := errors.AsType[*wire.Problem](err)
+	if problem != nil && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden) {
+		return nil
+	}
 	if err != nil {
-		return nil //nolint:nilerr // see above
+		return fmt.Errorf("cannot check the voters for damaged attachments: run `bizra status`: %w", err)
 	}
 
 	for _, voter := range status.Voters {

@@ -145,9 +145,8 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 
 // Errors of `bizra verify` for a bundle that has not been found invalid. Each has an exit code of its own.
 var (
-	ErrNotAllowed   = errors.New("the call was not allowed")
-	ErrNotConfirmed = errors.New("NOT CONFIRMED: repeating the leader's analysis gave a different result")
-	ErrEarlierKeys  = errors.New("the regions or their keys have changed since the bundle was created")
+	ErrNotAllowed  = errors.New("the call was not allowed")
+	ErrEarlierKeys = errors.New("the regions or their keys have changed since the bundle was created")
 )
 
 func adviseOnEarlierKeys(data []byte, doc *federation.Document) string {
@@ -311,7 +310,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 		return fmt.Errorf("the bundle is valid only under earlier keys: %w. %s",
 			ErrEarlierKeys, adviseOnEarlierKeys(data, trusted[0]))
 	case call != nil && call.differs:
-		return ErrNotConfirmed
+		return trust.ErrNotConfirmed
 	case call != nil && call.Verdict != outcome.Allowed:
 		return fmt.Errorf("the bundle is valid, but %w: it was %s", ErrNotAllowed, call.Verdict)
 	default:

@@ -38,6 +38,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
@@ -92,7 +93,7 @@ func ExitCode(err error) int {
 	switch {
 	case errors.Is(err, proofcmd.ErrNotAllowed):
 		return ExitNotAllowed
-	case errors.Is(err, proofcmd.ErrNotConfirmed):
+	case errors.Is(err, trust.ErrNotConfirmed):
 		return ExitNotConfirmed
 	case errors.Is(err, proofcmd.ErrEarlierKeys):
 		return ExitEarlierKeys

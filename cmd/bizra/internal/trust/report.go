@@ -2,6 +2,7 @@ package trust
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 
@@ -75,6 +76,10 @@ func NewCheckpoint(c *checkpoint.Checkpoint, cosigners []string) *Checkpoint {
 
 // NotAttested is the caveat for a ledger that only its own region has signed.
 const NotAttested = "committed, not attested: no other region has verified it, so the region's owner could rewrite it"
+
+// ErrNotConfirmed means that a bundle or a ledger is valid, but contradicts the leader's analysis of a call. It has an
+// exit code of its own.
+var ErrNotConfirmed = errors.New("NOT CONFIRMED: repeating the leader's analysis gave a different result")
 
 // InputNotAttested is the caveat for the effects that a leader found in the input of a call.
 const InputNotAttested = "other regions do not check inputs; they rely on the leader's analysis"

@@ -103,8 +103,6 @@ def check_grant(grant: Object, used: Object) -> None:
     need(forms.fits(until, forms.INT) and until > used["time"] - used.get("ahead", 0), "the approval had expired")
 
     bound = {name: _data(used, name) for name in ("folders", "input", "resource", "tool")}
-    if _data(used, "meta", "repeat") is True:
-        bound["key"] = _data(used, "meta", "key")
     unbound = "0" * 64
     binding = sha256(canonical(bound)).hexdigest() if _input_received(used) else unbound
     need(signed.get("binding", unbound) == binding, "the approval is for different arguments")

@@ -90,7 +90,8 @@ class Guarded:
 class RunningCall:
     """A tool call that bizra has allowed. See `current_call`."""
 
-    key: str | None  # the idempotency key; None if the call has no conversation or no step
+    key: str | None  # the idempotency key; None unless the call is in a conversation, and pays, is idempotent or has a step
+    earlier: int | None  # the ledger entry of an equal call with this key that was allowed before, which may have run
     _session: str
     _id: str
 
@@ -129,9 +130,10 @@ enclosing: ContextVar["Call | None"] = ContextVar("bizra.enclosing", default=Non
 def session(name: str | None = None, *, context: Mapping[str, object] | None = None, step: str | None = None) -> Iterator[str]:
     """Records calls made in the block, including in tasks it starts, as one session. Yields the session ID.
 
-    If `name` is set, approvals and rejections apply only to sessions with that name, in any process.
+    `name` names the conversation. Approvals and rejections then apply only to sessions with that name, in any process,
+    and equal payments in it are one payment.
     `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
-    `step` gives decorated functions an idempotency key. Use the same `name` and `step` when you retry the same work.
+    `step` tells equal payments apart, and gives every call an idempotency key. Use the same one when you retry the work.
     """
     if step and not (name or _conversation.get()):
         raise ValueError('a step requires a conversation: use bizra.session("NAME", step=...)')
@@ -139,16 +141,16 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
     position = _step.set(step or ("" if name else _step.get()))
     facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
     conversation = _conversation.set(name or _conversation.get())
-    name = name or os.urandom(16).hex()
-    token = _session.set(name)
+    session_id = os.urandom(16).hex()  # blocks of one conversation may overlap, and each ends only its own calls
+    token = _session.set(session_id)
     try:
-        yield name
+        yield session_id
     finally:
         _session.reset(token)
         _conversation.reset(conversation)
         _context.reset(facts)
         _step.reset(position)
-        tell({"op": "end", "session": name})
+        tell({"op": "end", "session": session_id})
 
 
 def current_call() -> RunningCall:
@@ -217,15 +219,6 @@ class Call:
         self.denial: Denied | None = Denied("bizra has not evaluated this call")
         self.output: object = None
         self.error: str | None = None
-
-    def set_step(self, position: object, call_id: str | None) -> None:
-        """Names the call's place in its conversation, which must be set. Models repeat IDs, so the position counts too."""
-        outer = enclosing.get()
-
-        # An agent that runs inside a tool begins at the same position each time.
-        within = outer.allowed and outer.allowed.key if outer else _step.get()
-        is_known = self.conversation and call_id and within is not None
-        self.step = f"{within}/{position}/{call_id}" if is_known else ""
 
     def begin(self) -> Denied | None:
         """Requests a decision. This consumes the call's approval, so call it immediately before the tool runs."""
@@ -344,7 +337,7 @@ class Call:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
         if answer["decision"] == "allow":
-            self.denial, self.allowed = None, RunningCall(answer.get("key"), self.session, self.id)
+            self.denial, self.allowed = None, RunningCall(answer.get("key"), answer.get("earlier"), self.session, self.id)
         elif answer["decision"] == "wait":
             self.denial = ApprovalRequired(answer["reason"], answer.get("rule", ""), answer["approval"])
         else:

@@ -76,6 +76,12 @@ def follow(trusted: Document, named: tuple[str, int, str], adoptions: list[Objec
         need(names_last or not chain, "the bundle's last federation document does not match the certificate")
         return trusted
 
+    # A bundle has room for only the latest documents. The trusted keys still count if no version has changed them.
+    if names_last and chain and chain[0].version > trusted.version:
+        advice = "Update that with `bizra federation show FILE --follow --json`"
+        need(last.has_keys_of(trusted.name, trusted.version), f"the keys have changed since the trusted document. {advice}")
+        return trusted
+
     advice = "If it is an earlier version, get a new bundle with `bizra bundle`"
     starts_trusted = not chain or trusted.digest in (d.digest for d in chain)
     need(names_last and starts_trusted, f"the certificate references a different federation document. {advice}")

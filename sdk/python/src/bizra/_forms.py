@@ -161,7 +161,13 @@ ADOPTIONS = {
     "region.recover": _ADOPT | {"survivor root": HASH, "entries": INT, "kept?": FROM_1},
 }
 
-_AGENT = {"breaker": "closed|open", "closes?": lambda v: fits(v, INT) and v != 0, "owner": text(256), "reputation": _float}
+_AGENT = {
+    "breaker": "closed|open",
+    "closes?": lambda v: fits(v, INT) and v != 0,
+    "name?": lambda v: fits(v, text(256)) and v != "",
+    "owner": text(256),
+    "reputation": _float,
+}
 _BUDGET = {"calls limit": INT, "tier": "nano|micro|meso|macro|mega"}
 _SCORE = {"by": "sender|leader|region", "reason": text(64), "score": OrNull(lambda v: _float(v) and v != -1)}
 _FATE = {"composite threshold": _float, "passed": _bool, "scores": {"accountability ethics fidelity transparency": _SCORE}}
@@ -191,6 +197,7 @@ _RULING = {
     "conflict?": lambda v: fits(v, text(72)) and v != "",
     "effect?": _EFFECT,
     "expires? grant? request?": lambda v: fits(v, INT) and v != 0,
+    "other_rules?": Many(text(72), 8, 1),
     "rule": text(72),
 }
 _PROOF = {
@@ -200,7 +207,7 @@ _PROOF = {
     "state": text(16),
     "from?": text(16, "(?s).+"),
     "verdict?": "allowed|held|denied|recorded",
-    "ends?": lambda v: fits(v, INT) and v != 0,
+    "ends? repeats? retries?": lambda v: fits(v, INT) and v != 0,
     "added?": Many(_EFFECT, 33, 1),
     "agent": OrNull(_AGENT),
     "budget": OrNull(_BUDGET),

@@ -1,6 +1,5 @@
 """Whether a valid bundle permits a tool to run. See "Require proof" in docs/spec/protocol.md."""
 
-import base64
 import re
 import time
 from decimal import Decimal, InvalidOperation
@@ -28,16 +27,9 @@ def check_decision(entry: Object, call: Call, approval: Approval | None, max_age
 def check_sender(entry: Object, region: str, agent: str) -> None:
     need(entry["region"] == region, f"the call is from region {entry['region']!r}, not {region!r}")
 
-    # The ID of an instance ends with the beginning of its key.
-    sender = entry["envelope"]["sender"]
-    suffix = "-" + base64.b32encode(bytes.fromhex(sender["public_key"])[:5]).decode().lower()
-    may_be_invitation = "." not in agent  # unlike MACHINE.PROGRAM on a workstation
-    is_instance = may_be_invitation and sender["agent_id"] == agent + suffix
-    need(sender["agent_id"] == agent or is_instance, f"the call is from agent {sender['agent_id']!r}, not {agent!r}")
-
-    # Such an agent could imitate an invitation or its instance, and would have limits of its own.
-    is_trusted = entry["outcome"].get("agent", {}).get("owner") or not may_be_invitation
-    need(is_trusted, "the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+    name = (entry["outcome"]["agent"] or {}).get("name")
+    need(name, "the agent registered itself, so its name proves nothing: use `bizra invite agent`")
+    need(name == agent, f"the call is from agent {name!r}, not {agent!r}")
 
 
 def check_call(call: Call, tool: str, arguments: Object) -> None:
@@ -65,5 +57,6 @@ def _is_equal(a: Any, b: Any) -> bool:
 
 def read_key(call: Call) -> str:
     key = call.key or ""
-    need(re.fullmatch("[0-9a-f]{64}", key), "the bundle has no idempotency key: give the call a conversation and a step")
+    advice = "give the call a conversation, and declare its tool as paying or idempotent"
+    need(re.fullmatch("[0-9a-f]{64}", key), f"the bundle has no idempotency key: {advice}")
     return key

@@ -72,8 +72,8 @@ class _Integration:
         call = Call(name, arguments, function, self.declarations)
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
-        call.conversation = ""  # the CLI's own hook knows no name, and both must ask for the same approval
-        call.step = call.id if function else ""  # no other tool can receive a key
+        # A built-in tool has no conversation, because the CLI's own hook knows none, and must ask for the same approval.
+        call.conversation, call.step = call.session if name.startswith("mcp__") else "", ""
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         if self.running.setdefault(call.id, call) is not call:
             return _output("deny", permissionDecisionReason="Another call with this ID is still running.")

@@ -32,7 +32,6 @@ class Govern(AgentMiddleware[Any, Any]):
     def wrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         pause = _Pause(request)
         call = self._call(request.tool_call, request.tool, request.runtime.config, request.state)
-        call.set_step(_count_responses(request.state), request.tool_call["id"])
         for replaced in self._replaced(request):
             replaced.withdraw()
 
@@ -44,7 +43,6 @@ class Govern(AgentMiddleware[Any, Any]):
     async def awrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         pause = _Pause(request)
         call = self._call(request.tool_call, request.tool, request.runtime.config, request.state, asynchronous=True)
-        call.set_step(_count_responses(request.state), request.tool_call["id"])
         for replaced in self._replaced(request):
             await replaced.awithdraw()
 
@@ -118,7 +116,6 @@ class Govern(AgentMiddleware[Any, Any]):
 
         call = Call(written["name"], arguments, function, self.declarations)
         call.conversation = _thread(config) or call.conversation
-        call.step = ""  # only a call that is about to run has one
         note_prompts(_prompts(state), call.conversation)
         return call
 
@@ -148,10 +145,6 @@ def _thread(config: RunnableConfig) -> str:
 def _messages(state: Any) -> list[Any]:
     messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
     return messages if isinstance(messages, list) else []
-
-
-def _count_responses(state: Any) -> int:
-    return sum(isinstance(message, AIMessage) for message in _messages(state))
 
 
 def _prompts(state: Any) -> list[object]:

@@ -89,7 +89,7 @@ class _Gate:
         """Asks the original tool, because the SDK prepares the arguments only for its own invoker."""
         return (await evaluate_function_tool_approval(self.tool, context, json.dumps(arguments), call_id)).outcome != "invoke"
 
-    def call(self, text: str, call_id: str, context: RunContextWrapper[Any]) -> Call:
+    def call(self, text: str) -> Call:
         function: Any = getattr(self.tool, "__wrapped__", None)
         try:
             arguments = json.loads(text or "{}")
@@ -101,13 +101,11 @@ class _Gate:
         else:  # the tool will probably refuse them
             arguments = {"input": text}
 
-        call = Call(self.tool.qualified_name, arguments, function, self.declarations)
-        call.set_step(f"{len(context.turn_input)}.{context.usage.requests}", call_id)
-        return call
+        return Call(self.tool.qualified_name, arguments, function, self.declarations)
 
-    async def pause_before_run(self, tool_call: Any, context: RunContextWrapper[Any]) -> Message | None:
+    async def pause_before_run(self, tool_call: Any) -> Message | None:
         """Is `Call.pause` for a call that the SDK is about to run."""
-        call, resumed = self.call(tool_call.arguments, tool_call.call_id, context), tool_call.call_id in self.resumed
+        call, resumed = self.call(tool_call.arguments), tool_call.call_id in self.resumed
 
         # A guardrail may still stop the call, so it begins in `invoke` if it can. But it can pause only here: for a limit,
         # or because the region is unreachable.
@@ -120,7 +118,7 @@ class _Gate:
     async def invoke(self, context: ToolContext[Any], text: str) -> Any:
         call = self.begun.pop((context.tool_call_id, text), None)
         if not call:
-            call = self.call(text, context.tool_call_id, context)
+            call = self.call(text)
             await call.abegin()
         if call.denial:
             return call.denial.reason
@@ -158,16 +156,16 @@ def _wrap_approval_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Aw
             return result
 
         if result is None:
-            if pause := await gate.pause_before_run(tool_call, executor.context_wrapper):
+            if pause := await gate.pause_before_run(tool_call):
                 item = _interruption(executor.public_agent, func_tool, raw_tool_call)
                 vars(item)["_bizra_approval"] = pause["approval"]
                 return FunctionToolResult(tool=func_tool, output=None, run_item=item)
         elif isinstance(result.run_item, ToolApprovalItem):  # the tool's own question
-            call = gate.call(tool_call.arguments, tool_call.call_id, executor.context_wrapper)
+            call = gate.call(tool_call.arguments)
             await call.acheck()
             vars(result.run_item)["_bizra_approval"] = call.pending and call.pending.approval
         else:
-            await gate.call(tool_call.arguments, tool_call.call_id, executor.context_wrapper).awithdraw()
+            await gate.call(tool_call.arguments).awithdraw()
         return result
 
     return wrapper
@@ -191,7 +189,7 @@ def _wrap_resume_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Awai
     async def wrapper(runs: Any, *, record_rejection: Callable[..., Awaitable[None]], **more: Any) -> Any:
         async def withdraw_and_record(call_id: str | None, tool_call: Any, tool: FunctionTool) -> None:
             if gate := getattr(tool, "_bizra_gate", None):
-                await gate.call(tool_call.arguments, tool_call.call_id, more["context_wrapper"]).awithdraw()
+                await gate.call(tool_call.arguments).awithdraw()
             await record_rejection(call_id, tool_call, tool)
 
         for run in runs:

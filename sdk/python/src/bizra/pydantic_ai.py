@@ -50,7 +50,7 @@ class Govern(AbstractCapability[Any]):
         if ctx.tool_call_approved or not tool or not (always_asks or tool.args_validator_func):
             return args
 
-        checked = _call(ctx, call.tool_call_id, call.tool_name, tool, args, self.declarations)
+        checked = _call(ctx, call.tool_name, tool, args, self.declarations)
         await checked.acheck()
         if always_asks and (pause := checked.pause(resumed=False)):
             raise exceptions.ApprovalRequired(pause)
@@ -62,7 +62,7 @@ class _Toolset(WrapperToolset[Any]):
     declarations: Declarations | None = None
 
     async def call_tool(self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
-        call = _call(ctx, ctx.tool_call_id, name, tool, tool_args, self.declarations)
+        call = _call(ctx, name, tool, tool_args, self.declarations)
         if ctx.tool_call_approved:
             written = _as_written(ctx, ctx.tool_call_id, self.declarations)
             if written and plain(written.arguments, exact=False) != plain(call.arguments, exact=False):
@@ -84,9 +84,7 @@ def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
     return (ctx.tool_manager.tools or {}).get(name) if ctx.tool_manager else None
 
 
-def _call(
-    ctx: RunContext[Any], call_id: str | None, name: str, tool: Any, arguments: Any, declarations: Declarations | None
-) -> Call:
+def _call(ctx: RunContext[Any], name: str, tool: Any, arguments: Any, declarations: Declarations | None) -> Call:
     while hasattr(tool, "source_tool"):
         tool = tool.source_tool
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
@@ -99,7 +97,6 @@ def _call(
     # An agent that runs inside a tool has a conversation id of its own, but it works for the same conversation.
     call, outer = Call(name, arguments, getattr(schema, "function", None), declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
-    call.set_step(sum(message.kind == "response" for message in ctx.messages), call_id)
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
@@ -112,7 +109,7 @@ def _as_written(ctx: RunContext[Any], call_id: str | None, declarations: Declara
     if written and tool:
         with contextlib.suppress(ValueError, exceptions.ModelRetry):
             arguments = tool.args_validator.validate_json(written.args_as_json_str(), context=ctx.validation_context)
-            return _call(ctx, call_id, written.tool_name, tool, arguments, declarations)
+            return _call(ctx, written.tool_name, tool, arguments, declarations)
     return None
 
 

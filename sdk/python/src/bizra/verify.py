@@ -170,7 +170,7 @@ def require_proof(
     """Returns the idempotency key of a call that the bundle permits. Raises NotValid if the tool must not run.
 
     A bundle can be presented again, so store the key atomically with the tool's effect, and act only once for each key.
-    `agent` is an agent ID, or the name of the invitation that its instances share. `arguments` are all that the tool will
+    `agent` is the name of the agent's invitation, or the ID of one that has none. `arguments` are all that the tool will
     act on. `max_age` is in seconds. `allow_unattested` accepts a bundle that the owner of a single region could forge.
     """
     record = verify(bundle, document)

@@ -77,7 +77,6 @@ export function checkGrant(grant: Entry, used: Entry) {
   need(until !== undefined && until > used.time - (used.ahead ?? 0n), "the approval had expired");
 
   const bound = new Map(["folders", "input", "resource", "tool"].map((name) => [name, data(used, name) ?? null]));
-  if (member(data(used, "meta"), "repeat") === true) bound.set("key", member(data(used, "meta"), "key") ?? null);
   const unbound = "0".repeat(64);
   const binding = inputReceived(used) ? sha(utf8(canonical(bound))) : unbound;
   const signed = data(grant, "binding");

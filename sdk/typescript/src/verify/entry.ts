@@ -58,13 +58,18 @@ const ruling = object({
   request: optional(where(whole, "omitted if 0", (n) => n)),
   approved_by: optional(where(text(256), "omitted if empty", (name) => name)),
   conflict: optional(where(text(72), "omitted if empty", (name) => name)),
+  other_rules: optional(list(text(72), 8, 1)),
 });
 
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
   verdict: optional(token("allowed held denied recorded")), ends: optional(where(whole, "omitted if 0", (n) => n)),
+  repeats: optional(where(whole, "omitted if 0", (n) => n)), retries: optional(where(whole, "omitted if 0", (n) => n)),
   from: optional(shortName), added: optional(list(effect, 33, 1)),
-  agent: nullable(object({ breaker: token("closed open"), closes: optional(where(whole, "omitted if 0", (n) => n)), owner: text(256), reputation: float })),
+  agent: nullable(object({
+    breaker: token("closed open"), closes: optional(where(whole, "omitted if 0", (n) => n)),
+    name: optional(where(text(256), "omitted if empty", (name) => name)), owner: text(256), reputation: float,
+  })),
   budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
   fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(all(score, "accountability ethics fidelity transparency")) })),
   ntu: nullable(object(floats("belief entropy potential"))),

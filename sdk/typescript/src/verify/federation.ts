@@ -150,6 +150,12 @@ export function hasSameKeys({ origin, version }: Named, d: Document): boolean {
   return origin.startsWith(d.name + "/") && version < d.version && changes.every((change) => change <= version);
 }
 
+/** isLaterWithSameKeys reports whether adoptions that `follow` has checked end with a later version of d that has the same keys. */
+export function isLaterWithSameKeys({ origin }: Named, d: Document, adoptions: Adoption[]): boolean {
+  const last = adoptions.at(-1);
+  return !!last && origin.startsWith(d.name + "/") && hasSameKeys({ ...d, origin }, readDocument(canonical(last.document)));
+}
+
 /** follow returns the newest document that the adoptions lead to from the trusted one. They must end with the named one. */
 export function follow(trusted: Document, { version, digest }: Named, adoptions: Adoption[]): Document {
   let reached = trusted, last: Document | undefined;

@@ -5,7 +5,7 @@ import { canonical, need, numberText, parse, quote, type Json } from "./json.js"
 /** The call that a tool is about to run. Take no field from the bundle. */
 export interface Expected {
   region: string;
-  /** An agent ID, or the name of the invitation that the agent's instances share. */
+  /** The name of the agent's invitation, or the ID of an agent that has none. */
   agent: string;
   tool: string;
   /** All arguments that the tool will act on. */
@@ -32,25 +32,25 @@ export function checkPermission(proved: Proved, expected: Expected): string {
   need(Math.abs(age) <= expected.maxAge, `the call is ${age} ms old, and the maximum age is ${expected.maxAge} ms`);
 
   need(proved.region === expected.region, `the call is from region ${quote(proved.region)}, not ${quote(expected.region)}`);
-  const mayBeInvitation = !expected.agent.includes("."); // unlike MACHINE.PROGRAM on a workstation
-  const isInstance = mayBeInvitation && proof.agent === `${expected.agent}-${instanceSuffix(proof.key)}`;
-  need(proof.agent === expected.agent || isInstance, `the call is from agent ${quote(proof.agent)}, not ${quote(expected.agent)}`);
-
-  // Such an agent could imitate an invitation or its instance, and would have limits of its own.
-  need(entry.outcome.agent?.owner || !mayBeInvitation, "the agent registered itself, so its name proves nothing: use `bizra invite agent`");
+  const name = entry.outcome.agent?.name;
+  need(name, "the agent registered itself, so its name proves nothing: use `bizra invite agent`");
+  need(name === expected.agent, `the call is from agent ${quote(name)}, not ${quote(expected.agent)}`);
 
   need(call.tool === expected.tool, `the call is of tool ${quote(call.tool)}, not ${quote(expected.tool)}`);
   need(call.arguments, "the bundle does not include the arguments");
-  need(comparable(parseArguments(call.arguments)) === comparable(parseArguments(JSON.stringify(expected.arguments))), "the call has different arguments");
+  need(comparable(parseArguments(call.arguments)) === comparable(parseArguments(JSON.stringify(expected.arguments, refuseLossy))), "the call has different arguments");
 
-  need(call.key && /^[0-9a-f]{64}$/.test(call.key), "the bundle has no idempotency key: give the call a conversation and a step");
+  need(call.key && /^[0-9a-f]{64}$/.test(call.key), "the bundle has no idempotency key: give the call a conversation, and declare its tool as paying or idempotent");
   return call.key;
 }
 
-/** instanceSuffix returns the first five bytes of a key in base32, with which the ID of an instance ends. */
-function instanceSuffix(key: string): string {
-  const digits = parseInt(key.slice(0, 10), 16).toString(32).padStart(8, "0");
-  return digits.replace(/./g, (digit) => "abcdefghijklmnopqrstuvwxyz234567"[parseInt(digit, 32)]);
+/** refuseLossy is a replacer for JSON.stringify, which would turn NaN into null, a Map into {} and a Date into a string, and omit undefined. */
+function refuseLossy(this: Record<string, unknown>, name: string, converted: unknown): unknown {
+  const value = this[name];
+  const isScalar = value === null || typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+  const isContainer = typeof value === "object" && value !== null && (Array.isArray(value) || [Object.prototype, null].includes(Object.getPrototypeOf(value)));
+  need((isScalar || isContainer) && value === converted, `JSON cannot represent the expected value of ${quote(name || "arguments")}`);
+  return value;
 }
 
 const parseArguments = (text: string) => parse(text, 512 << 10, 32);

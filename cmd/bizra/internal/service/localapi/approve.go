@@ -153,7 +153,10 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	}
 	call.Hidden = false
 	call.Tool = kept.Tool
-	call.MarkRepeat(kept.Repeats)
+	call.MarkRepeat()
+	if call.Repeats != 0 {
+		call.Key = kept.Key
+	}
 
 	// The person reads the copy, so the approval must bind that. An agent may have signed another input under its id.
 	call.Bound = ""

@@ -1,0 +1,36 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+)
+
+// bundleTimeout is well below the 30 seconds for which an SDK waits for a response.
+const bundleTimeout = 20 * time.Second
+
+// FetchBundle waits until the proof with a digest is attested, and returns its bundle with some of its attachments.
+// entry, the index in its receipt, only names it in errors: after a recovery, another proof may have that index.
+func (o *Outbox) FetchBundle(
+	ctx context.Context, entry int64, digest string, attachments []attachment.Attachment,
+) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, bundleTimeout)
+	defer cancel()
+	region := o.Connect()
+	defer region.Close()
+
+	encoded, err := region.Bundle(ctx, digest, true)
+	if err != nil {
+		return nil, fmt.Errorf("entry %d is not attested yet: check `bizra status`, and retry: %w", entry, err)
+	}
+
+	bundle, err := certificate.ParseBundle(encoded)
+	if err != nil {
+		return nil, err
+	}
+	bundle.Attachments = attachments
+	return bundle.Marshal()
+}
