@@ -127,6 +127,9 @@ func (m *message) describe(call *approvals.Request) string {
 		if len(call.Rules) > 0 {
 			because = " (rule " + format.List(call.Rules) + ")"
 		}
+		if call.Repeats != 0 {
+			because += fmt.Sprintf(". This is a REPEAT of entry %d, which may have run", call.Repeats)
+		}
 		return fmt.Sprintf("Agent %#q is requesting approval to call %#q%s. Review it before %s: `bizra approve %s`",
 			m.Agent, tool, because, until, m.ID)
 	}

@@ -2,9 +2,9 @@
 // application.
 //
 // The leader delivers each state of a request at least once, provided the receiver responds while that state is
-// current. Requests are read from the state machine, so there is no queue to overflow. A new leader may redeliver a
-// notification with the same webhook-id. Notifications omit call arguments, and responses have no effect on the
-// decision.
+// current. The queue is the state machine's list of requests, which is bounded for each agent. A new leader may
+// redeliver a notification with the same webhook-id. Notifications omit call arguments, and responses have no effect on
+// the decision.
 package webhook
 
 import (
@@ -26,8 +26,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// PostsPerMinute limits the posts to one receiver about one agent with its instances, for each state of a request.
-// Further calls are posted later.
+// PostsPerMinute limits the posts to one receiver about one agent with its instances, for pending and for expired
+// requests. Further ones are posted later. A decision has no such limit, because a person has signed it.
 const PostsPerMinute = 10
 
 // ConversationPostsPerMinute is how many of those posts can be about one conversation, so that it delays no other.
@@ -55,14 +55,14 @@ type notifier struct {
 	Config
 	posted   map[string]bool        // by webhook-id
 	recent   map[sender][]time.Time // the posts of the last minute, oldest first
-	pending  []approvals.Request    // at the last round
+	open     []approvals.Request    // pending or approved at the last round
 	newest   int64                  // [approvals.View.LatestRequest] at the last round
 	due      time.Time              // of the next round, if nothing changes
 	failures int                    // rounds in a row
 }
 
-// sender is an agent with its instances, or one of its conversations. Each state has its own rate, so that old
-// rejections delay no approval.
+// sender is an agent with its instances, or one of its conversations. Each state has its own rate, so that expired
+// requests delay no new one.
 type sender struct {
 	owner, name  string
 	conversation string // "" for the whole agent
@@ -115,13 +115,13 @@ func (n *notifier) poll(ctx context.Context) {
 		"team", n.Team, "error", err, "retry_in", pause)
 }
 
-// hasDecision reports whether a request that was pending at the last round no longer is.
+// hasDecision reports whether a request that was open at the last round has changed its state.
 func (n *notifier) hasDecision() bool {
 	decided, _ := fsm.Query(n.State, func(v *fsm.View) (bool, error) { // the next round reports an error
-		for i := range n.pending {
-			call := &n.pending[i]
+		for i := range n.open {
+			call := &n.open[i]
 			state, err := v.Approvals().State(call.Agent, call.Call, time.Now().UnixMilli())
-			if err != nil || state != outcome.RequestPending {
+			if err != nil || state != call.State {
 				return err == nil, err
 			}
 		}
@@ -140,22 +140,26 @@ func (n *notifier) round(ctx context.Context) error {
 
 	before := n.posted
 	n.posted = map[string]bool{}
-	n.pending = nil
-	var unposted []*approvals.Request
+	n.open = nil
+	var decisions, others []*approvals.Request
 	for i := range requests {
 		call := &requests[i]
-		if call.State == outcome.RequestPending {
-			n.pending = append(n.pending, *call)
+		if call.State == outcome.RequestPending || call.State == outcome.RequestApproved {
+			n.open = append(n.open, *call)
 		}
 
-		if id := messageID(call); before[id] {
+		switch id := messageID(call); {
+		case before[id]:
 			n.posted[id] = true
-		} else {
-			unposted = append(unposted, call)
+		case isDecided(call):
+			decisions = append(decisions, call)
+		default:
+			others = append(others, call)
 		}
 	}
 
-	err = n.postAll(ctx, unposted)
+	// An application may be waiting for a decision to resume its run.
+	err = n.postAll(ctx, append(decisions, others...))
 	if maps.Equal(before, n.posted) {
 		return err
 	}
@@ -186,7 +190,7 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		if !n.Leads() {
 			break
 		}
-		if !n.takeTurn(call) {
+		if !isDecided(call) && !n.takeTurn(call) {
 			continue
 		}
 
@@ -200,6 +204,10 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		}
 	}
 	return failure
+}
+
+func isDecided(call *approvals.Request) bool {
+	return call.State == outcome.RequestApproved || call.State == outcome.RequestRejected
 }
 
 // takeTurn counts a post, if the rates of the call's agent and conversation allow one.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -185,6 +186,36 @@ func TestNotifier_PostsEachOutcomeOnce(t *testing.T) {
 		want(time.Hour, expired, outcome.RequestExpired)
 		c.waitAndExpect(time.Hour, 0)
 	})
+}
+
+func TestNotifier_PostsDecisionsAtOnce(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
+		fay := c.Enroll("fay", "fay", "finance")
+		var calls []string
+		for i := range 3 * PostsPerMinute {
+			call, _ := c.CallWithApprovalRequest(c.bot, "refund", fmt.Sprint(i))
+			calls = append(calls, call)
+		}
+		c.waitAndExpect(pollInterval, PostsPerMinute)
+
+		for _, call := range calls {
+			c.Accept(fay.Sign(action.ApprovalEnd, map[string]any{"region": "a", "agent_id": "bot", "call": call}, ""))
+		}
+		c.waitAndExpect(pollInterval, len(calls))
+	})
+}
+
+func TestNewMessage_NamesRepeat(t *testing.T) {
+	call := &approvals.Request{
+		State: outcome.RequestPending, Agent: &registry.Agent{ID: "bot"}, Rules: []string{"repeat", "refunds"}, Repeats: 7,
+	}
+	got := newMessage(call, "finance")
+	if want := "repeat,refunds"; got.Rule != want {
+		t.Errorf("the message has the rule %q, want %q", got.Rule, want)
+	}
+	if want := "REPEAT of entry 7"; !strings.Contains(got.Text, want) {
+		t.Errorf("the text is %q, want %q in it", got.Text, want)
+	}
 }
 
 func TestNotifier_FloodDelaysOnlyItsOwnAgent(t *testing.T) {
