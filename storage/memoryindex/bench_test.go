@@ -131,7 +131,25 @@ type failOnLog struct{ testing.TB }
 
 func (f failOnLog) Write(line []byte) (int, error) { f.Errorf("%s", line); return len(line), nil }
 
-// BenchmarkRecall measures which share of a question's evidence is among the first ten results.
+// reportRecall reports how often a question's note is the first result, and among the first three. With embeddings, it
+// also reports that for plain cosine similarity.
+func reportRecall(b *testing.B, options Options, file, mark string) {
+	b.Helper()
+	f := newFixture(b, options)
+	q := loadQuiz(f, file, mark)
+	rankings := map[string]func(string) []Memory{"": f.rankBySearch}
+	if options.Embed != nil {
+		rankings["cosine-"] = f.cosineRanking(q.notes)
+	}
+
+	for name, rank := range rankings {
+		b.ReportMetric(q.recall(rank, 1), name+"%@1")
+		b.ReportMetric(q.recall(rank, 3), name+"%@3")
+	}
+	b.ReportMetric(float64(len(q.answers)), "questions")
+}
+
+// BenchmarkRecall measures which share of a question's evidence is among the first results.
 // It always asks the project's own questions. It asks those of LoCoMo if BIZRA_LOCOMO names the data set.
 func BenchmarkRecall(b *testing.B) {
 	options := Options{Log: slog.New(slog.NewTextHandler(failOnLog{b}, nil))}
@@ -139,7 +157,9 @@ func BenchmarkRecall(b *testing.B) {
 		options.Embed = &Endpoint{URL: url, Model: cmp.Or(os.Getenv("BIZRA_EMBED_MODEL"), "all-MiniLM-L6-v2")}
 	}
 
-	b.Run("notes", func(b *testing.B) { b.ReportMetric(recallOfNotes(newFixture(b, options), 3), "%@3") })
+	b.Run("notes", func(b *testing.B) { reportRecall(b, options, "notes.txt", markQuestion) })
+	b.Run("paraphrases", func(b *testing.B) { reportRecall(b, options, "paraphrases.txt", markQuestion) })
+	b.Run("lookups", func(b *testing.B) { reportRecall(b, options, "paraphrases.txt", markLookup) })
 	if os.Getenv("BIZRA_LOCOMO") == "" {
 		return
 	}

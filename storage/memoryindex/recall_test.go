@@ -1,6 +1,8 @@
 package memoryindex
 
 import (
+	"cmp"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -8,39 +10,84 @@ import (
 	"time"
 )
 
-// recallOfNotes returns the percentage of the questions in testdata/notes.txt whose note is among the first k results.
-// One agent writes the notes five minutes apart, so that unrelated notes are neighbors.
-func recallOfNotes(f *fixture, k int) float64 {
-	b, err := os.ReadFile("testdata/notes.txt")
+// The marks of the questions in testdata.
+const (
+	markQuestion = "? "
+	markLookup   = "= " // by an identifier or a name
+)
+
+// A quiz is some notes, and questions that one of them answers.
+type quiz struct {
+	notes   []Memory
+	answers map[string]string // the note's text, by question
+}
+
+// loadQuiz stores the notes of a file in testdata, and returns them with the questions that have a mark. One agent
+// writes the notes five minutes apart, so that unrelated notes are neighbors.
+func loadQuiz(f *fixture, file, mark string) quiz {
+	b, err := os.ReadFile("testdata/" + file)
 	f.must(err)
-	var memories []Memory
-	answers := map[string]string{}
+
+	q := quiz{answers: map[string]string{}}
 	for line := range strings.Lines(string(b)) {
-		if question, ok := strings.CutPrefix(line, "? "); ok {
-			answers[strings.TrimSpace(question)] = memories[len(memories)-1].Text
-		} else if line[0] != '#' {
-			memories = append(memories, Memory{
+		if question, ok := strings.CutPrefix(line, mark); ok {
+			q.answers[strings.TrimSpace(question)] = q.notes[len(q.notes)-1].Text
+		} else if !strings.ContainsAny(line[:1], "#?=") {
+			q.notes = append(q.notes, Memory{
 				Text: strings.TrimSpace(line),
-				Time: startTime.Add(time.Duration(len(memories)) * 5 * time.Minute).UnixMilli(),
+				Time: startTime.Add(time.Duration(len(q.notes)) * 5 * time.Minute).UnixMilli(),
 			})
 		}
 	}
 
-	f.add(memories...)
+	f.add(q.notes...)
 	f.awaitVectors()
+	return q
+}
+
+// recall returns the percentage of the questions whose note is among the first k of a ranking.
+func (q quiz) recall(rank func(question string) []Memory, k int) float64 {
 	right := 0.0
-	for question, answer := range answers {
-		if slices.ContainsFunc(f.search(allScopes, question, k), func(m Memory) bool { return m.Text == answer }) {
+	for question, answer := range q.answers {
+		found := rank(question)
+		if slices.ContainsFunc(found[:min(k, len(found))], func(m Memory) bool { return m.Text == answer }) {
 			right++
 		}
 	}
+	return 100 * right / float64(len(q.answers))
+}
 
-	return 100 * right / float64(len(answers))
+func (f *fixture) rankBySearch(question string) []Memory { return f.search(allScopes, question, 10) }
+
+// cosineRanking returns a ranking of notes by cosine similarity alone. It shares only the endpoint with the index.
+func (f *fixture) cosineRanking(notes []Memory) func(question string) []Memory {
+	embed := func(text string) []byte {
+		vectors, err := f.options.Embed.embed(f.t.Context(), batchTimeout, []string{text})
+		f.must(err)
+		return vectors[0]
+	}
+
+	var vectors [][]byte
+	for _, note := range notes {
+		vectors = append(vectors, embed(note.Text))
+	}
+
+	return func(question string) []Memory {
+		wanted := embed(question)
+		ranked := slices.Clone(notes)
+		for i, vector := range vectors {
+			ranked[i].Score = dot(wanted, vector) / math.Sqrt(dot(vector, vector))
+		}
+		slices.SortFunc(ranked, func(a, b Memory) int { return cmp.Compare(b.Score, a.Score) })
+		return ranked
+	}
 }
 
 func TestSearch_RecallOnCodingNotes(t *testing.T) {
+	f := newFixture(t, Options{})
+	notes := loadQuiz(f, "notes.txt", markQuestion)
 	for k, floor := range map[int]float64{1: 70, 3: 85} {
-		if got := recallOfNotes(newFixture(t, Options{}), k); !(got >= floor) {
+		if got := notes.recall(f.rankBySearch, k); !(got >= floor) {
 			t.Errorf("%.1f %% of the questions have their note among the first %d results, want at least %.0f %%",
 				got, k, floor)
 		}

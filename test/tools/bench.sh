@@ -89,6 +89,12 @@ memory) ## Measure memory search speed and recall; BIZRA_LOCOMO=FILE adds that d
 	"$GO" test -run '^$' -bench '^BenchmarkSearch$' -benchtime 200x ./storage/memoryindex "$@"
 	"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memoryindex "$@"
 	;;
+recall) ## Compare memory search with plain cosine similarity, using all-MiniLM-L6-v2; BIZRA_LOCOMO=FILE adds that dataset (requires Python with venv)
+	python3 -m venv bin/recall
+	bin/recall/bin/pip install --quiet huggingface_hub numpy onnxruntime 'tokenizers<1'
+	bin/recall/bin/python test/tools/embeddings.py bin/recall/vectors.db \
+		"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memoryindex "$@"
+	;;
 think) ## Measure convergence and accuracy of the Python SDK's `think` with a small real model (same requirements as check-inference)
 	build
 	. test/tools/inference.sh
