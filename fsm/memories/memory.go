@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/memory"
 )
 
@@ -19,12 +20,20 @@ import (
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
 	entry.MemoryAttachment
-	Owner      string // the author's [registry.Agent.Payer], which a self-registered agent cannot choose
+	Owner      string // see [OwnerOf]
 	Scope      string
 	Replaces   string // ID of a memory, or ""
 	ReplacedBy string
 	Version    int64 // 1 if it replaced none
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
+}
+
+// OwnerOf returns the owner of the memories that an agent stores. A self-registered agent cannot choose it.
+func OwnerOf(agent *registry.Agent, region *federation.Region) string {
+	if region.SingleOwner {
+		return registry.SharedOwner
+	}
+	return agent.Payer()
 }
 
 func attachmentKey(t entry.MemoryAttachment) []byte {
@@ -47,7 +56,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	id := hex.EncodeToString(digest[:])
 	rec := Memory{
 		MemoryAttachment: entry.MemoryAttachment{Author: agent.ID, Text: sent.Text},
-		Owner:            agent.Payer(),
+		Owner:            OwnerOf(agent, ex.Region),
 		Scope:            sent.Scope,
 		Replaces:         sent.Replaces,
 		Version:          1,
@@ -122,8 +131,8 @@ func replaceMemory(ex *module.Exec, id string, rec *Memory) error {
 }
 
 // mayForget reports whether the sender is an operator, the memory's author, or an agent of its owner.
-func mayForget(from *registry.Sender, rec *Memory) bool {
-	return from.Operator || from.Agent.ID == rec.Author || from.Agent.Payer() == rec.Owner
+func mayForget(ex *module.Exec, from *registry.Sender, rec *Memory) bool {
+	return from.Operator || from.Agent.ID == rec.Author || OwnerOf(&from.Agent, ex.Region) == rec.Owner
 }
 
 // Forget applies memory.forget. It erases an agent's note, the memory with the ID latest, and its earlier versions, and
@@ -135,7 +144,7 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 		if err != nil {
 			return "", err
 		}
-		if !mayForget(from, &rec) {
+		if !mayForget(ex, from, &rec) {
 			if id == latest {
 				return "", module.Deny(pci.RejectRoleViolation, reasonMemoryOwner)
 			}

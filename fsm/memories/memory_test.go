@@ -114,6 +114,31 @@ func TestStore_LimitsMemoriesPerOwner(t *testing.T) {
 	r.StoreMemory(r.RegisterOwnedAgent("carol", "other", false), "person", "three")
 }
 
+func TestMemories_AreSharedOnlyInSingleOwnerRegion(t *testing.T) {
+	for _, single := range []bool{false, true} {
+		setOwner := func(d *federation.Document) { d.Regions[0].SingleOwner = single }
+		r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, setOwner))
+		agents := []*fsmtest.Sender{
+			r.RegisterOwnedAgent("alice", "ada", false), r.RegisterOwnedAgent("bob", "bo", false), r.Fed.Agent("self", r.Now),
+		}
+
+		for i, author := range agents {
+			other := agents[(i+1)%len(agents)]
+			id := r.StoreMemory(author, "person", "first")
+			for _, proof := range []*pci.Envelope{
+				other.Sign(action.MemoryStore, fsmrig.MemoryData("person", "second", "replaces", id), ""),
+				fsmrig.ForgetProof(other, id),
+			} {
+				if got := r.Submit(proof)[0]; (got.Code == pci.Success) != single {
+					t.Errorf("single owner %t: %s by %s of a memory of %s gives %v",
+						single, proof.Payload.Action, other.AgentID, author.AgentID, got.Code)
+				}
+			}
+		}
+		r.MustPassFsck()
+	}
+}
+
 // joinTeams makes agents members of the teams t and u.
 func joinTeams(r *fsmrig.Rig, agents ...*fsmtest.Sender) {
 	r.T.Helper()

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/memory"
@@ -189,10 +190,14 @@ func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.
 		}
 
 		// An operator's key does not limit a reader. Without the reader role, it can read nothing.
-		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.Key()) && who.Has(auth.Reader) {
+		region, ok := d.Region(v.Region())
+		if ok && region.IsOperator(*who.Key()) && who.Has(auth.Reader) {
 			return nil, nil //nolint:nilnil // as a reader
 		}
 		if a, err := v.activeAgent(*who.Key()); !errors.Is(err, fsm.ErrNotFound) {
+			if ok && err == nil {
+				a.Owner = memories.OwnerOf(a, region)
+			}
 			return a, err
 		}
 

@@ -104,6 +104,8 @@ type Region struct {
 	RecoveryKey     Key // can sign such changes on its own, but nothing else; zero if unset
 	Voters          []Voter
 	Market          *market.Rules // nil if there is no market, in which case transitions may not use resources
+	// SingleOwner means that all agents act for one person, as in a workstation's own region, and share their memories.
+	SingleOwner bool
 }
 
 // Login is the key with which an operator connects to the region.
@@ -356,6 +358,13 @@ func (r *Region) fields(fields *pci.Fields) {
 
 	if r.RecoveryKey != (Key{}) || fields.Has("recovery_key") {
 		fields.Hex("recovery_key", r.RecoveryKey[:])
+	}
+
+	if r.SingleOwner || fields.Has("single_owner") {
+		fields.Bool("single_owner", &r.SingleOwner)
+		if !r.SingleOwner {
+			fields.Failf("single_owner must be omitted if false")
+		}
 	}
 
 	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)

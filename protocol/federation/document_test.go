@@ -104,6 +104,7 @@ func TestParse_RejectsInvalidDocuments(t *testing.T) {
 		{"no JSON", "region: a", "REJECT_SCHEMA"},
 		{"duplicate field", strings.Replace(good, `"format":1`, `"format":1,"format":1`, 1), "format"},
 		{"unknown field", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
+		{"single_owner false", strings.Replace(good, `"voters":`, `"single_owner":false,"voters":`, 1), "omitted if false"},
 		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer version of bizra may be able to read it"},
 		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer version of bizra may be able to read it"},
 		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "supports version 4"},

@@ -126,6 +126,7 @@ func partChanges(was, next *federation.Region) (changes []string) {
 	needed := max(next.OperatorsNeeded, 1)
 	add(needed != max(was.OperatorsNeeded, 1), "requires %d operators to sign a change", needed)
 	add(next.RecoveryKey != was.RecoveryKey, "sets the recovery key to %.16s…", next.RecoveryKey)
+	add(next.SingleOwner != was.SingleOwner, "sets single_owner (all agents share memories) to %t", next.SingleOwner)
 	for _, v := range next.Voters {
 		same := func(old federation.Voter) bool {
 			return old.Name == v.Name && old.NodeKey == v.NodeKey && slices.Equal(old.Addresses, v.Addresses)

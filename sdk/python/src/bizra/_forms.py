@@ -139,6 +139,7 @@ _REGION = {
     "former_log_keys?": Many({"key": KEY, "until": INT}, 64, 1),
     "logins?": Many({"key operator": KEY}, 16, 1),
     "operators": Many(KEY, 16, 1),
+    "single_owner?": lambda v: v is True,
     "voters": Many({"name": "[a-z0-9.-]{1,80}", "key": KEY, "addresses": Many(_address, 8)}, 5),
     "market?": {"resources": lambda v: v and fits(v, _OFFERS), "supply_micro": range(10**6, 2**53 + 1)},
 }

@@ -1,7 +1,7 @@
 // Federation documents, and how one follows another. The constitution counts only by its bytes, because a verifier applies none of its rules.
 import { digestOf, signedText } from "./crypto.js";
 import { checkSignature, endorsements, envelope, resources, whole, type Envelope } from "./entry.js";
-import { all, anyObject, attempt, canonical, hex, int, list, match, need, object, oneOf, optional, parse, text, where } from "./json.js";
+import { all, anyObject, attempt, bool, canonical, hex, int, list, match, need, object, oneOf, optional, parse, text, where } from "./json.js";
 
 const exactMax = 2n ** 53n, key = hex(32), noKey = "0".repeat(64), name = match(/^[a-z0-9.-]{1,63}$/);
 export const ascending = (names: string[]) => names.every((name, i) => i === 0 || names[i - 1] < name);
@@ -19,6 +19,7 @@ const region = object({
   name, log_key: key, cosign_key: key, recovery_key: optional(key), generation: optional(int(2n)),
   keeps: optional(object({ entries: int(1n), root: key })), former_log_keys: optional(list(object({ key, until: int() }), 64, 1)),
   operators: where(list(key, 16, 1), "sorted", ascending), operators_needed: optional(int(2n)),
+  single_owner: optional(where(bool, "true", (single) => single)),
   logins: optional(where(list(object({ key, operator: key }), 16, 1), "one for each operator", (logins) => distinct([noKey, ...logins.map((l) => l.operator)]))),
   voters: where(list(object({ name: match(/^[a-z0-9.-]{1,80}$/), key, addresses: list(address, 8) }), 5), "1, 3 or 5", (voters) => voters.length % 2),
   market: optional(object({ supply_micro: int(1_000_000n, exactMax),

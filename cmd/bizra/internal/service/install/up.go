@@ -404,6 +404,7 @@ func (h Config) bootstrapRegion() error {
 	}
 
 	f.Document.Regions[0].Logins = nil // their keys are not kept
+	f.Document.Regions[0].SingleOwner = true
 	if public, chosen, err := h.Dir.Approver(); err != nil {
 		return err
 	} else if chosen {
