@@ -160,6 +160,8 @@ func BenchmarkRecall(b *testing.B) {
 	b.Run("notes", func(b *testing.B) { reportRecall(b, options, "notes.txt", markQuestion) })
 	b.Run("paraphrases", func(b *testing.B) { reportRecall(b, options, "paraphrases.txt", markQuestion) })
 	b.Run("lookups", func(b *testing.B) { reportRecall(b, options, "paraphrases.txt", markLookup) })
+	b.Run("new-paraphrases", func(b *testing.B) { reportRecall(b, options, "kept-back.txt", markQuestion) })
+	b.Run("new-lookups", func(b *testing.B) { reportRecall(b, options, "kept-back.txt", markLookup) })
 	if os.Getenv("BIZRA_LOCOMO") == "" {
 		return
 	}
