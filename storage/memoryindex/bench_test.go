@@ -142,6 +142,10 @@ func reportRecall(b *testing.B, options Options, file, mark string) {
 		rankings["cosine-"] = f.cosineRanking(q.notes)
 	}
 
+	if options.Embed != nil && q.recall(f.rankBySearch, 1) < q.recall(rankings["cosine-"], 1) {
+		b.Error("search puts the right note first less often than plain cosine similarity")
+	}
+
 	for name, rank := range rankings {
 		b.ReportMetric(q.recall(rank, 1), name+"%@1")
 		b.ReportMetric(q.recall(rank, 3), name+"%@3")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // How parts of words match. The lengths are in characters.
@@ -15,6 +16,12 @@ const (
 	abbreviationMin = 4
 	abbreviationMax = 12
 	scannedTermsMax = 2 // only so short a query is looked for inside words, because that reads every text
+)
+
+// An embedding says little about an ID, so such a term counts more in a memory's coverage of a query.
+const (
+	identifierWeight = 64 // where a word has 1
+	identifierMin    = 4  // bytes; a shorter number is usually an amount
 )
 
 // These return places in one string, which is several times faster than a row for each.
@@ -32,12 +39,15 @@ type matcher struct {
 	length    float64 // number of their terms
 	low, high int64   // their first and last place
 	scores    []float64
+	covered   []float64 // weight of the query's terms that each row has
+	total     float64   // weight of all of them
 }
 
 // byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
-// scopes.
-func (x *Index) byWords(ctx context.Context, visible view, terms []string) ([]float64, error) {
+// scopes. A row's coverage is the share of the terms that it has, from 0 to 1, where rare terms count more.
+func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scores, coverage []float64, err error) {
 	m := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
+	m.covered = make([]float64, len(visible.rows))
 	for _, r := range visible.rows {
 		if r != nil {
 			m.live++
@@ -50,18 +60,40 @@ func (x *Index) byWords(ctx context.Context, visible view, terms []string) ([]fl
 	for _, term := range terms {
 		whole, err := m.find(ctx, selectMatching, `"`+term+`"`)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		m.add(whole, m.rarity(len(whole)))
 
 		partial, err := m.findParts(ctx, term, whole, len(terms) <= scannedTermsMax)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		m.add(partial, partWeight*m.rarity(len(whole)+len(partial)))
+		m.cover(term, whole, partial)
 	}
 
-	return m.scores, nil
+	for i, weight := range m.covered {
+		if weight > 0 {
+			m.covered[i] = weight / m.total
+		}
+	}
+	return m.scores, m.covered, nil
+}
+
+// cover counts a term for the rows that have all of it. An identifier may be shortened, as a commit hash is.
+func (m *matcher) cover(term string, whole, partial []int) {
+	weight := m.rarity(len(whole))
+	if len(term) >= identifierMin && strings.ContainsFunc(term, unicode.IsDigit) {
+		weight *= identifierWeight
+		if len(whole) == 0 {
+			whole = partial
+		}
+	}
+
+	m.total += weight
+	for _, i := range whole {
+		m.covered[i] += weight
+	}
 }
 
 // findParts returns the rows, other than whole, with a word that begins with a term. If no row has the term itself,

@@ -22,14 +22,21 @@ const (
 
 // The constants of ranking.
 const (
-	topScore     = 4.0              // above all that words, neighbors and spelling can give
+	topScore     = 8.0              // words, neighbors and spelling give less than topScore-leaders
 	candidates   = 100              // the best memories of each ranking, which set its scale
-	lengthWeight = 0.3              // how much less a word counts in a long text
+	lengthWeight = 0.15             // how much less a word counts in a long text
 	vectorWeight = 0.3              // words have the rest
 	nearWeight   = 0.6              // share of the best score within two neighbors
-	runWeight    = 0.3              // share of the best score among all neighbors
+	runWeight    = 0.6              // share of the best score among all neighbors
 	runPlaces    = 20               // neighbors are at most this many places apart,
 	runTime      = 30 * time.Minute // and this much time
+)
+
+// How the first results are chosen with embeddings. See [Index.chooseLeaders].
+const (
+	leaders        = 3
+	coverageMin    = 0.6 // a memory with less of the query gains nothing from its words
+	coverageWeight = 4.0 // so that having the whole query outweighs any cosine
 )
 
 // ErrQueryTooLong is returned for a query above [QueryBytesMax].
@@ -98,11 +105,8 @@ func (x *Index) Search(
 
 // score returns the final score of each row of a view. The rows of earlier pages get 0.
 func (x *Index) score(ctx context.Context, v view, query Query, vector []byte) ([]float64, error) {
-	scores, err := x.rank(ctx, v, queryTerms(query.Text), vector)
+	scores, err := x.rank(ctx, v, query.Text, vector)
 	if err != nil {
-		return nil, err
-	}
-	if err := x.raiseSpelled(ctx, v, scores, query.Text); err != nil {
 		return nil, err
 	}
 	v.raiseExact(scores, maphash.String(x.seed, query.Text), query.isListing())
@@ -208,28 +212,59 @@ func (v view) scale(scores []float64, weight float64) {
 }
 
 // rank returns a score for each row of a view.
-func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte) ([]float64, error) {
-	own, err := x.byWords(ctx, v, terms)
+func (x *Index) rank(ctx context.Context, v view, query string, vector []byte) ([]float64, error) {
+	scores, coverage, err := x.byWords(ctx, v, queryTerms(query))
 	if err != nil {
 		return nil, err
 	}
+	v.scale(scores, 1-vectorWeight)
+	v.raiseNeighbors(scores)
 	if vector == nil {
-		v.scale(own, 1)
-		return v.withNeighbors(own), nil
+		return scores, x.raiseSpelled(ctx, v, scores, query)
 	}
 
 	similar, err := x.byVector(ctx, v, vector)
-	v.scale(own, 1-vectorWeight)
-	v.scale(similar, vectorWeight)
-	for i := range own {
-		own[i] += similar[i]
+	if err != nil {
+		return nil, err
 	}
-	return v.withNeighbors(own), err
+	first, err := x.chooseLeaders(ctx, v, query, similar, coverage)
+	if err != nil {
+		return nil, err
+	}
+
+	v.scale(similar, vectorWeight)
+	v.raiseNeighbors(similar)
+	for i := range scores {
+		scores[i] += similar[i]
+	}
+	err = x.raiseSpelled(ctx, v, scores, query)
+
+	for place, i := range first {
+		scores[i] = topScore - 1 - float64(place)
+	}
+	return scores, err
 }
 
-// withNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
+// chooseLeaders returns the positions of the first results. They are ranked by cosine, because a paraphrase shares a
+// word with unrelated memories more often than with its own. Words count only if a memory has most of the query, as in
+// a search for a name or an ID. Partial matches and neighbors, which help to find a turn of a conversation, decide only
+// the later results.
+func (x *Index) chooseLeaders(ctx context.Context, v view, query string, cosines, coverage []float64) ([]int, error) {
+	scores := make([]float64, len(coverage))
+	for i, share := range coverage {
+		scores[i] = coverageWeight * max(0, share-coverageMin)
+	}
+	err := x.raiseSpelled(ctx, v, scores, query)
+
+	for i, cosine := range cosines {
+		scores[i] += cosine
+	}
+	return v.best(scores, leaders), err
+}
+
+// raiseNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
 // A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
-func (v view) withNeighbors(own []float64) []float64 {
+func (v view) raiseNeighbors(own []float64) {
 	near := map[int]float64{}
 	run := map[int]float64{}
 	for _, i := range v.best(own, candidates) {
@@ -256,8 +291,6 @@ func (v view) withNeighbors(own []float64) []float64 {
 			own[i] += nearWeight*near[i] + runWeight*run[i]
 		}
 	}
-
-	return own
 }
 
 // inSameRun reports whether one author wrote two memories into one scope within runTime.

@@ -2,6 +2,7 @@ package memoryindex
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,8 @@ type fakeEmbedder struct {
 	down     atomic.Bool
 	delay    atomic.Int64
 	embedded atomic.Int64 // how many it has embedded
+
+	synonyms map[string]string // each key gets the vector of its value
 }
 
 func (m *fakeEmbedder) options(name string) Options {
@@ -57,6 +60,7 @@ func (m *fakeEmbedder) RoundTrip(req *http.Request) (*http.Response, error) {
 		if strings.Contains(text, "automobile") {
 			text = "car"
 		}
+		text = cmp.Or(m.synonyms[q.Input[i]], text)
 
 		random := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(q.Model+text))), 0))
 		vector := make([]float64, 384)
@@ -112,6 +116,45 @@ func TestVectors_MatchByMeaningAcrossRestarts(t *testing.T) {
 		advanceClock(t, time.Hour)
 		f.expectFirst("car", "long")
 	})
+}
+
+func TestSearch_RanksMeaningAboveSharedWords(t *testing.T) {
+	for name, c := range map[string]struct{ query, other string }{
+		"a prefix":            {"car", "Carla wants a PDF."},
+		"one word of several": {"blue automobile parking", "The logo is blue."},
+		"half of the words":   {"automobile insurance", "Health insurance starts in May."},
+		"a small number":      {"automobile for 2", "Retry 2 times."},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := fakeEmbedder{synonyms: map[string]string{c.query: "Omar has a Toyota."}}
+				f := newFixture(t, m.options("a"))
+				f.add(Memory{ID: "meant", Text: "Omar has a Toyota."}, Memory{Text: c.other})
+				synctest.Wait()
+				f.expectFirst(c.query, "meant")
+			})
+		})
+	}
+}
+
+// TestSearch_RanksLookupsAboveMeaning gives each query the embedding of another memory, as a model does that cannot tell
+// two IDs apart.
+func TestSearch_RanksLookupsAboveMeaning(t *testing.T) {
+	for query, text := range map[string]string{
+		"Okonkwo":  "Write to Mr. Okonkwo.",
+		"9f3c2ab":  "Commit 9f3c2ab71e counts sessions.",
+		"HTTPS":    "Use HTTPS.",
+		"ORD-7731": "ORD-7731 is late.",
+		"what did the team conclude in the review of 48213": "Ticket 48213 is closed.",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := fakeEmbedder{synonyms: map[string]string{query: "Use HTTP for ORD-7713 and 48231."}}
+			f := newFixture(t, m.options("a"))
+			f.add(Memory{ID: "wanted", Text: text}, Memory{Text: m.synonyms[query]})
+			synctest.Wait()
+			f.expectFirst(query, "wanted")
+		})
+	}
 }
 
 func TestVectors_FallBackToWordsIfEndpointFails(t *testing.T) {
