@@ -171,6 +171,8 @@ func recall(ctx context.Context, store *memory.Store, args recallArgs) (string, 
 	// An agent's turn should not wait for the region's index, but the model must know what is missing.
 	isBehind := false
 	ctx = client.OnIndexLag(ctx, func(wire.IndexLag) { isBehind = true })
+	warning := ""
+	ctx = client.OnDegradedSearch(ctx, func(reason string) { warning = "Search is degraded: " + reason + ". " })
 
 	found, err := store.Recall(ctx, args.Query, args.Limit, scopes...)
 	switch {
@@ -180,11 +182,11 @@ func recall(ctx context.Context, store *memory.Store, args recallArgs) (string, 
 		return "", fmt.Errorf("search results are unavailable because %w: try again later",
 			client.ErrIndexBehind)
 	case isBehind:
-		return "The latest memories may be missing. " + quotedAsData + memory.Quote(found...), nil
+		return warning + "The latest memories may be missing. " + quotedAsData + memory.Quote(found...), nil
 	case len(found) == 0:
-		return "No memories found.", nil
+		return warning + "No memories found.", nil
 	default:
-		return quotedAsData + memory.Quote(found...), nil
+		return warning + quotedAsData + memory.Quote(found...), nil
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -30,6 +31,7 @@ type memoryPage struct {
 	Local         bool   // the page can forget
 	Confirm       bool   // the person has asked to forget Chosen
 	Fault         string // why that failed
+	Degraded      string // see [wire.MemoryList]
 }
 
 func (h *Handler) memory(q *request) (_ *content, err error) {
@@ -47,7 +49,7 @@ func (h *Handler) memory(q *request) (_ *content, err error) {
 
 	p.After, _ = strconv.ParseInt(q.URL.Query().Get("after"), 10, 64) // anything else shows the first page
 
-	ctx := q.Context()
+	ctx := client.OnDegradedSearch(q.Context(), func(reason string) { p.Degraded = reason })
 	region := h.cfg.Region.WithToken(q.token)
 	query := wire.MemoryQuery{Query: p.Search, Limit: memoryRows, After: max(p.After, 0)}
 	id := q.PathValue("id")

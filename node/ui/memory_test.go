@@ -41,6 +41,14 @@ func (forgetDenied) Forget(context.Context, string) error {
 	return errors.New("another owner stored it")
 }
 
+func TestMemoryPage_WarnsIfSearchIsDegraded(t *testing.T) {
+	check.E2E(t)
+
+	list := wire.MemoryList{Degraded: "the endpoint failed"}
+	s := newSiteWithResponses(t, sharedNode.URL, map[string]any{"/v1/memories/search": list})
+	expectWords(t, s.post("/memory", "same-origin", "testing", http.StatusOK), "Search is degraded: the endpoint failed")
+}
+
 func TestMemoryPage(t *testing.T) {
 	check.E2E(t)
 

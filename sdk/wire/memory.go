@@ -52,6 +52,10 @@ type MemoryList struct {
 	Memories []Memory `json:"memories"`
 
 	Behind *IndexLag `json:"behind,omitempty"` // set if the index is behind the ledger
+
+	// Degraded says why semantic search was skipped for some or all memories, so that matches may be missing. It is
+	// empty if the node has no embedding model.
+	Degraded string `json:"degraded,omitempty"`
 }
 
 // MemoryHistory is a memory with its versions.

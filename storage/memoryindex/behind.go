@@ -44,7 +44,7 @@ func (f *Follower) searchBehind(
 		if err != nil {
 			return list, err
 		}
-		found, err = index.Search(ctx, allowed, indexQuery(query), time.Now())
+		found, list.Degraded, err = index.Search(ctx, allowed, indexQuery(query), time.Now())
 		if err != nil {
 			return list, err
 		}

@@ -88,7 +88,7 @@ func (f *fixture) forget(id string) { f.applyEntries(func(tx *Tx) error { return
 
 func (f *fixture) search(allowed func(string) bool, query string, limit int) []Memory {
 	f.t.Helper()
-	found, err := f.Search(f.t.Context(), allowed, Query{Text: query, Limit: limit}, startTime)
+	found, _, err := f.Search(f.t.Context(), allowed, Query{Text: query, Limit: limit}, startTime)
 	f.must(err)
 	return found
 }

@@ -50,12 +50,12 @@ func (f *Follower) Search(
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return f.searchBehind(ctx, allowed, q)
 	}
-
-	var found []Memory
-	if err == nil && x != nil {
-		found, err = x.Search(ctx, allowed, indexQuery(q), time.Now())
+	if err != nil || x == nil {
+		return wire.MemoryList{Memories: shown()}, err
 	}
-	return wire.MemoryList{Memories: shown(found...)}, err
+
+	found, degraded, err := x.Search(ctx, allowed, indexQuery(q), time.Now())
+	return wire.MemoryList{Memories: shown(found...), Degraded: degraded}, err
 }
 
 func indexQuery(q wire.MemoryQuery) Query {
@@ -77,7 +77,7 @@ func (f *Follower) listOwned(
 	query.Text = "" // a match would give away the words of a text that is withheld
 	query.Owners = func(owner string) bool { return agent == nil || owner == agent.Payer() }
 
-	found, err := index.Search(ctx, allows(nil, q.Scopes), query, time.Now())
+	found, _, err := index.Search(ctx, allows(nil, q.Scopes), query, time.Now())
 	for i, m := range found {
 		if agent != nil && (m.Hidden || !mayRead(m.Key)) {
 			found[i].Text = ""

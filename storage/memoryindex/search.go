@@ -66,12 +66,12 @@ type view struct {
 
 // Search returns the best live memories for a query, or the latest for an empty one. A memory whose text equals the
 // query comes first. It reads only the scopes whose [Memory.Key] allowed accepts. A limit outside 1 to [ResultsMax]
-// means ResultsMax.
+// means ResultsMax. degraded is as in [wire.MemoryList].
 func (x *Index) Search(
 	ctx context.Context, allowed func(key string) bool, query Query, now time.Time,
-) (found []Memory, err error) {
+) (found []Memory, degraded string, err error) {
 	if len(query.Text) > QueryBytesMax {
-		return nil, ErrQueryTooLong
+		return nil, "", ErrQueryTooLong
 	}
 	if query.Limit < 1 || query.Limit > ResultsMax {
 		query.Limit = ResultsMax
@@ -80,6 +80,10 @@ func (x *Index) Search(
 	vector := x.embedQuery(ctx, query.Text)
 	err = x.do(ctx, func(ctx context.Context) error {
 		v := x.view(allowed, query.Owners, now.UnixMilli())
+		if x.options.Embed != nil && !query.isListing() {
+			degraded = v.explainDegraded(vector)
+		}
+
 		scores, err := x.score(ctx, v, query, vector)
 		if err != nil {
 			return err
@@ -100,7 +104,7 @@ func (x *Index) Search(
 		return nil
 	})
 
-	return found, err
+	return found, degraded, err
 }
 
 // score returns the final score of each row of a view. The rows of earlier pages get 0.

@@ -89,7 +89,7 @@ func TestSearch_PaginatesWithoutGapsOrDuplicates(t *testing.T) {
 	for _, query := range []Query{{}, {Text: "port"}} {
 		var got []string
 		for range 4 {
-			page, err := f.Search(t.Context(), allScopes, query, startTime)
+			page, _, err := f.Search(t.Context(), allScopes, query, startTime)
 			f.must(err)
 			for _, m := range page {
 				got = append(got, m.ID)
@@ -103,11 +103,11 @@ func TestSearch_PaginatesWithoutGapsOrDuplicates(t *testing.T) {
 	}
 
 	f.forget("3")
-	page, err := f.Search(t.Context(), allScopes, Query{After: 3}, startTime)
+	page, _, err := f.Search(t.Context(), allScopes, Query{After: 3}, startTime)
 	if err != nil || !slices.Equal(ids(page), []string{"2", "1"}) {
 		t.Errorf("the listing after a forgotten memory is %q (%v), want 2 and 1", ids(page), err)
 	}
-	_, err = f.Search(t.Context(), allScopes, Query{Text: "port", After: 3}, startTime)
+	_, _, err = f.Search(t.Context(), allScopes, Query{Text: "port", After: 3}, startTime)
 	check.ErrorIs(t, err, ErrPageGone)
 }
 
@@ -118,7 +118,7 @@ func TestSearch_OwnerListOmitsOnlyForgotten(t *testing.T) {
 	f.forget("forgotten")
 
 	for range 2 {
-		got, err := f.Search(t.Context(), allScopes, Query{Owners: onlyScope("")}, startTime)
+		got, _, err := f.Search(t.Context(), allScopes, Query{Owners: onlyScope("")}, startTime)
 		if want := []string{"expired", "replaced"}; err != nil || !slices.Equal(ids(got), want) {
 			t.Errorf("the owner has %q (%v), want %q", ids(got), err, want)
 		}
@@ -255,7 +255,7 @@ func TestSearch_Limits(t *testing.T) {
 	f.expectResults(strings.Join(words[:termsMax-1], " ")+" last", "v101")
 	f.expectResults(strings.Join(words[:termsMax], " ") + " last")
 	f.expectResults(strings.Repeat("x", QueryBytesMax))
-	_, err := f.Search(t.Context(), allScopes, Query{Text: strings.Repeat("x", QueryBytesMax+1)}, startTime)
+	_, _, err := f.Search(t.Context(), allScopes, Query{Text: strings.Repeat("x", QueryBytesMax+1)}, startTime)
 	check.ErrorIs(t, err, ErrQueryTooLong)
 }
 

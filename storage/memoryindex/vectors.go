@@ -144,6 +144,20 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 	return nil
 }
 
+// explainDegraded says why a query's vector, which may be nil, cannot be compared with every row, or returns "".
+func (v view) explainDegraded(vector []byte) string {
+	if vector == nil {
+		return "the embedding endpoint failed or was too slow, so only keywords were matched"
+	}
+
+	size := len(signs(vector))
+	lacksVector := func(r *row) bool { return r != nil && (r.signs == nil || len(r.signs[0]) != size) }
+	if slices.ContainsFunc(v.rows, lacksVector) {
+		return "some memories have no embeddings yet, so only their keywords were matched"
+	}
+	return ""
+}
+
 // makeVectors makes the vectors of the pending memories until the context ends.
 func (x *Index) makeVectors(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {

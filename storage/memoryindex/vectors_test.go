@@ -190,6 +190,45 @@ func TestVectors_FallBackToWordsIfEndpointFails(t *testing.T) {
 	}
 }
 
+func TestSearch_ReportsWhenDegraded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m fakeEmbedder
+		f := newFixture(t, m.options("a"))
+		expect := func(when, query, want string) {
+			t.Helper()
+			_, got, err := f.Search(t.Context(), onlyScope(""), Query{Text: query}, startTime)
+			if err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
+				t.Errorf("%s: degraded is %q (%v), want %q", when, got, err, want)
+			}
+		}
+
+		f.add(Memory{Text: "a bike"}, Memory{Key: "other", Text: "refused"})
+		advanceClock(t, time.Hour)
+		expect("only another scope lacks a vector", "bike", "")
+
+		m.delay.Store(int64(queryTimeout + time.Millisecond))
+		expect("slow endpoint", "bike", "endpoint")
+		m.delay.Store(0)
+		expect("during the pause", "bike", "endpoint")
+		expect("a listing during the pause", "", "")
+		advanceClock(t, queryPause)
+		expect("after the pause", "bike", "")
+
+		m.down.Store(true)
+		expect("failed endpoint", "bike", "endpoint")
+		m.down.Store(false)
+
+		f.add(Memory{ID: "refused", Text: "refused"})
+		advanceClock(t, time.Hour)
+		expect("a memory lacks its vector", "bike", "no embeddings")
+		f.forget("refused")
+		expect("that memory is forgotten", "bike", "")
+
+		f.reopen(Options{})
+		expect("no model", "bike", "")
+	})
+}
+
 func TestForget_LeavesNoVectorOnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m fakeEmbedder

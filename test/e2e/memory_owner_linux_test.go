@@ -7,32 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/modelcontextprotocol/go-sdk/mcp"
-
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
-
-// callMemoryTool calls a tool of `bizra memory serve` as an agent, and returns its result.
-func (u *user) callMemoryTool(agent, tool string, arguments map[string]any) string {
-	u.t.Helper()
-	ctx := u.t.Context()
-	server := &mcp.CommandTransport{Command: u.command(ctx, u.program, "memory", "serve", "--agent", agent)}
-	session, err := mcp.NewClient(&mcp.Implementation{Name: "test"}, nil).Connect(ctx, server, nil)
-	if err != nil {
-		u.t.Fatal(err)
-	}
-	defer session.Close()
-
-	result, err := session.CallTool(ctx, &mcp.CallToolParams{Name: tool, Arguments: arguments})
-	encoded, _ := json.Marshal(result)
-	if err != nil || result.IsError {
-		u.t.Fatalf("%s calls %s with %v: %s, %v", agent, tool, arguments, encoded, err)
-	}
-	return string(encoded)
-}
 
 // TestMemory_WorkstationHasOneOwner uses agents that `bizra up` registers, agents that register themselves, and one
 // that the user registers for another owner.
@@ -93,8 +72,9 @@ func TestMemory_WorkstationHasOneOwner(t *testing.T) {
 
 	u.mustRun("memory", "forget", idOf("claude-code"), "--yes")
 	u.callMemoryTool("gemini", "forget", map[string]any{"id": idOf("codex")})
-	u.callMemoryTool("claude-code", "remember", map[string]any{"text": "A correction.", "replaces": idOf("person")})
-	expectFacts("script", "job", "gemini", "copilot")
+	correction := map[string]any{"text": "A fact from person, corrected.", "replaces": idOf("person")}
+	u.callMemoryTool("claude-code", "remember", correction)
+	expectFacts("person", "script", "job", "gemini", "copilot")
 
 	u.mustRun("memory", "forget", "--all", "--yes")
 	expectFacts()

@@ -13,8 +13,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/guard/secret"
@@ -209,15 +212,35 @@ func TestMemory_ErasureIsReportedAfterIndexPurge(t *testing.T) {
 	}
 }
 
+// callMemoryTool calls a tool of `bizra memory serve` as an agent, and returns its result.
+func (u *user) callMemoryTool(agent, tool string, arguments map[string]any) string {
+	u.t.Helper()
+	ctx := u.t.Context()
+	server := &mcp.CommandTransport{Command: u.command(ctx, u.program, "memory", "serve", "--agent", agent)}
+	session, err := mcp.NewClient(&mcp.Implementation{Name: "test"}, nil).Connect(ctx, server, nil)
+	if err != nil {
+		u.t.Fatal(err)
+	}
+	defer session.Close()
+
+	result, err := session.CallTool(ctx, &mcp.CallToolParams{Name: tool, Arguments: arguments})
+	encoded, _ := json.Marshal(result)
+	if err != nil || result.IsError {
+		u.t.Fatalf("%s calls %s with %v: %s, %v", agent, tool, arguments, encoded, err)
+	}
+	return string(encoded)
+}
+
 // TestMemory_WorkstationSearchesByEmbedding uses a model of embeddings for which all texts mean the same.
 func TestMemory_WorkstationSearchesByEmbedding(t *testing.T) {
 	t.Parallel()
+	var down atomic.Bool
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q struct {
 			Model string
 			Input []string
 		}
-		if json.NewDecoder(r.Body).Decode(&q) != nil || q.Model != "small" || r.URL.Path != "/v1/embeddings" {
+		if down.Load() || json.NewDecoder(r.Body).Decode(&q) != nil || q.Model != "small" || r.URL.Path != "/v1/embeddings" {
 			http.NotFound(w, r)
 			return
 		}
@@ -239,9 +262,22 @@ func TestMemory_WorkstationSearchesByEmbedding(t *testing.T) {
 	u.up()
 	u.mustRun("memory", "add", "The tests need Postgres.")
 	Await(t, "wait until a search without a common word finds the memory", func(context.Context) error {
-		if out := u.mustRun("memory", "search", "database"); !strings.Contains(out, "Postgres") {
-			return errors.New(out)
+		if out, notes, _ := u.run("memory", "search", "database"); !strings.Contains(out, "Postgres") || notes != "" {
+			return errors.New(out + notes)
 		}
 		return nil
 	})
+
+	down.Store(true)
+	const warning = "Search is degraded: the embedding endpoint failed"
+	for _, query := range []string{"database", "Postgres"} { // without and with results
+		for _, flag := range []string{"--json", "--all"} {
+			if _, notes, code := u.run("memory", "search", query, flag); code != 0 || !strings.Contains(notes, warning) {
+				t.Errorf("search %s %s: exit %d with %q, want 0 and a warning", query, flag, code, notes)
+			}
+		}
+		if got := u.callMemoryTool("claude-code", "recall", map[string]any{"query": query}); !strings.Contains(got, warning) {
+			t.Errorf("recall %s returns %s, want a warning", query, got)
+		}
+	}
 }

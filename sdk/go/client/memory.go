@@ -178,8 +178,17 @@ func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
 	return r.Err()
 }
 
+type degradedSearchKey struct{}
+
+// OnDegradedSearch returns a context in which [Client.Recall] calls report with [wire.MemoryList.Degraded], for each
+// page that has it.
+func OnDegradedSearch(ctx context.Context, report func(reason string)) context.Context {
+	return context.WithValue(ctx, degradedSearchKey{}, report)
+}
+
 // Recall searches the memories that an agent's key can read and returns the best matches first. If key is nil, it uses
-// the client's token. It fetches multiple pages if the limit exceeds [wire.MemoriesMax].
+// the client's token. It fetches multiple pages if the limit exceeds [wire.MemoriesMax]. Use [OnIndexLag] and
+// [OnDegradedSearch] to learn whether matches may be missing.
 func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer) ([]wire.Memory, error) {
 	limit := q.Limit
 	all := []wire.Memory{}
@@ -193,6 +202,10 @@ func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer)
 			request{method: http.MethodPost, path: "/v1/memories/search", contentType: wire.MediaJSON, body: body}, key)
 		if err != nil {
 			return nil, err
+		}
+
+		if report, ok := ctx.Value(degradedSearchKey{}).(func(string)); ok && page.Degraded != "" {
+			report(page.Degraded)
 		}
 
 		all = append(all, page.Memories...)

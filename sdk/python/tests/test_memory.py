@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 import time
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from test_client import SDK, bizra, serving
 from workstation import SOURCE
 
 from bizra import configure
-from bizra.client import ApprovalNeeded, AsyncClient, Client, Error, Key, ProofDenied
+from bizra.client import ApprovalNeeded, AsyncClient, Client, DegradedSearchWarning, Error, Key, ProofDenied
 
 
 @pytest.fixture(scope="module")
@@ -102,6 +103,20 @@ def test_recall_reads_several_pages(team: dict[str, Client]) -> None:
     stored = [team["bo"].remember(f"fact {n}", "project:many") for n in range(102)]
     for limit in 101, 1000:
         assert [m["id"] for m in team["bo"].recall("", ["project:many"], limit)] == stored[::-1][:limit]
+
+
+def test_recall_warns_if_search_is_degraded(tmp_path: Path) -> None:
+    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
+    node = "node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http"
+    closed_port = "--embeddings", "http://127.0.0.1:1/v1/embeddings", "--embeddings-model", "small"
+    with serving(*node, *closed_port) as url, Client(Key(), url) as client:
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", DegradedSearchWarning)
+            client.remember("The tests need Postgres.", "person")
+            client.remember("Deploy on Tuesdays.", "person")
+            assert len(client.recall()) == 2
+        with pytest.warns(DegradedSearchWarning, match="embedding endpoint"):
+            assert len(client.recall("postgres")) == 1
 
 
 def test_limit_of_a_text(team: dict[str, Client]) -> None:

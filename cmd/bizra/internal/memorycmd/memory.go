@@ -121,7 +121,8 @@ func readMemory[T any](
 }
 
 func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
-	ctx := cmd.Context()
+	degraded := ""
+	ctx := client.OnDegradedSearch(cmd.Context(), func(reason string) { degraded = reason })
 	q := wire.MemoryQuery{
 		Query:  strings.Join(args, " "),
 		Scopes: opts.scope,
@@ -145,6 +146,9 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	if degraded != "" {
+		cli.Note(cmd, "Search is degraded: %s.", terminal.Escape(degraded))
+	}
 	if len(found) == opts.limit && !cli.WantsJSON(cmd) {
 		defer cli.Note(cmd, "There may be more results: increase --limit to see them.")
 	}

@@ -5,6 +5,7 @@ import os
 import secrets
 import time
 import uuid
+import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ __all__ = [
     "ApprovalNeeded",
     "AsyncClient",
     "Client",
+    "DegradedSearchWarning",
     "Error",
     "Key",
     "Proof",
@@ -64,6 +66,10 @@ class Receipt:
         if name not in members:
             raise AttributeError(f"this receipt has no {name!r}, only {', '.join(members)}")
         return members[name]
+
+
+class DegradedSearchWarning(UserWarning):
+    """Warns that `recall` may have missed memories, because semantic search was skipped."""
 
 
 class ProofDenied(Error):
@@ -422,7 +428,8 @@ class _Operations(Nodes):
         if any(len(one) != 64 or one.strip("0123456789abcdef") for one in ids):  # the ledger would keep it unmasked
             raise ValueError("replaces and sources must be full IDs (64 hex digits): put anything else in the text")
         try:
-            similar = yield from self._recall(text, [scope], 5)
+            search = canonical({"query": text, "scopes": [scope], "limit": 5})
+            similar = (yield from self._as_agent("/v1/memories/search", search))["memories"]
         except Error as error:
             if error.status not in (401, 403):  # a new key registers itself with this proof
                 raise
@@ -443,7 +450,8 @@ class _Operations(Nodes):
             grant = {"agent_id": self.agent_id, "call": call, "effects": [{"does": "write", "what": "memory", "where": where}]}
             raise ApprovalNeeded(denied, grant | {"once": True}, salt) from None
 
-    def _recall(self, query: str = "", scopes: Sequence[str] = (), limit: int = 10) -> Steps[list[Object]]:
+    @operation
+    def recall(self, /, query: str = "", scopes: Sequence[str] = (), limit: int = 10) -> Steps[list[Object]]:
         """Searches the memories that this key may read, the best first. Without a query, it lists the newest."""
         page_max = 100
         found: list[Object] = []
@@ -451,13 +459,14 @@ class _Operations(Nodes):
             wanted = min(limit - len(found), page_max)
             after = found[-1]["index"] if found else 0
             body = canonical({"query": query, "scopes": list(scopes), "limit": wanted, "after": after})
-            page = (yield from self._as_agent("/v1/memories/search", body))["memories"]
+            response = yield from self._as_agent("/v1/memories/search", body)
+            if reason := response.get("degraded"):
+                warnings.warn(f"memory search is degraded: {reason}", DegradedSearchWarning, stacklevel=1)
 
+            page = response["memories"]
             found += page
             if len(found) >= limit or len(page) < wanted:
                 return found
-
-    recall = operation(_recall)
 
     @operation
     def memory(self, id: str) -> Steps[Object]:
