@@ -266,7 +266,7 @@ func (x *Index) chooseLeaders(ctx context.Context, v view, query string, cosines
 	return v.best(scores, leaders), err
 }
 
-// raiseNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
+// raiseNeighbors raises the matches that one author wrote into the same scope shortly before or after a good match.
 // A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
 func (v view) raiseNeighbors(own []float64) {
 	near := map[int]float64{}
