@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
@@ -83,8 +84,12 @@ func TestLimit_CannotBeEvadedByMaskedArgument(t *testing.T) {
 		`{name: few, deny: {tool: refund}, when: "args.token.endsWith('eve')", above: {limit: 1, per: day}}`)
 	home := region.newWorkstation()
 
-	wantFinalDenial(t, home, governtest.NewCall(t, "refund", `{"token":"account-of-eve"}`), "an argument that a rule reads")
-	governtest.RunCall(t, home, governtest.NewCall(t, "refund", `{"token":"account-of-ada"}`))
+	// Only a certain secret masks the arguments of a payment.
+	refundFrom := func(account string) *policy.Call {
+		return governtest.NewCall(t, "refund", `{"token":"sk_live_`+"4eC39HqLyjWDarjtT1zdp"+account+`"}`)
+	}
+	wantFinalDenial(t, home, refundFrom("eve"), "an argument that a rule reads")
+	governtest.RunCall(t, home, refundFrom("ada"))
 }
 
 var oneGPU = effect.Resource{Kind: market.GPU, Quantity: 1}
