@@ -204,19 +204,35 @@ func TestAnalyze_ReadsNowFromTheTimestamp(t *testing.T) {
 func TestAnalyze_EvaluatesConditionsAndAmounts(t *testing.T) {
 	analyzer := New(refundPolicy())
 	for fields, want := range map[string]string{
-		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large late order] []",
-		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [late order] [large]",
-		`"input":{"amount":"5"}`:                       "[{amount -1}] [late order] [large]",
-		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [late] [large order]",
-		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large late order] []",
-		`"input":{"amount":900,"dry":true}`:            "[] [] []",
-		`"input":@0`:                                   "[{amount -1}] [] [again foreign large late order]",
-		`"amounts":{"amount":1}`:                       "[] [] []",
+		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`:              "[{amount 5000000}] [large late order] []",
+		`"input":{"amount":900},"effects":[]`:                       "[{amount 900000000}] [late order] [large]",
+		`"input":{"amount":9` + strings.Repeat("0", 804) + `e-799}`: "[{amount 900000000000}] [late order] [large]",
+
+		`"input":{"amount":"5"}`:                   "[{amount -1}] [late order] [large]",
+		`"input":{"amount":5,"Amount":900}`:        "[{amount -1}] [late] [large order]",
+		`"input":{"amount":5},"amounts":{"fee":1}`: "[{amount 5000000} {fee -1}] [large late order] []",
+		`"input":{"amount":900,"dry":true}`:        "[] [] []",
+		`"input":@0`:                               "[{amount -1}] [] [again foreign large late order]",
+		`"amounts":{"amount":1}`:                   "[] [] []",
 	} {
 		found := analyzeStep(t, analyzer, `"tool":"settle",`+fields, `{"amount":900,"amount":5,"dry":true}`)
 		if got := fmt.Sprint(found.Amounts, found.Cleared, found.Held); got != want {
 			t.Errorf("%s: amounts, cleared and held are %s, want %s", fields, got, want)
 		}
+	}
+}
+
+// Otherwise the sender's claim would decide the condition.
+func TestAnalyze_EvaluatesRuleAboutUnknownToolDespiteSignedEffects(t *testing.T) {
+	analyzer := New(&constitution.Policy{ID: "strict", Rules: []effect.Rule{{
+		Name: "strange", Decision: effect.Deny, Match: effect.Match{What: []effect.Noun{effect.UnknownNoun}},
+		When: effect.Condition{ID: "large", Text: "args.amount > 10"},
+	}}})
+
+	const reads = `"effects":[{"does":"read","what":"data","where":"remote"}]`
+	found := analyzeStep(t, analyzer, `"tool":"zork","input":{"amount":900},"cleared":["large"],`+reads)
+	if want := []string{"large"}; !slices.Equal(found.Held, want) {
+		t.Errorf("the conditions %q hold, want %q", found.Held, want)
 	}
 }
 

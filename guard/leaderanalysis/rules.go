@@ -21,6 +21,7 @@ func (c *call) evaluateRules() {
 		Found:    c.result.Effects,
 		DryRun:   c.result.DryRun,
 		Complete: c.result.Complete(),
+		Rules:    c.policy.Rules,
 	}
 
 	evaluated := conditions{call: c, shares: map[condition.Share]*condition.Evaluation{}, holds: map[string]bool{}}
