@@ -36,7 +36,7 @@ const (
 	nameBytesMax   = 80
 )
 
-// errRefused means that the receiver works, but does not take a message.
+// errRefused means that the receiver works, but does not take one message. It may take others.
 var errRefused = errors.New("the receiver rejected the message")
 
 // unsafeInName matches what a chat could take for markup, a mention or the scheme of a link.
@@ -181,10 +181,10 @@ func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	switch status := response.StatusCode; {
 	case status < http.StatusMultipleChoices:
 		return nil
-	case status < http.StatusInternalServerError && status != http.StatusTooManyRequests:
-		return fmt.Errorf("%w with status %d", errRefused, status)
-	default:
+	case status == http.StatusTooManyRequests:
 		return fmt.Errorf("the receiver responded with status %d", status)
+	default:
+		return fmt.Errorf("%w with status %d", errRefused, status)
 	}
 }
 

@@ -53,12 +53,18 @@ type Config struct {
 // notifier serves one receiver, so a slow one delays no other. Only the goroutine of [Run] uses it.
 type notifier struct {
 	Config
-	posted   map[string]bool        // by webhook-id
-	recent   map[sender][]time.Time // the posts of the last minute, oldest first
-	open     []approvals.Request    // pending or approved at the last round
-	newest   int64                  // [approvals.View.LatestRequest] at the last round
-	due      time.Time              // of the next round, if nothing changes
-	failures int                    // rounds in a row
+	posted  map[string]bool        // by webhook-id
+	retries map[string]retry       // by webhook-id
+	recent  map[sender][]time.Time // the posts of the last minute, oldest first
+	open    []approvals.Request    // pending or approved at the last round
+	newest  int64                  // [approvals.View.LatestRequest] at the last round
+	due     time.Time              // of the next round, if nothing changes
+}
+
+// retry is the backoff of a message that could not be posted. Each has its own, so that it delays no other.
+type retry struct {
+	failures int
+	due      time.Time
 }
 
 // sender is an agent with its instances, or one of its conversations. Each state has its own rate, so that expired
@@ -92,27 +98,20 @@ func Run(ctx context.Context, cfg Config) {
 	}
 }
 
-// poll runs a round if one is due. After a failure, news does not shorten the pause.
+// poll runs a round if one is due, or if a request is new or decided.
 func (n *notifier) poll(ctx context.Context) {
 	newest, err := fsm.Query(n.State, func(v *fsm.View) (int64, error) { return v.Approvals().LatestRequest() })
-	hasNews := err == nil && n.failures == 0 && (newest != n.newest || n.hasDecision())
+	hasNews := err == nil && (newest != n.newest || n.hasDecision())
 	if !hasNews && time.Now().Before(n.due) {
 		return
 	}
 
 	n.newest = newest
 	n.due = time.Now().Add(rescanInterval)
-	err = n.round(ctx)
-	if err == nil || ctx.Err() != nil {
-		n.failures = 0
-		return
+	if err := n.round(ctx); err != nil && ctx.Err() == nil {
+		n.Log.Warn("approvers may not be notified of pending approvals; check --approval-webhook and its receiver",
+			"team", n.Team, "error", err, "retry_in", max(time.Until(n.due), pollInterval).Round(time.Second))
 	}
-
-	n.failures++
-	pause := periodic.Backoff(pollInterval, rescanInterval, n.failures)
-	n.due = time.Now().Add(pause)
-	n.Log.Warn("approvers may not be notified of pending approvals; check --approval-webhook and its receiver",
-		"team", n.Team, "error", err, "retry_in", pause)
 }
 
 // hasDecision reports whether a request that was open at the last round has changed its state.
@@ -138,8 +137,8 @@ func (n *notifier) round(ctx context.Context) error {
 	}
 	n.forgetOldPosts()
 
-	before := n.posted
-	n.posted = map[string]bool{}
+	before, failed := n.posted, n.retries
+	n.posted, n.retries = map[string]bool{}, map[string]retry{}
 	n.open = nil
 	var decisions, others []*approvals.Request
 	for i := range requests {
@@ -148,7 +147,12 @@ func (n *notifier) round(ctx context.Context) error {
 			n.open = append(n.open, *call)
 		}
 
-		switch id := messageID(call); {
+		id := messageID(call)
+		if earlier, hasFailed := failed[id]; hasFailed {
+			n.retries[id] = earlier
+		}
+
+		switch {
 		case before[id]:
 			n.posted[id] = true
 		case isDecided(call):
@@ -158,8 +162,14 @@ func (n *notifier) round(ctx context.Context) error {
 		}
 	}
 
-	// An application may be waiting for a decision to resume its run.
-	err = n.postAll(ctx, append(decisions, others...))
+	// An application may be waiting for a decision to resume its run. But a message that has failed may end the round
+	// again, so it goes last.
+	queue := append(decisions, others...)
+	slices.SortStableFunc(queue, func(a, b *approvals.Request) int {
+		return n.retries[messageID(a)].due.Compare(n.retries[messageID(b)].due)
+	})
+
+	err = n.postAll(ctx, queue)
 	if maps.Equal(before, n.posted) {
 		return err
 	}
@@ -185,25 +195,54 @@ func (n *notifier) requests(v *fsm.View) (wanted []approvals.Request, err error)
 	}
 }
 
+// postAll posts the messages whose backoff and rate allow it, and plans a round for the rest. It returns the last error.
 func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (failure error) {
-	for _, call := range calls {
+	for i, call := range calls {
 		if !n.Leads() {
 			break
+		}
+
+		id := messageID(call)
+		if due := n.retries[id].due; time.Now().Before(due) {
+			n.planRound(due)
+			continue
 		}
 		if !isDecided(call) && !n.takeTurn(call) {
 			continue
 		}
 
-		switch err := n.post(ctx, call); {
-		case err == nil:
-			n.posted[messageID(call)] = true
-		case errors.Is(err, errRefused):
-			failure = err // a message that the receiver dislikes must not hold up the others
-		default:
-			return err
+		err := n.post(ctx, call)
+		if err == nil {
+			n.posted[id] = true
+			continue
+		}
+		failure = err
+		n.backOff(id)
+
+		// The receiver is down or overloaded, so try only one message in each round.
+		if !errors.Is(err, errRefused) && i+1 < len(calls) {
+			n.planRound(time.Now())
+			break
 		}
 	}
 	return failure
+}
+
+// backOff delays the next attempt at a message that could not be posted.
+func (n *notifier) backOff(id string) {
+	next := n.retries[id]
+	next.failures++
+	next.due = time.Now().Add(periodic.Backoff(pollInterval, rescanInterval, next.failures))
+
+	n.retries[id] = next
+	n.planRound(next.due)
+}
+
+// planRound makes a round due at the given time, unless one is due earlier.
+func (n *notifier) planRound(at time.Time) {
+	if at.Before(n.due) {
+		n.due = at
+	}
 }
 
 func isDecided(call *approvals.Request) bool {
@@ -237,9 +276,7 @@ func (n *notifier) checkRate(from sender, perMinute int) bool {
 		return true
 	}
 
-	if free := times[0].Add(time.Minute); free.Before(n.due) {
-		n.due = free
-	}
+	n.planRound(times[0].Add(time.Minute))
 	return false
 }
 

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/registry"
@@ -33,6 +35,7 @@ type notifierRig struct {
 	isFollower atomic.Bool
 	log        strings.Builder // read it after stop
 	stop       func()
+	limiter    *rate.Limiter // of the receiver; may be nil
 
 	mu       sync.Mutex
 	status   map[string]int // by tool, if not 200; 0 means no answer
@@ -79,6 +82,10 @@ func (c *notifierRig) RoundTrip(r *http.Request) (*http.Response, error) {
 		c.t.Errorf("%s got %s with %v, want signed JSON at the receiver", r.URL, body, r.Header)
 	}
 
+	if c.limiter != nil && !c.limiter.Allow() {
+		return &http.Response{StatusCode: http.StatusTooManyRequests, Body: http.NoBody}, nil
+	}
+
 	c.mu.Lock()
 	c.attempts++
 	status, fails := c.status[m.Tool]
@@ -93,6 +100,10 @@ func (c *notifierRig) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, r.Context().Err()
 	}
 	return &http.Response{StatusCode: status, Header: http.Header{"Location": {"/other"}}, Body: http.NoBody}, nil
+}
+
+func (c *notifierRig) reject(approver *fsmtest.Sender, call string) {
+	c.Accept(approver.Sign(action.ApprovalEnd, map[string]any{"region": "a", "agent_id": "bot", "call": call}, ""))
 }
 
 func (c *notifierRig) setResponseStatus(status map[string]int) {
@@ -199,7 +210,7 @@ func TestNotifier_PostsDecisionsAtOnce(t *testing.T) {
 		c.waitAndExpect(pollInterval, PostsPerMinute)
 
 		for _, call := range calls {
-			c.Accept(fay.Sign(action.ApprovalEnd, map[string]any{"region": "a", "agent_id": "bot", "call": call}, ""))
+			c.reject(fay, call)
 		}
 		c.waitAndExpect(pollInterval, len(calls))
 	})
@@ -276,6 +287,41 @@ func TestNotifier_RejectedMessageBlocksNoOtherAndExpires(t *testing.T) {
 				t.Errorf("after the calls have expired, the receiver got %+v, want only their expiry", got)
 			}
 		}
+	})
+}
+
+func TestNotifier_FailedDecisionDelaysNoOtherMessage(t *testing.T) {
+	for _, status := range []int{0, http.StatusNotFound, http.StatusTooManyRequests, http.StatusInternalServerError} {
+		withNotifier(t, func(c *notifierRig) {
+			fay := c.Enroll("fay", "fay", "finance")
+			failing, _ := c.CallWithApprovalRequest(c.bot, "refund_x", "1")
+			later, _ := c.CallWithApprovalRequest(c.bot, "refund", "2")
+			c.waitAndExpect(pollInterval, 2)
+
+			c.setResponseStatus(map[string]int{"refund_x": status})
+			c.reject(fay, failing)
+			c.waitAndExpect(10*time.Minute, 0)
+
+			c.reject(fay, later)
+			c.CallWithApprovalRequest(c.bot, "refund", "3")
+			c.waitAndExpect(postTimeout+pollInterval, 2)
+		})
+	}
+}
+
+func TestNotifier_KeepsPaceWithLimitedReceiver(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
+		c.stop()
+		c.limiter = rate.NewLimiter(1, 5)
+		c.start()
+
+		const decisions = 100
+		fay := c.Enroll("fay", "fay", "finance")
+		for i := range decisions {
+			call, _ := c.CallWithApprovalRequest(c.bot, "refund", fmt.Sprint(i))
+			c.reject(fay, call)
+		}
+		c.waitAndExpect(2*time.Minute, decisions)
 	})
 }
 
