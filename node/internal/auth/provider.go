@@ -219,9 +219,9 @@ func (d *discovered) checkPurpose(token string, verified *oidc.IDToken, claims m
 	// A logout token need not have a type, but it always has events (OpenID Connect Back-Channel Logout §2.4).
 	isIdentity := slices.Contains([]string{"", "jwt", "at+jwt"}, mediaType) && claims["events"] == nil
 
-	// Any of several audiences could present the token here (OpenID Connect Core §3.1.3.7).
-	party, hasParty := claims["azp"]
-	isForOther := (hasParty || len(verified.Audience) > 1) && party != d.oauth.ClientID
+	// Any of several audiences could present the token here (OpenID Connect Core §3.1.3.7). With only one, azp
+	// names the caller, such as a service account.
+	isForOther := len(verified.Audience) > 1 && claims["azp"] != d.oauth.ClientID
 
 	switch {
 	case !isIdentity:

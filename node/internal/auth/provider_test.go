@@ -137,7 +137,7 @@ func TestSSO_ValidatesProviderTokens(t *testing.T) {
 		"of another provider":         {map[string]any{"iss": "https://evil.example"}, 0, "different provider"},
 
 		"issued to another audience": {map[string]any{"aud": []string{"wiki", "bizra"}, "azp": "wiki"}, 0, "azp"},
-		"issued to another client":   {map[string]any{"azp": "wiki"}, 0, "azp"},
+		"of a service account":       {map[string]any{"azp": "robot"}, Operator, ""},
 		"issued to either audience":  {map[string]any{"aud": []string{"wiki", "bizra"}}, 0, "azp"},
 		"also for another audience":  {map[string]any{"aud": []string{"wiki", "bizra"}, "azp": "bizra"}, Operator, ""},
 		"without a subject":          {map[string]any{"sub": nil}, 0, "no subject"},
