@@ -3,6 +3,7 @@ package memoryindex
 import (
 	"context"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +24,9 @@ const (
 	identifierWeight = 64 // where a word has 1
 	identifierMin    = 4  // bytes; a shorter number is usually an amount
 )
+
+// quantity matches the terms with digits that are rarely an ID: a year, a round number, or a number with a unit.
+var quantity = regexp.MustCompile(`^((19|20)\d\d|\d{1,2}00+|\d{1,4}\pL{1,3})$`)
 
 // These return places in one string, which is several times faster than a row for each.
 const (
@@ -83,7 +87,7 @@ func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scor
 // cover counts a term for the rows that have all of it. An identifier may be shortened, as a commit hash is.
 func (m *matcher) cover(term string, whole, partial []int) {
 	weight := m.rarity(len(whole))
-	if len(term) >= identifierMin && strings.ContainsFunc(term, unicode.IsDigit) {
+	if len(term) >= identifierMin && strings.ContainsFunc(term, unicode.IsDigit) && !quantity.MatchString(term) {
 		weight *= identifierWeight
 		if len(whole) == 0 {
 			whole = partial

@@ -263,7 +263,13 @@ func (x *Index) chooseLeaders(ctx context.Context, v view, query string, cosines
 	for i, cosine := range cosines {
 		scores[i] += cosine
 	}
-	return v.best(scores, leaders), err
+	first := v.best(scores, leaders)
+
+	// A term may only look like an ID, so the nearest memory is always among them.
+	if nearest := v.best(cosines, 1); len(first) == leaders && len(nearest) == 1 && !slices.Contains(first, nearest[0]) {
+		first[leaders-1] = nearest[0]
+	}
+	return first, err
 }
 
 // raiseNeighbors raises the matches that one author wrote into the same scope shortly before or after a good match.

@@ -157,6 +157,25 @@ func TestSearch_RanksLookupsAboveMeaning(t *testing.T) {
 	}
 }
 
+func TestSearch_RanksMeaningAboveQuantities(t *testing.T) {
+	for term, place := range map[string]int{"2019": 0, "1000": 0, "10pm": 0, "48213": leaders - 1} {
+		synctest.Test(t, func(t *testing.T) {
+			query := "sales " + term
+			m := fakeEmbedder{synonyms: map[string]string{query: "Revenue excludes refunds."}}
+			f := newFixture(t, m.options("a"))
+			f.add(Memory{ID: "wanted", Text: m.synonyms[query]})
+			for _, subject := range []string{"party", "contract", "upload"} {
+				f.add(Memory{Text: subject + " " + term})
+			}
+			synctest.Wait()
+
+			if got := f.rankBySearch(query); len(got) <= place || got[place].Text != m.synonyms[query] {
+				t.Errorf("%q finds %v, want the memory about revenue at %d", query, got, place)
+			}
+		})
+	}
+}
+
 func TestVectors_FallBackToWordsIfEndpointFails(t *testing.T) {
 	for name, fail := range map[string]func(*fakeEmbedder){
 		"down": func(m *fakeEmbedder) { m.down.Store(true) }, "slow": func(m *fakeEmbedder) { m.delay.Store(int64(time.Hour)) },
