@@ -282,6 +282,41 @@ func TestErase_CoversDecisionDuringPreview(t *testing.T) {
 	check.Eventually(t, check.Patience, "the reason is erased", func() bool { return reasons() == 0 })
 }
 
+func TestErase_CoversRepeats(t *testing.T) {
+	v := startAgingVoter(t, 0, retention.NoArchive, func(d *federation.Document) {
+		d.Constitution.Rules = nil
+		d.Constitution.Tools = effect.Declarations{"refund": {Does: "pays"}}
+	})
+	request := attachment.Attachment{Text: `{"tool":"refund","args":{"order":"order-a"}}`}
+	pay := func(session string, more ...any) *outcome.Receipt {
+		meta := map[string]any{"key": attachment.Attachment{Text: "a key"}}
+		return v.call(session, "order-a", append(more, "tool", "refund", "input", inputOf("order-a", ""), "meta", meta)...)
+	}
+	attachmentsOf := func(receipt *outcome.Receipt) int {
+		return len(check.Must(v.region.Attachments(t.Context(), receipt.Digest, "")))
+	}
+
+	first := pay("first")
+	repeat := pay("repeat", "request", request)
+	if repeat.Repeats != *first.Index {
+		t.Fatalf("the second payment repeats entry %d, want %d", repeat.Repeats, *first.Index)
+	}
+	v.mustErase(root.ExitOK, "--call", fmt.Sprint(*first.Index))
+	check.Eventually(t, check.Patience, "the repeat is erased too", func() bool { return attachmentsOf(repeat) == 0 })
+
+	// The erasure covers neither a later request for the same call, nor the reason of its decision.
+	operator := &fsmtest.Sender{Key: v.Operator, AgentID: outcome.OperatorID(v.Operator.Public()), AgentType: "SAT"}
+	operator.Follow(v.Document)
+	end := map[string]any{"region": "a", "agent_id": v.agent.AgentID, "call": fmt.Sprintf("%x", request.Sum())}
+	v.submit(v.agent, action.ApprovalEnd, end, "")
+
+	end["request"] = *pay("later", "request", request).Index
+	end["reason"] = attachment.Attachment{Text: "the wrong account"}
+	if got := attachmentsOf(v.submit(operator, action.ApprovalEnd, end, "")); got != 1 {
+		t.Errorf("the rejection of a later request has %d attachments, want its reason", got)
+	}
+}
+
 // An agent can sign any digest as that of its request, without knowing the text.
 func TestErase_SparesAttachmentThatRequestOnlyNames(t *testing.T) {
 	v := startAgingVoter(t, 0, retention.NoArchive)

@@ -14,8 +14,8 @@ import (
 )
 
 // proposedEntryBase is the base of the placeholder indexes for proposed proofs, which have no ledger entry yet. Their
-// records carry proposedEntryBase plus the proof's position in the command. That is beyond every ledger, so no earlier
-// erasure of a session or an agent covers them.
+// records carry proposedEntryBase plus the proof's position in the command. That is beyond every ledger, so no erasure
+// covers them.
 const proposedEntryBase = 1 << 62
 
 // EncodeExtensions encodes attachments, the erasable texts that accompany proofs, as the extensions of a Raft entry.

@@ -19,9 +19,11 @@ func (s *Store) Forbid(erasures []entry.Erasure) {
 	s.erased.Store(entry.NewErasureSet(erasures))
 }
 
-// IsForbidden reports whether the attachment with this SHA-256 was erased by digest, according to the erasures that
-// were passed to [Store.Forbid].
-func (s *Store) IsForbidden(sum [32]byte) bool { return s.erased.Load().HasDigest(sum) }
+// IsForbidden reports whether the attachment with this SHA-256 was erased by digest from the entry with this index,
+// according to the erasures that were passed to [Store.Forbid].
+func (s *Store) IsForbidden(index int64, sum [32]byte) bool {
+	return s.erased.Load().Covers(index, "", "", sum)
+}
 
 // isErased reports whether one of the ledger's erasures covers a record. Only that tells an erased body from a damaged
 // one. Call it after reading the record, because an erasure is forbidden before it overwrites anything.

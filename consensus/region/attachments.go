@@ -83,7 +83,11 @@ func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 
 	var call [32]byte
 	isValid := pci.DecodeHex(call[:], proof.Payload.Data.At("call").String())
-	return isValid && r.attachmentLog.Attachments.IsForbidden(call)
+
+	// The same call may have requested approval again after the erasure. A decision that names no request counts as
+	// one on the first.
+	request, _ := proof.Payload.Data.At("request").Int64()
+	return isValid && r.attachmentLog.Attachments.IsForbidden(request, call)
 }
 
 // storeAttachments stores the attachments of an applied Raft entry; see [attachmentstore.Log.Apply].

@@ -39,12 +39,6 @@ func NewErasureSet(erasures []Erasure) *ErasureSet {
 	return set
 }
 
-// HasDigest reports whether the attachment with this SHA-256 was erased by its digest.
-func (s *ErasureSet) HasDigest(digest [32]byte) bool {
-	_, named := s.digests[digest]
-	return named
-}
-
 // Covers reports whether one of the erasures applies to an attachment of the ledger entry with this index, because
 // its digest, its session, its agent or its memory (an agent's note) was erased at a later index. session is "" for a
 // proof outside of sessions.

@@ -130,14 +130,14 @@ func nameOf(call *wire.Call) agentName {
 type kind struct {
 	requests, commands map[string]bool // call IDs and arguments
 	conversations      map[string]bool
-	approved           map[int64]bool // entries of requests
-	charged            map[int64]bool // entries of first attempts that may have retries
+	approved           map[int64]bool  // entries of requests
+	keyedInputs        map[string]bool // digests of inputs, which all calls with one idempotency key share
 }
 
 // includes reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
-// made its own request, or has run without being a retry.
+// made its own request, or has run, unless it is a retry or a repeat.
 func (k *kind) includes(call *wire.Call) bool {
-	if k.charged[call.Retries] || k.charged[call.ChargedEntry()] {
+	if k.keyedInputs[call.InputDigest] {
 		return true
 	}
 	if call.Verdict == outcome.Allowed {
@@ -351,7 +351,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 			commands:      map[string]bool{},
 			conversations: map[string]bool{},
 			approved:      map[int64]bool{},
-			charged:       map[int64]bool{},
+			keyedInputs:   map[string]bool{},
 		}
 		s.attempts[nameOf(call)] = attempts
 	}
@@ -383,8 +383,8 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.RequestState == outcome.RequestApproved {
 		attempts.approved[call.RequestEntry] = true
 	}
-	if charged := call.ChargedEntry(); call.Retries != 0 || (call.Key != "" && charged != 0) {
-		attempts.charged[cmp.Or(call.Retries, charged)] = true
+	if isKeyed := call.Key != "" || call.Retries != 0 || call.Repeats != 0; isKeyed && call.InputDigest != "" {
+		attempts.keyedInputs[call.InputDigest] = true
 	}
 	return s.addAttachments(ctx, call)
 }
@@ -393,7 +393,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 func (s *copySearch) addAttempts(ctx context.Context) error {
 	for agent, attempts := range s.attempts {
 		verdicts := []outcome.Verdict{outcome.Held, outcome.Denied}
-		if len(attempts.approved)+len(attempts.charged) > 0 {
+		if len(attempts.approved)+len(attempts.keyedInputs) > 0 {
 			verdicts = append(verdicts, outcome.Allowed)
 		}
 
