@@ -139,8 +139,8 @@ func (m *Manager) Identify(req *Request) {
 	shown := wire.RequestText{
 		Tool:    req.Tool,
 		Dir:     secret.Mask(req.Dir),
-		Context: policy.MaskShown(req.Context, req.Effects),
-		Args:    policy.MaskShown(req.signedArguments(), req.Effects),
+		Context: policy.MaskContext(req.Context),
+		Args:    policy.MaskArguments(req.signedArguments(), req.Effects),
 	}
 	req.shown = attachment.Attachment{Salt: fingerprint, Text: string(homefile.Encode(shown))}
 

@@ -136,9 +136,18 @@ func obstacleToInput(about *subject, text string, needed bool) string {
 	}
 }
 
-// MaskShown returns the JSON of a call's arguments or context as the region may show it.
-func MaskShown(text []byte, effects []effect.Effect) json.RawMessage {
+// MaskArguments returns the JSON of a call's arguments as an approver may see it.
+func MaskArguments(text []byte, effects []effect.Effect) json.RawMessage {
 	if len(text) > 0 && isExactPayment(string(text), effects) {
+		return text
+	}
+	return redact.MaskedInFull(text)
+}
+
+// MaskContext returns the JSON of a call's context as the region may show it. Only a certain secret masks it, because
+// an operator finds a customer's calls by the IDs in it, which look like passwords.
+func MaskContext(text []byte) json.RawMessage {
+	if len(text) > 0 && findObstacle(string(text), attachment.TextBytesMax) == "" {
 		return text
 	}
 	return redact.MaskedInFull(text)

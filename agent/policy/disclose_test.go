@@ -96,7 +96,10 @@ func TestEvaluator_MasksPaymentOnlyForCertainSecret(t *testing.T) {
 			if got := simulate(policy, Environment{}, "refund", input).Sent.Input; got != input {
 				t.Fatalf("the region gets %s, want %s", got, input)
 			}
-			if got := string(MaskShown([]byte(input), pays)); got != input {
+			if got := string(MaskArguments([]byte(input), pays)); got != input {
+				t.Fatalf("the arguments %s are shown as %s", input, got)
+			}
+			if got := string(MaskContext([]byte(input))); got != input {
 				t.Fatalf("the context %s is shown as %s", input, got)
 			}
 		}
@@ -107,7 +110,10 @@ func TestEvaluator_MasksPaymentOnlyForCertainSecret(t *testing.T) {
 	if got := simulate(policy, Environment{}, "refund", input).Sent.Input; strings.Contains(got, secret) {
 		t.Errorf("the region gets %s, want the secret masked", got)
 	}
-	if got := string(MaskShown([]byte(input), pays)); strings.Contains(got, secret) {
+	if got := string(MaskArguments([]byte(input), pays)); strings.Contains(got, secret) {
+		t.Errorf("the arguments are shown as %s, want the secret masked", got)
+	}
+	if got := string(MaskContext([]byte(input))); strings.Contains(got, secret) {
 		t.Errorf("the context is shown as %s, want the secret masked", got)
 	}
 }
