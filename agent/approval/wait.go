@@ -105,6 +105,16 @@ func (q *Inquiry) Refresh(ctx context.Context) {
 	}
 }
 
+// HasRequest reports whether the region has a request for the call, in any state. It stores nothing.
+func (q *Inquiry) HasRequest(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
+	defer cancel()
+
+	q.identify()
+	known, _ := q.gate.requests.State(ctx, q.request) // a silent region stops the call later
+	return known.State != ""
+}
+
 // State returns what the region said last about the request, such as [outcome.RequestApproved], or "".
 func (q *Inquiry) State() outcome.RequestState { return q.known.State }
 

@@ -66,7 +66,7 @@ func (p *pipeline) finish(ctx context.Context, call *policy.Call, result Result)
 		p.gate.Finished(call.Session, call.ID)
 	}
 
-	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, time.Now()) }
+	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, p.factsOf(call), time.Now()) }
 	warning, err := p.recorder.Finish(ctx, call, record.Result{Failed: result.Failed, Output: result.Output}, evaluate)
 	result.warn(warning)
 	return err

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/origin"
 )
 
 // Before decides whether a tool call may run. It returns no error: a fault is a denial that says what to do, unless the
@@ -45,7 +47,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		defer lock.Close()
 	}
 
-	att := steps.newAttempt(call, began)
+	att := steps.recallOrigin(ctx, steps.newAttempt(call, began))
 	if call.Rejected {
 		return steps.reject(ctx, att)
 	}
@@ -75,7 +77,11 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 
 // newAttempt evaluates a tool call. It stores nothing.
 func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attempt {
-	ruled, line := p.evaluate(call, began)
+	return p.newAttemptWith(call, p.factsOf(call), began)
+}
+
+func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began time.Time) *record.Attempt {
+	ruled, line := p.evaluate(call, facts, began)
 	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
 	// Equal payments in one conversation are one payment, and so are the calls of an idempotent tool. Any other call
@@ -84,16 +90,42 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	if call.Step == "" && !isRemembered {
 		call.Key = ""
 		line.Key = ""
+
+		// An adapter names an agent CLI's session as the conversation only for the key. The CLI's hook knows no
+		// conversation, and must ask for the same approval.
+		if call.FromSDK() && call.Conversation == call.Session {
+			call.Conversation = ""
+		}
 	}
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
 	needsProof := p.needsProof(att)
 	if needsProof && isRemembered {
-		who := p.factsOf(call).Who
-		ruled.Repeat = p.evaluator.RepeatRule(effect.Call{Who: who, Tool: call.Tool, Effects: ruled.Effects})
+		ruled.Repeat = p.evaluator.RepeatRule(effect.Call{Who: facts.Who, Tool: call.Tool, Effects: ruled.Effects})
 	}
 	att.WriteAhead = needsProof || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
+	return att
+}
+
+// recallOrigin returns an attempt with an untrusted target if an equal call with a key has requested approval as one.
+// Otherwise it returns att. An approval covers the origin, but a new instance does not know it, and the first one
+// trusts the target once it is approved. Without this, a retry would require a second approval.
+func (p *pipeline) recallOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
+	ruled := att.Ruling
+	isMarked := len(ruled.Rating.Noise) > 0 || ruled.Rating.Alarm != ""
+	asks := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
+	if ruled.Repeat == nil || isMarked || ruled.RatingErr != nil || !slices.ContainsFunc(ruled.RegionalRules(), asks) {
+		return att
+	}
+
+	facts := p.factsOf(att.Call)
+	facts.Rate = func([]origin.Target) (origin.Rating, error) {
+		return origin.Rating{Alarm: "In an earlier attempt, a target of this call did not come from you."}, nil
+	}
+	if marked := p.newAttemptWith(att.Call, facts, att.Began); p.gate.Inquiry(marked).HasRequest(ctx) {
+		return marked
+	}
 	return att
 }
 
@@ -115,7 +147,8 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 }
 
 // reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat
-// the call, which would then run with the person's signature and without a question to the application.
+// the call, which would then run with the person's signature and without a question to the application. That does not
+// stop the retry of a call that has been allowed, because its approval is spent and has no request.
 func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
 	if err := p.gate.Inquiry(att).Withdraw(ctx); err != nil {

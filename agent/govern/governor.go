@@ -123,8 +123,8 @@ func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
 }
 
 // evaluate evaluates a tool call, and returns its first line for the log.
-func (p *pipeline) evaluate(call *policy.Call, at time.Time) (*policy.Ruling, *store.LogLine) {
-	ruled := p.evaluator.Evaluate(call, p.factsOf(call))
+func (p *pipeline) evaluate(call *policy.Call, facts *policy.Facts, at time.Time) (*policy.Ruling, *store.LogLine) {
+	ruled := p.evaluator.Evaluate(call, facts)
 	line := record.NewToolLine(call, ruled, at)
 	if p.rulesErr != nil {
 		line.Error = format.Truncate(p.rulesErr.Error(), store.ErrorMax)

@@ -165,6 +165,51 @@ func TestKeyedCall_RetryReusesApproval(t *testing.T) {
 	}
 }
 
+const outsideRule = `{name: outside-target, ask: {origin: outside}}`
+
+// orderCredit is a call whose only target is an order.
+func orderCredit(t *testing.T, amount string) *policy.Call {
+	call := governtest.NewCall(t, "credit", `{"amount":`+amount+`,"order":"ORD-3fa81c07"}`)
+	call.Session, call.Conversation = store.NewID(), ticketName
+	call.Key = call.KeyFor("bot")
+	return call
+}
+
+func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
+	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
+	home := region.newContainer()
+
+	lookup := governtest.NewCall(t, "find_order", `{}`)
+	lookup.Conversation = ticketName
+	home.Before(t.Context(), lookup)
+	check.NoError(t, home.After(t.Context(), lookup, govern.Result{Output: []byte(`"The last order is ORD-3fa81c07."`)}))
+
+	// A new instance has not seen that result.
+	id := wantHeld(t, home, orderCredit(t, "900"), "")
+	if got := wantHeld(t, region.newContainer(), orderCredit(t, "900"), ""); got != id {
+		t.Errorf("a new instance waits for the approval %s, want %s", got, id)
+	}
+
+	region.approve(home, id)
+	call := orderCredit(t, "900")
+	first := wantAllowed(t, home, call, 0)
+	check.NoError(t, home.After(t.Context(), call, govern.Result{Failed: true}))
+
+	wantAllowed(t, home, orderCredit(t, "900"), first.Entry)
+	wantAllowed(t, region.newContainer(), orderCredit(t, "900"), first.Entry)
+}
+
+func TestKeyedCall_ErrorThatNamesTargetHoldsNoRetry(t *testing.T) {
+	home := startRegionWithRules(t, outsideRule).newContainer()
+
+	call := orderCredit(t, "20")
+	first := wantAllowed(t, home, call, 0)
+	timeout := govern.Result{Failed: true, Output: []byte(`"The bank sent no response for ORD-3fa81c07."`)}
+	check.NoError(t, home.After(t.Context(), call, timeout))
+
+	wantAllowed(t, home, orderCredit(t, "20"), first.Entry)
+}
+
 // The person at a workstation approves the machine's own copy of the call.
 func TestKeyedCall_CopyBindsSignedInput(t *testing.T) {
 	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}}`)

@@ -74,6 +74,21 @@ func TestTwoIntegrations_ShareRecordAndApproval(t *testing.T) {
 	}
 }
 
+// The adapter of the Claude Agent SDK names the CLI's session as the conversation of an MCP tool.
+func TestTwoIntegrations_ShareApprovalOfCallWithoutKey(t *testing.T) {
+	region := startRegionWithRules(t, `{name: notes, ask: {tool: mcp__shop__note}}`)
+	home := region.newWorkstation()
+
+	hook, adapter := governtest.CallAtTwoIntegrations(t, "adapter", "note")
+	adapter.Event, adapter.Conversation = "", adapter.Session
+	adapter.Key = adapter.KeyFor(adapter.Agent)
+
+	want := wantHeld(t, home, hook, "notes")
+	if got := wantHeld(t, home, adapter, "notes"); got != want {
+		t.Errorf("the adapter requests the approval %s, want the hook's, %s", got, want)
+	}
+}
+
 // TestTwoIntegrations_SecondIgnoresForgedPendingCall writes the first integration's note, as an agent might.
 func TestTwoIntegrations_SecondIgnoresForgedPendingCall(t *testing.T) {
 	check.E2E(t)

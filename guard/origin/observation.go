@@ -78,7 +78,7 @@ func FromPrompt(key Key, text string) *Observation {
 	lesson := &Observation{key: key, ofPerson: true, isPrompt: true}
 	texts := []string{text[:min(len(text), TextBytesMax)]}
 	lesson.addAddresses(Person, texts, nil)
-	lesson.addWords(Person, texts)
+	lesson.addWords(Person, texts, nil)
 	return lesson
 }
 
@@ -123,11 +123,11 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 	case author == strangers && complete:
 		lesson.addAddresses(Prose, lesson.Parts.Prose, echoed)
 		lesson.addAddresses(Field, lesson.Parts.Fields, echoed)
-		lesson.addWords(Prose, lesson.Parts.Prose)
-		lesson.addWords(Field, lesson.Parts.Fields)
+		lesson.addWords(Prose, lesson.Parts.Prose, call.retriedWords())
+		lesson.addWords(Field, lesson.Parts.Fields, nil)
 	case author == strangers:
 		lesson.addAddresses(Prose, all, echoed)
-		lesson.addWords(Prose, all)
+		lesson.addWords(Prose, all, call.retriedWords())
 	case author == unvouched:
 		// The words of all builds and tests would fill the memory, and make most names noise.
 		lesson.addAddresses(printed, all, echoed)
@@ -180,12 +180,14 @@ func (l *Observation) addAddresses(origin Origin, texts []string, except map[str
 }
 
 // addWords also adds the pairs that span two texts, because a first and a last name are often two fields.
-func (l *Observation) addWords(origin Origin, texts []string) {
+func (l *Observation) addWords(origin Origin, texts []string, except map[string]bool) {
 	previous := ""
 	for _, text := range texts {
 		for word := range words(text) {
-			l.add(origin, l.key.hash(ofWords, word))
-			if previous != "" {
+			if !except[word] {
+				l.add(origin, l.key.hash(ofWords, word))
+			}
+			if isExcepted := except[previous] && except[word]; previous != "" && !isExcepted {
 				l.add(origin, l.key.hash(ofWords, previous, word))
 			}
 			previous = word
