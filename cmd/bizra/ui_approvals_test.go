@@ -266,11 +266,12 @@ func TestApprovalPage_ApprovalCoversEveryArgument(t *testing.T) {
 	d := newApprovalFixture(t)
 	const tool, input = "mcp__stripe__create_refund", `{"command":"refund","description":%q}`
 	_, id := d.sendToolCall(tool, fmt.Sprintf(input, "one"))
-	d.submitForm(id, d.get("/approvals/"+id+"?step=for"))
-	for description, want := range map[string]bool{"one": true, "another": false} {
-		if runs, _ := d.sendToolCall(tool, fmt.Sprintf(input, description)); runs != want {
-			t.Errorf("with the description %q, the call runs: %v", description, runs)
-		}
+	d.submitForm(id, d.get("/approvals/"+id+"?step=once"))
+	if runs, _ := d.sendToolCall(tool, fmt.Sprintf(input, "another")); runs {
+		t.Error("the call runs with another description")
+	}
+	if runs, _ := d.sendToolCall(tool, fmt.Sprintf(input, "one")); !runs {
+		t.Error("the approved call does not run")
 	}
 
 	_, id = d.sendToolCall(tool, `"charge ch_1"`) // an input need not be an object

@@ -142,7 +142,7 @@ func (c *Coverage) Statement() []string {
 		say("listed without arguments: %s", &c.WithoutArguments)
 	}
 	if c.Retries > 0 {
-		say("listed as a retry, which pays nothing more: %s; in a count or a sum, take each charged_entry of the CSV once",
+		say("listed as a retry, which is not charged again: %s; in a count or a sum, take each charged_entry of the CSV once",
 			format.Count(c.Retries, "allowed call", "allowed calls"))
 	}
 	if c.WithClaims > 0 {

@@ -32,6 +32,8 @@ type refundRig struct {
 	t        *testing.T
 	node     *nodetest.Node
 	region   *client.Client
+	tool     string // of each call
+	does     effect.Effect
 	sessions int
 }
 
@@ -54,7 +56,8 @@ func newRefundRig(t *testing.T) *refundRig {
 	t.Helper()
 	check.E2E(t)
 	node, region := startNode(t, fsmtest.Lenient)
-	return &refundRig{t: t, node: node, region: region}
+	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	return &refundRig{t: t, node: node, region: region, tool: "refund", does: pays}
 }
 
 func (s *refundRig) must(err error) {
@@ -98,10 +101,9 @@ func (s *refundRig) submitRefund(call refund, field string, value any, attachmen
 	s.must(err)
 	meta := map[string]any{"cli_session": "ticket-7", "host": "pod"}
 
-	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
 	return s.submit(senderOf(call.agent), action.SessionTransition, map[string]any{
-		"session": session, "to": "computing", "tool": "refund", "input": input.Fields(),
-		"effects": []any{pays.Fields()}, "meta": meta, field: value,
+		"session": session, "to": "computing", "tool": s.tool, "input": input.Fields(),
+		"effects": []any{s.does.Fields()}, "meta": meta, field: value,
 	}, append(attachments, call.input())...)
 }
 
@@ -245,6 +247,7 @@ func TestCallIndex_KeepsApprovalAfterWithdrawal(t *testing.T) {
 
 func TestCallIndex_ListsIdenticalCallsSeparately(t *testing.T) {
 	s := newRefundRig(t)
+	s.tool, s.does.What = "remind", effect.Message // the approval of a payment is always single-use
 	call := refund{agent: "bot", order: "A-1042"}
 	s.approve(s.requestApproval(call), true)
 	first := s.runApproved(call)
@@ -267,8 +270,9 @@ func TestCallIndex_ListsIdenticalCallsSeparately(t *testing.T) {
 	third := s.runApproved(call)
 	s.reportResult(call, s.runApproved(call), wire.ResultBlocked)
 
-	paid := refunded + "allowed, not reported"
-	rows := s.expectCalls(wire.CallQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
+	const allowed = "remind amount=900 order=A-1042: allowed, "
+	ran := allowed + "not reported"
+	rows := s.expectCalls(wire.CallQuery{Verdict: "allowed"}, ran, ran, ran, allowed+"blocked")
 	if rows[2].Grant != grant {
 		t.Errorf("the second use of an approval names entry %d, want %d", rows[2].Grant, grant)
 	}

@@ -116,9 +116,10 @@ An ID, such as 5c1e90ab77d4-36, ends with the ledger entry of the request, so it
 arguments. If the agent replaces its request, the old ID no longer works.
 
 With an ID, the command shows the call and signs your approval with your approver key. The agent can
-then retry the call once within an hour, or any number of times during the --for period. --deny signs a
-rejection instead: for one day, the agent receives your --reason whenever it retries the call. The
-reason of an approval or a rejection is stored as an erasable attachment, and shown by "bizra log show".
+then retry the call once within an hour, or, unless it is a payment, any number of times during the
+--for period. --deny signs a rejection instead: for one day, the agent receives your --reason whenever
+it retries the call. The reason of an approval or a rejection is stored as an erasable attachment, and
+shown by "bizra log show".
 
 --always creates a standing approval, so that the rule no longer requires approval in the call's
 project. From the project directory, you can pass a rule name instead of an ID. To list standing
