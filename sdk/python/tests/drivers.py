@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import json
+import os
 
 import agents
 import claude_agent_sdk as claude
@@ -18,6 +19,7 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import tools_condition
 from langgraph.types import Command, interrupt
+from pydantic import TypeAdapter
 from pydantic_ai.models.function import FunctionModel
 
 import bizra
@@ -32,8 +34,8 @@ agents.set_tracing_disabled(True)
 def function(shop):
     def attempt(amount):
         try:
-            with bizra.session(shop.conversation, step=shop.keys is not None and f"turn-{len(shop.turns)}"):
-                shop.function(LookupError)(shop.number(str(amount)))
+            with bizra.session(shop.conversation):
+                shop.function(LookupError)(**shop.arguments(TypeAdapter(shop.number).validate_python(amount)))
         except bizra.ApprovalRequired as pending:
             return pending.approval
         except (bizra.Denied, LookupError) as error:
@@ -56,7 +58,7 @@ def langchain(shop, graph=False, asynchronous=False):
         assert interrupt({"tool_call": {"args": {"amount": 900}}}) == "the tool's own answer"
 
     def turn():
-        calls = [{"name": shop.tool, "args": {"amount": amount}, "id": shop.new_id()} for amount in shop.turn()]
+        calls = [{"name": shop.tool, "args": shop.arguments(amount), "id": shop.new_id()} for amount in shop.turn()]
         return AIMessage("", tool_calls=calls)
 
     def new_agent(saver):
@@ -105,11 +107,12 @@ def pydantic(shop):
             raise pydantic_ai.ApprovalRequired
 
     def turn(*_):
-        calls = [pydantic_ai.ToolCallPart(shop.tool, {"amount": amount}, shop.new_id()) for amount in shop.turn()]
+        calls = [pydantic_ai.ToolCallPart(shop.tool, shop.arguments(amount), shop.new_id()) for amount in shop.turn()]
         return pydantic_ai.ModelResponse(calls or [pydantic_ai.TextPart("done")])
 
     def follow(prompt, saved=b"[]", **more):
-        tool = pydantic_ai.Tool(shop.function(pydantic_ai.ModelRetry, ask_once), requires_approval=shop.kind == "asks")
+        pay = shop.function(pydantic_ai.ModelRetry, ask_once)
+        tool = pydantic_ai.Tool(pay, requires_approval=shop.kind == "asks", max_retries=2)
         outputs = [str, pydantic_ai.DeferredToolRequests]
         agent = pydantic_ai.Agent(
             FunctionModel(turn), tools=[tool], capabilities=[bizra.pydantic_ai.Govern()], output_type=outputs
@@ -131,7 +134,7 @@ def pydantic(shop):
 
 def openai_agents(shop, streamed=False):
     def turn(_):
-        calls = [function_call(shop.tool, {"amount": amount}, call_id=shop.new_id()) for amount in shop.turn()]
+        calls = [function_call(shop.tool, shop.arguments(amount), call_id=shop.new_id()) for amount in shop.turn()]
         return calls or [assistant_message("done")]
 
     def new_agent():
@@ -172,7 +175,7 @@ def claude_agent_sdk(shop):
     async def handler(arguments):
         return {"content": [{"type": "text", "text": pay(**arguments)}]}
 
-    if shop.keys is not None:  # only a decorated handler can get its call
+    if shop.proofs is not None:  # only a decorated handler can get its call
         handler = bizra.tool(name=shop.tool)(handler)
 
     async def ask(tool, arguments, context):
@@ -191,12 +194,20 @@ def claude_agent_sdk(shop):
         left.set()
 
     async def run(env):
-        server = claude.create_sdk_mcp_server("shop", tools=[claude.tool(shop.tool, "Pays.", {"amount": float})(handler)])
+        tool = claude.tool(shop.tool, "Pays.", {"order": str, "amount": float})(handler)
+        server = claude.create_sdk_mcp_server("shop", tools=[tool])
         allowed = [] if shop.kind == "asks" else [name]
         options = claude.ClaudeAgentOptions(
             env=env, mcp_servers={"shop": server}, can_use_tool=ask, allowed_tools=allowed, setting_sources=[], tools=[]
         )
         options.permission_mode = "default"
+
+        # The CLI's session is the conversation.
+        if claude.get_session_info(shop.conversation, directory=os.getcwd()):
+            options.resume = shop.conversation
+        else:
+            options.session_id = shop.conversation
+
         declarations = {name: bizra.Declaration(shop.does)}
         async with claude.ClaudeSDKClient(bizra.claude_agent_sdk.govern(options, declarations)) as client:
             conversation = asyncio.ensure_future(converse(client))
@@ -207,5 +218,5 @@ def claude_agent_sdk(shop):
         if hasattr(left, "error"):
             raise left.error
 
-    with stand_in.anthropic(lambda: [(name, {"amount": amount}) for amount in shop.turn()]) as env:
+    with stand_in.anthropic(lambda: [(name, shop.arguments(amount)) for amount in shop.turn()]) as env:
         asyncio.run(run(env))

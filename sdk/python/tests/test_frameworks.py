@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import sys
+import uuid
 from decimal import Decimal
 from pathlib import Path
 
@@ -20,17 +21,19 @@ from agents.testing import ScriptedModel, assistant_message, function_call
 from drivers import ChatModel
 from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
+from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command, interrupt
 from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.function import FunctionModel
-from workstation import recorded, results, sign
+from workstation import check_proof, recorded, results, sign
 
 import bizra
 import bizra.claude_agent_sdk
 import bizra.langchain
 import bizra.openai_agents
 import bizra.pydantic_ai
+from bizra._guard import guard
 
 agents.set_tracing_disabled(True)
 
@@ -144,7 +147,7 @@ def test_langchain_takes_neither_a_signature_nor_an_unknown_answer_for_a_yes(ans
     shop = Shop(LookupError)
     model = ChatModel(messages=iter([AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}]), "done"]))
     agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
-    config = {"configurable": {"thread_id": "1"}}
+    config = {"configurable": {"thread_id": uuid.uuid4().hex}}
 
     [pause] = agent.invoke({"messages": "go"}, config)["__interrupt__"]
     sign(pause.value["approval"])
@@ -201,19 +204,68 @@ def test_pydantic_ai_shows_rules_the_fields_of_a_single_model():
 
 
 def test_langchain_keeps_the_answer_to_a_tools_own_question_apart():
-    def refund(order: str, amount: float) -> str:
-        """Pays money back."""
+    def payout(order: str, amount: float) -> str:
+        """Is idempotent, so it starts again with the same approval."""
         return f"the answer was {interrupt('Sure?')}"
 
-    call = AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}])
+    call = AIMessage("", tool_calls=[{"name": "payout", "args": LARGE, "id": "a"}])
     model = ChatModel(messages=iter([call, AIMessage("done")]))
-    agent = create_agent(model, [refund], middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
-    config = {"configurable": {"thread_id": "1"}}
+    agent = create_agent(model, [payout], middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
+    config = {"configurable": {"thread_id": uuid.uuid4().hex}}
 
     [pause] = agent.invoke({"messages": "go"}, config)["__interrupt__"]
-    subprocess.run(["sign-approval", pause.value["approval"], "--for", "1h"], check=True)
+    sign(pause.value["approval"])
     assert agent.invoke(Command(resume=True), config)["__interrupt__"][0].value == "Sure?"
     assert agent.invoke(Command(resume="no"), config)["messages"][-2].content == "the answer was no"
+
+
+class CallingModel(ChatModel):
+    """Makes a call and responds with its result. It has no state, so it can continue a recovered run."""
+
+    call: AIMessage
+
+    def _generate(self, messages, *args, **more):
+        response = AIMessage(messages[-1].content) if messages[-1].type == "tool" else self.call
+        return ChatResult(generations=[ChatGeneration(message=response)])
+
+
+class Crash(BaseException):
+    """Ends a run without a result, because no framework catches it."""
+
+
+@pytest.mark.parametrize(("amount", "approvals"), [(20, 0), (400, 1)])
+def test_langchain_recovers_a_subagent_that_was_interrupted_during_its_payment(amount, approvals):
+    arguments, proofs = {"order": "ORD-3fa81c07", "amount": amount}, []
+
+    def new_agent(tool, arguments, **options):
+        call = AIMessage("", tool_calls=[{"name": tool.__name__, "args": arguments, "id": uuid.uuid4().hex}])
+        return create_agent(CallingModel(messages=iter([]), call=call), [tool], middleware=[bizra.langchain.Govern()], **options)
+
+    def payout(order: str, amount: float) -> str:
+        """Pays money back."""
+        proofs.append(check_proof(arguments))
+        if len(proofs) == 1:
+            raise Crash
+        return "paid"
+
+    def ask_helper() -> str:
+        """Delegates the case."""
+        return new_agent(payout, arguments).invoke({"messages": "go"})["messages"][-1].content
+
+    lead = new_agent(ask_helper, {}, checkpointer=InMemorySaver())
+    config = {"configurable": {"thread_id": uuid.uuid4().hex}}
+    with pytest.raises(Crash):
+        state = lead.invoke({"messages": "go"}, config)
+        assert approvals, state
+        sign(state["__interrupt__"][0].value["approval"])
+        lead.invoke(Command(resume=True), config)
+
+    guard.close()
+    recovered = lead.invoke(None, config)
+    assert "__interrupt__" not in recovered and recovered["messages"][-1].content == "paid"
+
+    first, retry = proofs
+    assert (retry.key, retry.earlier) == (first.key, first.entry)
 
 
 def hosted_langchain():

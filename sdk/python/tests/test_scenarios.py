@@ -14,7 +14,7 @@ from pathlib import Path
 
 import drivers
 import pytest
-from workstation import checked_key, results
+from workstation import check_proof, recorded, results
 
 import bizra
 from bizra._guard import guard
@@ -58,31 +58,34 @@ class Step:
 class Shop:
     """Plays the model, the tool, the approver and the application's user in one run."""
 
-    def __init__(self, scenario, run, ran, told, keys):
+    def __init__(self, scenario, run, ran, told, proofs):
         self.tool, self.kind = scenario.get("tool", "refund"), scenario.get("kind", "pays")
-        self.does = "pays" if self.tool == "refund" else "changes"
-        self.number = Decimal if scenario.get("decimal") else float
+        self.does = "changes" if self.tool == "credit" else "pays"
+        self.number = Decimal if scenario.get("decimal") else int | float if scenario.get("verbatim") else float
         # Each test has its own conversations, because their requests are limited and their keys would repeat.
         conversation = run.get("conversation", "019b7a10-0000-7000-8000-000000000001")
         self.conversation = f"{zlib.crc32(bytes(Path.cwd())):08x}{conversation[8:]}"
         self.turns, self.pauses = [run["calls"], run.get("then", [])], list(run.get("pauses", []))
         self.ran, self.told, self.asked = ran, told, False
-        self.keys, self.id = keys if "keys" in scenario else None, scenario.get("id")
+        self.proofs, self.id = proofs if "keys" in scenario else None, scenario.get("id")
 
     def new_id(self):
         return self.id or uuid.uuid4().hex
+
+    def arguments(self, amount):
+        return {"order": TABLE["order"], "amount": amount}
 
     def turn(self):
         """Returns the amounts of the model's next calls."""
         return self.turns.pop(0) if self.turns else []
 
     def function(self, failure, interrupt=None):
-        def pay(amount: self.number) -> str:
+        def pay(order: str, amount: self.number) -> str:
             """Pays."""
             if self.kind == "interrupts":
                 interrupt()
-            if self.keys is not None:
-                self.keys.add(checked_key({"amount": amount}))
+            if self.proofs is not None:
+                self.proofs.append(check_proof(self.arguments(amount)))
             self.ran.append(float(amount))
             if self.kind == "fails":
                 raise failure("the bank is closed")
@@ -106,7 +109,7 @@ class Shop:
         if answer == "leave":
             raise Left
 
-        edited = {"amount": int(answer.removeprefix("edit="))} if answer.startswith("edit=") else None
+        edited = self.arguments(int(answer.removeprefix("edit="))) if answer.startswith("edit=") else None
         return Step(answer != "no", answer == "always", edited, "restart" in actions, "replay" in actions)
 
 
@@ -131,9 +134,9 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)  # an approval is for one directory
 
-    ran, told, keys = [], [], set()
+    ran, told, proofs = [], [], []
     for run in scenario["runs"]:
-        shop = Shop(scenario, run, ran, told, keys)
+        shop = Shop(scenario, run, ran, told, proofs)
         cut_off(run.get("cut"))
         try:
             with contextlib.suppress(Left):
@@ -143,9 +146,16 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
         assert shop.pauses == [], f"these pauses did not happen; the model read {told}"
 
     assert sorted(ran) == scenario["ran"], told
-    assert len(keys) == scenario.get("keys", 0)
     assert [result for _, result in results()] == scenario.get("results", ["done"] * len(ran))
     assert scenario.get("told", "") in " ".join(told)
+    if "rule" in scenario:
+        assert scenario["rule"] in [record.get("rule") for record in recorded()]
+
+    first_entries = {}
+    for proof in sorted(proofs):
+        assert proof.earlier == first_entries.get(proof.key), proofs
+        first_entries.setdefault(proof.key, proof.entry)
+    assert len(first_entries) == scenario.get("keys", 0)
 
 
 def test_the_reference_names_each_exception():

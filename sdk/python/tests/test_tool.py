@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import datetime
 import enum
+import functools
 import inspect
 import os
 import re
@@ -20,11 +21,12 @@ from pathlib import Path
 import numpy
 import pydantic
 import pytest
-from workstation import SOURCE, recorded, results, sign
+from workstation import SOURCE, check_proof, federation_document, recorded, results, sign
 
 import bizra
 from bizra import _plain, _tool
 from bizra._guard import guard
+from bizra.verify import NotValid, require_proof, verify
 
 
 @pytest.fixture(autouse=True)
@@ -276,12 +278,76 @@ def test_threads_and_loops_share_one_child_and_keep_their_sessions():
         return guard.running
 
     def work(number):
-        with bizra.session(f"thread-{number}"):
+        with bizra.session(f"thread-{number}") as session:
+            numbers[session] = number
             return asyncio.run(get(number))
 
+    numbers = {}
     with ThreadPoolExecutor(8) as pool:
         assert len(set(pool.map(work, range(8)))) == 1
-    assert {r["session"]: r["input"]["number"] for r in recorded()} == {f"thread-{n}": n for n in range(8)}
+    assert {r["session"]: r["input"]["number"] for r in recorded()} == numbers
+    assert len(numbers) == 8
+
+
+@pytest.mark.parametrize("concurrency", ["threads", "tasks"])
+def test_a_block_does_not_end_the_calls_of_another_with_the_same_name(concurrency):
+    conversation = uuid.uuid4().hex
+
+    def look_up():
+        with bizra.session(conversation):
+            look()
+
+    async def look_up_in_task():
+        look_up()
+
+    @bizra.tool("pays")
+    async def refund(amount):
+        await (asyncio.to_thread(look_up) if concurrency == "threads" else asyncio.create_task(look_up_in_task()))
+        return check_proof({"amount": amount})
+
+    with bizra.session(conversation):
+        assert asyncio.run(refund(20)).key
+    assert results() == [("look", "done"), ("refund", "done")]
+
+
+def test_a_step_tells_equal_payments_apart_and_gives_any_call_a_key():
+    def get_key(function, step):
+        with bizra.session(conversation, step=step):
+            return function(20)
+
+    conversation = uuid.uuid4().hex
+    refund = bizra.tool("pays", name="refund")(lambda amount: bizra.current_call().key)
+    update = bizra.tool("changes", name="update")(lambda amount: bizra.current_call().key)
+
+    assert len({get_key(refund, step) for step in (None, "first", "second")} - {None}) == 3
+    assert get_key(update, None) is None
+    assert get_key(update, "first") == get_key(update, "first") is not None
+
+
+def test_require_proof_refuses_expected_values_that_json_cannot_represent(monkeypatch):
+    signed = {"amount": 20, "null": None, "object": {}, "array": [], "text": "2026-03-02", "numbered": {"1": "a"}}
+    lookalikes = {
+        "amount": [Decimal(20), Fraction(20)],
+        "null": [float("nan"), float("inf"), float("-inf")],
+        "object": [set(), object()],
+        "array": [set(), frozenset(), iter([]), b""],
+        "text": [datetime.date(2026, 3, 2), Path("2026-03-02"), b"2026-03-02"],
+        "numbered": [{1: "a"}],
+    }
+
+    monkeypatch.setattr(guard, "agent", "shop")
+    with bizra.session(uuid.uuid4().hex):
+        bundle = bizra.tool("pays", name="refund")(lambda **_: bizra.current_call().bundle())(**signed)
+
+    document = federation_document()
+    sender = {"region": verify(bundle, document).entry["region"], "agent": os.environ["REGISTERED_AGENT"]}
+    require = functools.partial(require_proof, bundle, document, **sender, tool="refund", max_age=600, allow_unattested=True)
+
+    assert require(arguments=signed)
+    for name, values in lookalikes.items():
+        for value in values:
+            with pytest.raises(NotValid, match="JSON"):
+                require(arguments=signed | {name: value})
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,11 @@ import sqlite3
 import subprocess
 from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 import bizra
 from bizra._guard import guard
-from bizra.verify import require_proof, verify
+from bizra.verify import verify
 
 SOURCE = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[1] / "src")}
 
@@ -18,14 +19,22 @@ def sign(approval):
     subprocess.run(["sign-approval", approval], check=True, stdout=subprocess.DEVNULL)
 
 
-def checked_key(arguments):
-    """Returns the key of the running call, after checking its bundle as the server behind a tool would."""
-    call, document = bizra.current_call(), next(Path.home().glob(".bizra/**/federation.json"))
-    bundle = call.bundle()
-    record = verify(bundle, document)
-    names = {"region": record.entry["region"], "agent": record.entry["envelope"]["sender"]["agent_id"], "tool": record.tool}
-    assert require_proof(bundle, document, **names, arguments=arguments, max_age=600, allow_unattested=True) == call.key
-    return call.key
+class Proof(NamedTuple):
+    entry: int
+    key: str
+    earlier: int | None
+
+
+def federation_document():
+    return Path.home() / ".bizra/region/federation.json"
+
+
+def check_proof(arguments):
+    """Checks that the bundle of the running call proves its key and its exact arguments."""
+    call = bizra.current_call()
+    record = verify(call.bundle(), federation_document())
+    assert (record.call.verdict, record.call.key, json.loads(record.call.arguments)) == ("allowed", call.key, arguments)
+    return Proof(record.entry["index"], call.key, call.earlier)
 
 
 def recorded():

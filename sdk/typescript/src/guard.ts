@@ -161,7 +161,8 @@ export function currentCall(extra?: unknown): RunningCall {
 async function ask(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin & { check?: true; rejected?: true }) {
   const ids = { session: origin.session ?? currentSession(), call: origin.call ?? randomUUID() };
   // An agent CLI brings its own session and conversation.
-  const { conversation, step } = origin.session ? { conversation: origin.conversation } : sessions.getStore() ?? {};
+  const conversation = origin.session ? origin.conversation : sessions.getStore()?.conversation;
+  const step = conversation ? sessions.getStore()?.step : undefined;
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);

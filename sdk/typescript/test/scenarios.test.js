@@ -9,10 +9,10 @@ import { ApprovalRequired, close, configure, currentCall, session, tool } from "
 import { govern as governAI } from "bizra/ai";
 import { govern as governClaude } from "bizra/claude";
 import { z } from "zod";
-import { approvalIn, checkedKey, newFolder, records, run } from "./workstation.js";
+import { approvalIn, checkProof, newFolder, records, run } from "./workstation.js";
 import { converse, modelOf } from "./models.js";
 
-const { scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
+const { order, scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
 
 let isCut = false;
 
@@ -39,12 +39,12 @@ class Decimal {
 
 /** Plays the model, the tool, the approver and the application's user in one run. */
 class Shop {
-  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told, keys) {
-    Object.assign(this, { ran, told, keys: scenario.keys && keys, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
+  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told, proofs) {
+    Object.assign(this, { ran, told, proofs: scenario.keys && proofs, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
     // Each test has its own conversations, because their requests are limited and their keys would repeat.
     this.conversation = createHash("sha256").update(process.cwd()).digest("hex").slice(0, 8) + conversation.slice(8);
     this.tool = scenario.tool ?? "refund";
-    this.declaration = { does: this.tool === "refund" ? "pays" : "changes" };
+    this.declaration = { does: this.tool === "credit" ? "changes" : "pays" };
     this.amount = scenario.decimal ? z.union([z.number(), z.string()]).transform((value) => new Decimal(value)) : z.number();
   }
 
@@ -52,7 +52,7 @@ class Shop {
   turn = () => this.turns.shift() ?? [];
 
   pay = async ({ amount }, extra) => {
-    this.keys?.add(await checkedKey(currentCall(extra?._meta && extra), { amount }));
+    this.proofs?.push(await checkProof(currentCall(extra?._meta && extra), { order, amount }));
     this.ran.push(Number(amount.toJSON?.() ?? amount));
     if (this.kind === "fails") throw new Error("the bank is closed");
     return "paid";
@@ -69,14 +69,14 @@ class Shop {
     if (actions.includes("cut") || actions.includes("heal")) await cutOff(actions.includes("cut"));
     if (answer === "leave") throw new Left();
 
-    const edited = answer.startsWith("edit=") ? { amount: Number(answer.slice(5)) } : undefined;
+    const edited = answer.startsWith("edit=") ? { order, amount: Number(answer.slice(5)) } : undefined;
     return { yes: answer !== "no", edited, replay: actions.includes("replay") };
   }
 }
 
 async function driveFunction(shop) {
   const pay = tool(shop.pay, { name: shop.tool, ...shop.declaration });
-  const attempt = (amount) => session(() => pay({ amount: shop.amount.parse(amount) }), shop.conversation, undefined, shop.keys && `turn-${shop.turns.length}`).then(
+  const attempt = (amount) => session(() => pay({ order, amount: shop.amount.parse(amount) }), shop.conversation).then(
     () => undefined,
     (error) => (error instanceof ApprovalRequired ? error.approval : void shop.told.push(error.message)),
   );
@@ -91,10 +91,10 @@ async function driveFunction(shop) {
 }
 
 const driveAI = (generate) => async (shop) => {
-  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { amount }]), () => shop.id ?? randomUUID());
+  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { order, amount }]), () => shop.id ?? randomUUID());
 
   async function respond(messages) {
-    const pay = aiTool({ inputSchema: z.object({ amount: shop.amount }), execute: shop.pay, needsApproval: shop.kind === "asks" });
+    const pay = aiTool({ inputSchema: z.object({ order: z.string(), amount: shop.amount }), execute: shop.pay, needsApproval: shop.kind === "asks" });
     const governed = governAI({ [shop.tool]: pay }, { [shop.tool]: shop.declaration });
     let failure;
     const result = await generate({ model, messages, stopWhen: isStepCount(5), onError: ({ error }) => (failure = error), ...governed });
@@ -131,9 +131,11 @@ const driveAI = (generate) => async (shop) => {
   await follow([{ role: "user", content: "go" }]);
 };
 
+const claudeSessions = new Set();
+
 async function driveClaude(shop) {
   const name = `mcp__shop__${shop.tool}`, abortController = new AbortController();
-  const pay = claudeTool(shop.tool, "Pays.", { amount: shop.amount }, async (input, extra) => ({ content: [{ type: "text", text: await shop.pay(input, extra) }] }));
+  const pay = claudeTool(shop.tool, "Pays.", { order: z.string(), amount: shop.amount }, async (input, extra) => ({ content: [{ type: "text", text: await shop.pay(input, extra) }] }));
   let failure;
   const canUseTool = async (_name, { amount }, { decisionReason }) => {
     try {
@@ -148,7 +150,12 @@ async function driveClaude(shop) {
 
   const mcpServers = { shop: createSdkMcpServer({ name: "shop", tools: [pay] }) };
   const options = { mcpServers, canUseTool, abortController, tools: [], allowedTools: shop.kind === "asks" ? [] : [name] };
-  const turn = () => shop.turn().map((amount) => [name, { amount }]);
+
+  // The CLI's session is the conversation.
+  options[claudeSessions.has(shop.conversation) ? "resume" : "sessionId"] = shop.conversation;
+  claudeSessions.add(shop.conversation);
+
+  const turn = () => shop.turn().map((amount) => [name, { order, amount }]);
   shop.told.push(...await converse(turn, governClaude(options, { [name]: shop.declaration })).catch((error) => Promise.reject(failure ?? error)));
   if (failure) throw failure;
 }
@@ -167,19 +174,27 @@ for (const [title, adapter, drive] of [
       newFolder(); // an approval is for one directory
       t.after(() => cutOff(false));
 
-      const ran = [], told = [], keys = new Set();
+      const ran = [], told = [], proofs = [];
       for (const one of scenario.runs) {
-        const shop = new Shop(scenario, one, ran, told, keys);
+        const shop = new Shop(scenario, one, ran, told, proofs);
         await cutOff(one.cut);
         await drive(shop).catch((error) => (error instanceof Left ? undefined : Promise.reject(error)));
         assert.deepEqual(shop.pauses, [], `these pauses did not happen; the model read ${told}`);
       }
 
       assert.deepEqual(ran.toSorted((a, b) => a - b), scenario.ran, `the model read ${told}`);
-      assert.equal(keys.size, scenario.keys ?? 0);
-      const results = (await records()).map((record) => record.result).filter((result) => ["done", "failed"].includes(result));
+      const recorded = await records();
+      const results = recorded.map((record) => record.result).filter((result) => ["done", "failed"].includes(result));
       assert.deepEqual(results.sort(), scenario.results ?? ran.map(() => "done"));
       assert.ok(told.join(" ").includes(scenario.told ?? ""), `the model read ${told}`);
+      if (scenario.rule) assert.ok(recorded.some((record) => record.rule === scenario.rule), JSON.stringify(recorded));
+
+      const firstEntries = new Map();
+      for (const { entry, key, earlier } of proofs.toSorted((a, b) => a.entry - b.entry)) {
+        assert.equal(earlier, firstEntries.get(key), JSON.stringify(proofs));
+        if (!firstEntries.has(key)) firstEntries.set(key, entry);
+      }
+      assert.equal(firstEntries.size, scenario.keys ?? 0);
     });
   }
 }

@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { beforeEach, test } from "node:test";
-import { ApprovalRequired, Denied, close, configure, session, tool } from "bizra";
+import { inspect } from "node:util";
+import { ApprovalRequired, Denied, close, configure, currentCall, session, tool } from "bizra";
+import { requireProof, verify } from "bizra/verify";
 import { encode } from "../dist/encode.js";
-import { newFolder, payment, records, run, sign } from "./workstation.js";
+import { checkProof, federationDocument, newFolder, payment, records, run, sign } from "./workstation.js";
 
 beforeEach(() => void newFolder());
 
@@ -40,7 +43,61 @@ test("a tool keeps its this, its name and its exception, and is recorded in its 
     session(async () => assert.equal(await shop.getPrice(2), 14), "one"),
     session(() => assert.rejects(tool(function getOrder() { throw fault; })(), (e) => e === fault), "two"),
   ]);
-  assert.deepEqual((await records()).map((r) => `${r.session} ${r.tool} ${r.result}`).sort(), ["one getPrice done", "two getOrder failed"]);
+  const recorded = await records();
+  assert.deepEqual(recorded.map((r) => `${r.conversation} ${r.tool} ${r.result}`).sort(), ["one getPrice done", "two getOrder failed"]);
+  assert.notEqual(recorded[0].session, recorded[1].session);
+});
+
+test("a session does not end the calls of another with the same name", async () => {
+  const conversation = randomUUID();
+  const look = tool(() => "seen", { name: "look", does: "reads" });
+  const refund = tool(async function refund(input) {
+    await session(look, conversation);
+    return checkProof(currentCall(), input);
+  }, payment);
+
+  assert.ok((await session(() => refund({ amount: 20 }), conversation)).key);
+  assert.deepEqual((await records()).map((r) => `${r.tool} ${r.result}`).sort(), ["look done", "refund done"]);
+});
+
+test("a step tells equal payments apart, and gives any call a key", async () => {
+  const conversation = randomUUID();
+  const refund = tool(() => currentCall().key, { name: "refund", ...payment });
+  const update = tool(() => currentCall().key, { name: "update", does: "changes" });
+  const getKey = (fn, step) => session(() => fn({ amount: 20 }), conversation, undefined, step);
+
+  const keys = [await getKey(refund), await getKey(refund, "first"), await getKey(refund, "second"), await getKey(update, "first")];
+  assert.equal(new Set(keys.filter(Boolean)).size, 4);
+  assert.equal(await getKey(update), undefined);
+});
+
+test("requireProof refuses expected values that JSON cannot represent", async (t) => {
+  const date = new Date(0);
+  const signed = { amount: 20, null: null, object: {}, array: [null], text: date.toJSON() };
+  const lookalikes = {
+    amount: [20n, new Number(20), { toJSON: () => 20 }],
+    null: [NaN, Infinity, -Infinity, undefined, new Date(NaN)],
+    object: [new Map([["to", "eve"]]), new Set([1]), /eve/, { to: undefined }, { to: () => "eve" }, { [Symbol("to")]: "eve" }],
+    array: [[undefined], [NaN], new Array(1)],
+    text: [date],
+    unsigned: [undefined],
+  };
+
+  configure({ agent: "shop" });
+  t.after(() => configure({ agent: undefined }));
+  const refund = tool(() => currentCall().bundle(), { name: "refund", ...payment });
+  const bundle = await session(() => refund(signed), randomUUID());
+
+  const document = federationDocument();
+  const sender = { region: verify(bundle, document).region, agent: process.env.REGISTERED_AGENT };
+  const require = (args) => requireProof(bundle, document, { ...sender, tool: "refund", arguments: args, maxAge: 600_000, allowUnattested: true });
+
+  assert.ok(require(signed));
+  for (const [name, values] of Object.entries(lookalikes)) {
+    for (const value of values) {
+      assert.throws(() => require({ ...signed, [name]: value }), { step: "permission", message: /JSON cannot represent/ }, inspect(value));
+    }
+  }
 });
 
 test("a generator keeps sent values, its result, its exception and its cleanup", async () => {

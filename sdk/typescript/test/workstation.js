@@ -1,12 +1,12 @@
 // What the tests of governing share. They run under test/sdk/workstation.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtempSync, readFileSync, readdirSync, realpathSync } from "node:fs";
+import { mkdtempSync, readFileSync, realpathSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { close } from "bizra";
-import { requireProof, verify } from "bizra/verify";
+import { verify } from "bizra/verify";
 
 assert.ok(process.env.BIZRA_BIN, "run the tests with `make test-sdk`, or with `../../test/sdk/workstation npm test`");
 
@@ -36,13 +36,11 @@ export async function records() {
   return [...calls.values()].filter((call) => call.folder === process.cwd());
 }
 
-/** Returns the key of a running call, after checking its bundle as the server behind a tool would. */
-export async function checkedKey(call, args) {
-  const home = join(homedir(), ".bizra");
-  const document = readFileSync(join(home, readdirSync(home, { recursive: true }).find((path) => path.endsWith("federation.json"))));
-  const bundle = await call.bundle();
-  const { region, proof, tool } = verify(bundle, document);
-  const expected = { region, agent: proof.agent, tool, arguments: args, maxAge: 600_000, allowUnattested: true };
-  assert.equal(requireProof(bundle, document, expected), call.key);
-  return call.key;
+export const federationDocument = () => readFileSync(join(homedir(), ".bizra/region/federation.json"));
+
+/** Checks that the bundle of a running call proves its key and its exact arguments. */
+export async function checkProof(running, args) {
+  const { call, index } = verify(await running.bundle(), federationDocument());
+  assert.deepEqual([call.verdict, call.key, JSON.parse(call.arguments)], ["allowed", running.key, args]);
+  return { entry: Number(index), key: running.key, earlier: running.earlier };
 }

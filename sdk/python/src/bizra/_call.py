@@ -366,7 +366,7 @@ class Call:
             yield self
         except BaseException as error:
             if not isinstance(error, GeneratorExit):  # a reader may stop early
-                self.error = f"{type(error).__name__}: {error}"  # a traceback would read source files
+                self.error = self.error or f"{type(error).__name__}: {error}"  # a traceback would read source files
             raise
         finally:
             self.finish()

@@ -73,7 +73,10 @@ class _Integration:
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         # A built-in tool has no conversation, because the CLI's own hook knows none, and must ask for the same approval.
-        call.conversation, call.step = call.session if name.startswith("mcp__") else "", ""
+        if name.startswith("mcp__"):
+            call.conversation = call.session
+        else:
+            call.conversation, call.step = "", ""
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         if self.running.setdefault(call.id, call) is not call:
             return _output("deny", permissionDecisionReason="Another call with this ID is still running.")

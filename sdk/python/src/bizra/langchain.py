@@ -1,8 +1,9 @@
 """Guards LangChain and LangGraph tools. Calls that require approval pause the graph with `interrupt`."""
 
 import asyncio
+import contextlib
 import copy
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NoReturn, cast
 
 from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
@@ -37,7 +38,7 @@ class Govern(AgentMiddleware[Any, Any]):
 
         if denial := call.withdraw() if pause.rejected else call.begin():
             return pause.refuse(call, denial)
-        with call.running_in_adapter():
+        with call.running_in_adapter(), _noting_interrupt(call):
             return _note(call, handler(request))
 
     async def awrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
@@ -48,7 +49,7 @@ class Govern(AgentMiddleware[Any, Any]):
 
         if denial := await (call.awithdraw() if pause.rejected else call.abegin()):
             return pause.refuse(call, denial)
-        with call.running_in_adapter():
+        with call.running_in_adapter(), _noting_interrupt(call):
             return _note(call, await handler(request))
 
     # HumanInTheLoopMiddleware pauses between the model and the tools. So that its pause is the only one, requests are filed
@@ -229,6 +230,20 @@ def _note(call: Call, result: object) -> object:
     if isinstance(result, ToolMessage) and result.status == "error":
         call.error = str(result.content)
     return result
+
+
+@contextlib.contextmanager
+def _noting_interrupt(call: Call) -> Iterator[None]:
+    """Keeps the value of an interrupt out of the call's result.
+
+    The pause of a subagent has the arguments of its call. The guard would trace them to this result, and take the resumed
+    call for another one, which needs a new approval.
+    """
+    try:
+        yield
+    except GraphInterrupt:
+        call.error = "The tool has paused the graph."
+        raise
 
 
 class ToolNode(prebuilt.ToolNode):

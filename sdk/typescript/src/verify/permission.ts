@@ -44,12 +44,13 @@ export function checkPermission(proved: Proved, expected: Expected): string {
   return call.key;
 }
 
-/** refuseLossy is a replacer for JSON.stringify, which would turn NaN into null, a Map into {} and a Date into a string, and omit undefined. */
+/** refuseLossy is a replacer for JSON.stringify, which would turn NaN into null, a Map into {} and a Date into a string, and omit undefined and symbols. */
 function refuseLossy(this: Record<string, unknown>, name: string, converted: unknown): unknown {
   const value = this[name];
   const isScalar = value === null || typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
   const isContainer = typeof value === "object" && value !== null && (Array.isArray(value) || [Object.prototype, null].includes(Object.getPrototypeOf(value)));
-  need((isScalar || isContainer) && value === converted, `JSON cannot represent the expected value of ${quote(name || "arguments")}`);
+  const hasSymbolKey = isContainer && Object.getOwnPropertySymbols(value).length > 0;
+  need((isScalar || isContainer) && !hasSymbolKey && value === converted, `JSON cannot represent the expected value of ${quote(name || "arguments")}`);
   return value;
 }
 
