@@ -23,9 +23,9 @@ def refund(order: str, amount: float) -> str:
 
 ticket, order, amount = sys.argv[1:]
 try:
-    # A framework's adapter names the step by itself.
-    with bizra.session(ticket, step="refund"):
-        print(f"paid as {refund(order, float(amount))}")
+    # Equal refunds in one conversation are one payment, however often they are retried.
+    with bizra.session(ticket):
+        print(refund(order, float(amount)))
 except bizra.ApprovalRequired as pending:
     print(f"held by the rule {pending.rule}: bizra approve {pending.approval}")
 except bizra.Denied as denied:

@@ -1,7 +1,7 @@
 version: 4
 extends: default
 tools:
-  refund: {does: pays}  # the region does not have to take the agent's word for it
+  refund: {does: pays, idempotent: 12h}  # the bank pays only once for each key, so a retry needs no person
 rules:
   - name: payment  # replaces the built-in rule, which asks about every payment
     ask: {does: pays}

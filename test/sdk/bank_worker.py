@@ -1,9 +1,10 @@
 """A container that refunds orders with LangGraph, and resumes where a killed one has stopped.
 
-usage: bank_worker.py CHECKPOINT_DIRECTORY TICKET...
+usage: bank_worker.py CHECKPOINT_DIRECTORY
 
-It prints "done TICKET" or "held TICKET APPROVAL" for each ticket, and "asking TICKET" when it asks the model.
-Just before it calls the bank, it prints "paying TICKET" and waits for a line of input.
+Each line of its input is a ticket: a JSON object with `conversation`, `order` and `amount`.
+It prints "asking" when it asks the model, "told [ATTEMPT, TEXT]" for each result that the model reads,
+and "done" or "held" at the end of a ticket.
 """
 
 import json
@@ -20,10 +21,13 @@ from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import tools_condition
 from langgraph.types import Command
 
 import bizra
 import bizra.langchain
+
+ATTEMPTS_MAX = 12
 
 
 class FileSaver(InMemorySaver):
@@ -55,35 +59,51 @@ class FileSaver(InMemorySaver):
         self.save("put_writes", config, list(writes), task_id, task_path)
 
 
+def report(*words: str) -> None:
+    """Writes a line at once, so that a kill cannot leave half of it."""
+    os.write(sys.stdout.fileno(), f"{' '.join(words)}\n".encode())
+
+
 @tool
-@bizra.tool("pays")
-def refund(order: str, amount: float) -> str:
+def refund(order: str, amount: int | float) -> str:
     """Refunds an order."""
-    request = {"order": order, "amount": amount, "bundle": bizra.current_call().bundle()}
-    print("paying", order, flush=True)
-    sys.stdin.readline()
-    with urllib.request.urlopen(os.environ["BANK"], json.dumps(request).encode()) as response:
-        return str(response.read().decode())
+    try:
+        request = {"order": order, "amount": amount, "bundle": bizra.current_call().bundle()}
+        with urllib.request.urlopen(os.environ["BANK"], json.dumps(request).encode(), timeout=60) as response:
+            return str(response.read().decode())
+    except (OSError, bizra.Denied) as error:
+        return f"error: {error}"
 
 
 def model(state: MessagesState) -> Any:
-    arguments = {"order": state["messages"][0].content, "amount": 20}
-    print("asking", arguments["order"], flush=True)
-    return {"messages": [AIMessage("", tool_calls=[{"name": "refund", "args": arguments, "id": uuid.uuid4().hex}])]}
+    """Calls the tool until the bank has named a payment. Each retry has a new ID, and writes 90 as 90.0 or the reverse."""
+    report("asking")
+    question, *history = state["messages"]
+    results = [message.content for message in history if message.type == "tool"]
+    if results:
+        report("told", json.dumps([len(results), results[-1]]))
+    if (results and "payment-" in results[-1]) or len(results) == ATTEMPTS_MAX:
+        return {"messages": [AIMessage(results[-1])]}
+
+    ticket = json.loads(question.content)
+    amount = ticket["amount"]
+    if amount.is_integer() and len(results) % 2 == 0:
+        amount = int(amount)
+
+    call = {"name": "refund", "args": {"order": ticket["order"], "amount": amount}, "id": uuid.uuid4().hex}
+    return {"messages": [AIMessage("", tool_calls=[call])]}
 
 
 builder = StateGraph(MessagesState).add_node(model).add_node(bizra.langchain.ToolNode([refund]))
-builder.add_edge(START, "model").add_edge("model", "tools")
+builder.add_edge(START, "model").add_conditional_edges("model", tools_condition).add_edge("tools", "model")
 
-for ticket in sys.argv[2:]:
-    graph = builder.compile(FileSaver(Path(sys.argv[1], ticket)))
-    config: Any = {"configurable": {"thread_id": ticket}, "max_concurrency": 2}
+for line in sys.stdin:
+    conversation = json.loads(line)["conversation"]
+    graph = builder.compile(FileSaver(Path(sys.argv[1], conversation)))
+    config: Any = {"configurable": {"thread_id": conversation}, "max_concurrency": 2}
     saved = graph.get_state(config)
 
-    value: Any = Command(resume=True) if saved.interrupts else None if saved.created_at else {"messages": ticket}
-    state = graph.invoke(value, config, durability="sync")
-    if pauses := state.get("__interrupt__"):
-        print("held", ticket, pauses[0].value["approval"], flush=True)
-    else:
-        assert state["messages"][-1].content.startswith("payment-"), state["messages"][-1]
-        print("done", ticket, flush=True)
+    value: Any = Command(resume=True) if saved.interrupts else None if saved.created_at else {"messages": line}
+    with bizra.session(conversation):
+        state = graph.invoke(value, config, durability="sync")
+    report("held" if "__interrupt__" in state else "done")

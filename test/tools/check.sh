@@ -97,6 +97,13 @@ gates) ## Check on a real node that 99% of ordinary calls pass FATE, each gate b
 	build
 	test/tools/gates.sh
 	;;
+payments) ## Pay 1,000 refunds once each while containers are killed, the model retries, the policy changes and a region rotates its keys (requires Python with venv); FLAGS='--count 40' pays fewer
+	build
+	python3 -m venv bin/payments
+	grep -E '^(blake3|httpx|langchain|langgraph|pynacl)' sdk/python/tests/requirements.txt >bin/payments/requirements.txt
+	bin/payments/bin/pip install --quiet --requirement bin/payments/requirements.txt --constraint test/sdk/constraints.txt
+	PATH=$PWD/bin:$PATH bin/payments/bin/python -B test/sdk/check_payments.py "$@"
+	;;
 mcp) ## Run the official MCP conformance suite with and without `bizra mcp`, and test OAuth login through a bridge (requires npm and Python)
 	build
 	"$GO" build -o bin/mcp/ github.com/modelcontextprotocol/go-sdk/conformance/everything-server
