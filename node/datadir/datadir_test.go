@@ -124,6 +124,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 	}{
 		{"d316ccf5", 1},
 		{"601773cd7", 2},
+		{"5c20fda21", 3},
 	}
 
 	for i := 1; i < len(history); i++ {
