@@ -2,7 +2,6 @@ package pci
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,48 +28,33 @@ func fitsFloat64(token []byte) bool {
 		return true
 	}
 
-	digits, exponent := splitNumber(token)
-	if exponent != float64ExponentMax {
-		return exponent < float64ExponentMax
-	}
-
-	// The exponents are equal, so comparing the significant digits as strings compares the numbers.
-	return digits < overflowDigits
-}
-
-// splitNumber returns the significant digits of a valid JSON number, and the decimal exponent of the first one. Zero
-// has no digits, and the exponent 0.
-func splitNumber(token []byte) (digits string, exponent int64) {
 	mantissa := token
+	var explicitExponent int64
 	if at := bytes.IndexAny(token, "eE"); at >= 0 {
 		mantissa = token[:at]
 
 		// The only possible error is a range error. ParseInt then clamps the result to 32 bits, so the 64-bit sums
 		// below cannot overflow.
-		exponent, _ = strconv.ParseInt(string(token[at+1:]), 10, 32)
+		explicitExponent, _ = strconv.ParseInt(string(token[at+1:]), 10, 32)
 	}
 
+	// Compute the decimal exponent of the first nonzero digit.
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(mantissa, []byte("-")), []byte("."))
-	digits = strings.TrimLeft(string(whole)+string(fraction), "0")
-	if digits == "" {
-		return "", 0
-	}
-	return strings.TrimRight(digits, "0"), exponent + int64(len(digits)-len(fraction)-1)
-}
-
-// parseFloat returns the float64 nearest to a valid JSON number.
-func parseFloat(token string) (float64, error) {
-	// [strconv.ParseFloat] misplaces the point after more than 800 digits, and ignores the end of an exponent above
-	// 99,999. A sender could make it read 900,000 as 9, so it gets a long number in the form 0.DIGITSeN.
-	const lengthMax = 800
-	if len(token) <= lengthMax {
-		return strconv.ParseFloat(token, 64)
+	exponent := int64(len(whole)-1) + explicitExponent
+	whole = bytes.TrimLeft(whole, "0")
+	if len(whole) == 0 {
+		significant := bytes.TrimLeft(fraction, "0")
+		if len(significant) == 0 {
+			return true // the number is zero
+		}
+		exponent -= int64(len(fraction) - len(significant) + 1)
+		fraction = significant
 	}
 
-	digits, exponent := splitNumber([]byte(token))
-	normal := fmt.Sprintf("0.%se%d", digits, exponent+1)
-	if token[0] == '-' {
-		normal = "-" + normal
+	if exponent != float64ExponentMax {
+		return exponent < float64ExponentMax
 	}
-	return strconv.ParseFloat(normal, 64)
+
+	// The exponents are equal, so comparing the significant digits as strings compares the numbers.
+	return strings.TrimRight(string(whole)+string(fraction), "0") < overflowDigits
 }

@@ -42,27 +42,6 @@ func TestFitsFloat64_AgreesWithParseFloat(t *testing.T) {
 	})
 }
 
-// A tool or a verifier reads the exact number, so a rule must read the same.
-func TestFloat64_ReadsLongNumbers(t *testing.T) {
-	for _, count := range []int{700, 804, 20_000, 200_000} {
-		zeros := strings.Repeat("0", count)
-		for token, want := range map[string]float64{
-			fmt.Sprintf("9%se%d", zeros, 5-count):        900_000,
-			fmt.Sprintf("-9%s1.5E%d", zeros, 4-count):    -900_000,
-			fmt.Sprintf("0.%s25e+%d", zeros, count+3):    250,
-			"1.5" + zeros + "1":                          1.5,
-			"9007199254740993." + zeros + "1":            9007199254740994,
-			"0." + zeros + "e" + strings.Repeat("9", 30): 0,
-			"1e" + zeros + "2":                           100,
-		} {
-			value, err := Parse([]byte(token), Limits{BytesMax: 1 << 20})
-			if got, ok := value.Float64(); err != nil || !ok || got != want {
-				t.Errorf("%.20s… with %d zeros is %v (%t, %v), want %v", token, count, got, ok, err, want)
-			}
-		}
-	}
-}
-
 // Anyone can send an envelope full of numbers that are slow to convert, and every replica has to decode it.
 func TestParse_PathologicalNumbersAreFast(t *testing.T) {
 	timeParse := func(number string) time.Duration {

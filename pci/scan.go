@@ -380,12 +380,19 @@ func decodeUnicodeEscape(rest []byte) (r rune, size int) {
 	return r, pair
 }
 
+// numberBytesMax is the length of the longest number. Parsers disagree about much longer ones: Go's misplaces the point
+// after 800 digits, so a rule could read 9 where a bank reads 900,000.
+const numberBytesMax = 512
+
 // scanNumber consumes a number that fits in a float64. It copies the number verbatim, because the canonical form
 // preserves numbers as received.
 func (s *scanner) scanNumber() error {
 	n := numberLen(s.src[s.pos:])
 	if n == 0 {
 		return s.errorf("invalid JSON number")
+	}
+	if n > numberBytesMax {
+		return s.errorf("number is too long: must have at most %d characters", numberBytesMax)
 	}
 
 	token := s.src[s.pos : s.pos+n]

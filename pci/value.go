@@ -86,7 +86,7 @@ func (v Value) Float64() (f float64, ok bool) {
 	if v.kind != NumberKind {
 		return 0, false
 	}
-	f, err := parseFloat(v.text)
+	f, err := strconv.ParseFloat(v.text, 64)
 	if err != nil || math.IsInf(f, 0) {
 		return 0, false
 	}

@@ -97,6 +97,8 @@ func (f *forger) addFormCases() {
 		{"an unknown field of the inclusion", "form", `{"index":1`, `{"size":2,"index":1`},
 		{"NaN", "form", `"code":0`, `"code":NaN`},
 		{"a number beyond every float", "form", `"code":0`, `"code":1e999`},
+		{"a number of 512 characters", "inclusion", `"code":0`, `"code":0.` + strings.Repeat("0", 510)},
+		{"a number of 513 characters", "form", `"code":0`, `"code":0.` + strings.Repeat("0", 511)},
 		{"a signed number in another spelling", "inclusion", `"snr_score":1.0`, `"snr_score":1.00`},
 		{"half a surrogate pair", "form", `"alice"`, `"\ud800"`},
 		{"a tab in a text", "form", `"alice"`, "\"\t\""},

@@ -204,20 +204,31 @@ func TestAnalyze_ReadsNowFromTheTimestamp(t *testing.T) {
 func TestAnalyze_EvaluatesConditionsAndAmounts(t *testing.T) {
 	analyzer := New(refundPolicy())
 	for fields, want := range map[string]string{
-		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`:              "[{amount 5000000}] [large late order] []",
-		`"input":{"amount":900},"effects":[]`:                       "[{amount 900000000}] [late order] [large]",
-		`"input":{"amount":9` + strings.Repeat("0", 804) + `e-799}`: "[{amount 900000000000}] [late order] [large]",
-
-		`"input":{"amount":"5"}`:                   "[{amount -1}] [late order] [large]",
-		`"input":{"amount":5,"Amount":900}`:        "[{amount -1}] [late] [large order]",
-		`"input":{"amount":5},"amounts":{"fee":1}`: "[{amount 5000000} {fee -1}] [large late order] []",
-		`"input":{"amount":900,"dry":true}`:        "[] [] []",
-		`"input":@0`:                               "[{amount -1}] [] [again foreign large late order]",
-		`"amounts":{"amount":1}`:                   "[] [] []",
+		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large late order] []",
+		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [late order] [large]",
+		`"input":{"amount":"5"}`:                       "[{amount -1}] [late order] [large]",
+		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [late] [large order]",
+		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large late order] []",
+		`"input":{"amount":900,"dry":true}`:            "[] [] []",
+		`"input":@0`:                                   "[{amount -1}] [] [again foreign large late order]",
+		`"amounts":{"amount":1}`:                       "[] [] []",
 	} {
 		found := analyzeStep(t, analyzer, `"tool":"settle",`+fields, `{"amount":900,"amount":5,"dry":true}`)
 		if got := fmt.Sprint(found.Amounts, found.Cleared, found.Held); got != want {
 			t.Errorf("%s: amounts, cleared and held are %s, want %s", fields, got, want)
+		}
+	}
+}
+
+// Parsers disagree about the value of such a number.
+func TestAnalyze_LongNumberIsUnreadable(t *testing.T) {
+	for _, amount := range []string{
+		"9" + strings.Repeat("0", 804) + "e-799",
+		"9" + strings.Repeat("0", 10_005) + "e-100000",
+	} {
+		found := analyzeStep(t, New(refundPolicy()), `"tool":"settle","input":@0`, `{"amount":`+amount+`}`)
+		if found.Gap != outcome.GapUnreadable {
+			t.Errorf("an amount of %d characters has the gap %q, want %q", len(amount), found.Gap, outcome.GapUnreadable)
 		}
 	}
 }

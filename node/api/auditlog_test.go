@@ -157,7 +157,7 @@ func (s *disguisedShop) refund(t *rapid.T) {
 		`{"amount":9000,"order":%q}`,
 		`{ "\u006frder" : %q, "amount": 90000E-1 }`,
 		`{"amount":9.` + strings.Repeat("0", 240) + `e3,"order":%q}`,
-		`{"amount":9` + strings.Repeat("0", 804) + `e-801,"order":%q}`,
+		`{"amount":9` + strings.Repeat("0", 500) + `e-497,"order":%q}`,
 	}).Draw(t, "spelling")
 	texts := []attachment.Attachment{{Text: fmt.Sprintf(spelling, call.order)}}
 	data["input"] = check.Must(texts[0].Digest()).Fields()

@@ -34,12 +34,11 @@ var stringOrExponent = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[0-9][0-9.]*[eE][-+
 func PlainJSON(value pci.Value) string {
 	const digitsMax = 40
 	return stringOrExponent.ReplaceAllStringFunc(value.Canonical(), func(token string) string {
-		if token[0] == '"' {
+		number, err := strconv.ParseFloat(token, 64)
+		if err != nil { // the token is a string
 			return token
 		}
 
-		parsed, _ := pci.Parse([]byte(token), pci.Limits{BytesMax: math.MaxInt}) // it is part of a valid value
-		number, _ := parsed.Float64()
 		if plain := strconv.FormatFloat(number, 'f', -1, 64); len(plain) <= digitsMax {
 			return plain
 		}

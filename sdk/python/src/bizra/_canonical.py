@@ -29,6 +29,7 @@ def need(condition: object, fault: str) -> None:
 
 
 def _number(text: str) -> int | Number:
+    need(len(text) <= 512, f"{text:.40} has more than 512 characters")
     need(math.isfinite(float(text)), f"{text:.40} is not a finite number")
     return int(text) if text.lstrip("-").isdigit() and text != "-0" else Number(text)
 

@@ -44,7 +44,7 @@ export function parse(input: string | Uint8Array, bytesMax: number, depthMax: nu
   const value = (token = "", depth: number): Json => {
     if (token[0] === '"') return string(token);
     if (/^[tfn]/.test(token)) return JSON.parse(token) as boolean | null;
-    if (token !== "[" && token !== "{") return expect(Number.isFinite(parseFloat(token)), "a JSON value"), { number: token };
+    if (token !== "[" && token !== "{") return expect(token.length <= 512 && Number.isFinite(parseFloat(token)), "a JSON value"), { number: token };
     need(depth < depthMax, `arrays and objects are nested more than ${depthMax} deep`);
     const elements: Json[] = [], members = new Map<string, Json>();
     if (token === "[") return each("]", (t) => elements.push(value(t, depth + 1))), elements;
