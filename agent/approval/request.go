@@ -139,7 +139,7 @@ func (m *Manager) Identify(req *Request) {
 	shown := wire.RequestText{
 		Tool:    req.Tool,
 		Dir:     secret.Mask(req.Dir),
-		Context: policy.MaskContext(req.Context),
+		Context: policy.MaskContext(req.Context, req.Effects),
 		Args:    policy.MaskArguments(req.signedArguments(), req.Effects),
 	}
 	req.shown = attachment.Attachment{Salt: fingerprint, Text: string(homefile.Encode(shown))}

@@ -144,13 +144,13 @@ func MaskArguments(text []byte, effects []effect.Effect) json.RawMessage {
 	return redact.MaskedInFull(text)
 }
 
-// MaskContext returns the JSON of a call's context as the region may show it. Only a certain secret masks it, because
-// an operator finds a customer's calls by the IDs in it, which look like passwords.
-func MaskContext(text []byte) json.RawMessage {
-	if len(text) > 0 && findObstacle(string(text), attachment.TextBytesMax) == "" {
+// MaskContext returns the JSON of a call's context as the region may show it. It keeps IDs, because an operator finds a
+// customer's calls by them.
+func MaskContext(text []byte, effects []effect.Effect) json.RawMessage {
+	if len(text) > 0 && isExactPayment(string(text), effects) {
 		return text
 	}
-	return redact.MaskedInFull(text)
+	return redact.MaskedExceptIDs(text)
 }
 
 // isExactPayment reports whether a text belongs to a payment, and has no certain secret. It is then never masked,

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -99,7 +100,7 @@ func TestEvaluator_MasksPaymentOnlyForCertainSecret(t *testing.T) {
 			if got := string(MaskArguments([]byte(input), pays)); got != input {
 				t.Fatalf("the arguments %s are shown as %s", input, got)
 			}
-			if got := string(MaskContext([]byte(input))); got != input {
+			if got := string(MaskContext([]byte(input), nil)); got != input {
 				t.Fatalf("the context %s is shown as %s", input, got)
 			}
 		}
@@ -113,8 +114,19 @@ func TestEvaluator_MasksPaymentOnlyForCertainSecret(t *testing.T) {
 	if got := string(MaskArguments([]byte(input), pays)); strings.Contains(got, secret) {
 		t.Errorf("the arguments are shown as %s, want the secret masked", got)
 	}
-	if got := string(MaskContext([]byte(input))); strings.Contains(got, secret) {
+	if got := string(MaskContext([]byte(input), nil)); strings.Contains(got, secret) {
 		t.Errorf("the context is shown as %s, want the secret masked", got)
+	}
+}
+
+func TestMaskContext_MasksCredentials(t *testing.T) {
+	const value = "8f3kQz7LmX2vRb9TnW4y"
+	for _, format := range []string{
+		`{"password":"%s"}`, `{"auth":{"access_token":"%s"}}`, `{"authorization":"Bearer %s"}`, `{"cookie":"sessionid=%s"}`,
+	} {
+		if got := string(MaskContext(fmt.Appendf(nil, format, value), nil)); strings.Contains(got, value) {
+			t.Errorf("the context is shown as %s, want the credential masked", got)
+		}
 	}
 }
 

@@ -126,7 +126,7 @@ func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	}
 
 	if att.Ruling.Sent.Input != "" && len(call.Context.Fields()) > 0 {
-		conversation.Context = policy.MaskContext(call.Context.AppendCanonical(nil))
+		conversation.Context = policy.MaskContext(call.Context.AppendCanonical(nil), att.Ruling.Effects)
 		if isRefused() { // despite the masks
 			conversation.Context = nil
 		}

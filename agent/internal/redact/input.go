@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"regexp"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/guard/secret"
@@ -70,7 +71,15 @@ func NodeRefuses(text string) bool { return secret.Contains(string(pci.AppendStr
 
 // MaskedInFull returns valid JSON without its secrets. Unlike [MaskedInput], it cuts no text and rounds no number,
 // and it says where it hides something, because a person signs the result. It returns nil for anything else.
-func MaskedInFull(text json.RawMessage) json.RawMessage {
+func MaskedInFull(text json.RawMessage) json.RawMessage { return maskInFull(text, false) }
+
+// MaskedExceptIDs is [MaskedInFull], but keeps a text that has the form of an ID, although that resembles a password.
+// It still masks one that is certainly a secret, or that its field's name calls a credential.
+func MaskedExceptIDs(text json.RawMessage) json.RawMessage { return maskInFull(text, true) }
+
+var idPattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+
+func maskInFull(text json.RawMessage, keepsIDs bool) json.RawMessage {
 	var rounded, exact any
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
@@ -79,31 +88,34 @@ func MaskedInFull(text json.RawMessage) json.RawMessage {
 	}
 
 	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes nil, and is restored like the others
-	return homefile.Encode(forApprover(secret.MaskValue(rounded), exact, false))
+	return homefile.Encode(forApprover(secret.MaskValue(rounded), exact, false, keepsIDs))
 }
 
 // forApprover gives a masked value the exact numbers of its original. A model can make any value look like a secret,
 // as in {"name": "pin", "value": 9000}. So unless a field's own name says that it is secret, a number stays visible,
 // and a masked text gets a notice.
-func forApprover(masked, exact any, namedSecret bool) any {
+func forApprover(masked, exact any, namedSecret, keepsIDs bool) any {
 	switch exact := exact.(type) {
 	case json.Number:
 		if _, isHidden := masked.(string); !isHidden || !namedSecret {
 			return exact
 		}
 	case string:
+		if keepsIDs && !namedSecret && idPattern.MatchString(exact) && !secret.Contains(exact) {
+			return exact
+		}
 		if shown, _ := masked.(string); shown != exact && !namedSecret {
 			return shown + hiddenNotice(len(exact)-len(shown))
 		}
 	case []any:
 		list, _ := masked.([]any)
 		for i := range min(len(list), len(exact)) {
-			list[i] = forApprover(list[i], exact[i], namedSecret)
+			list[i] = forApprover(list[i], exact[i], namedSecret, keepsIDs)
 		}
 	case map[string]any:
 		object, _ := masked.(map[string]any)
 		for name, value := range object {
-			object[name] = forApprover(value, exact[name], namedSecret || secret.IsCredentialName(name))
+			object[name] = forApprover(value, exact[name], namedSecret || secret.IsCredentialName(name), keepsIDs)
 		}
 	}
 	return masked
