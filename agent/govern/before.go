@@ -47,10 +47,11 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		defer lock.Close()
 	}
 
-	att := steps.recallOrigin(ctx, steps.newAttempt(call, began))
+	att := steps.newAttempt(call, began)
 	if call.Rejected {
 		return steps.reject(ctx, att)
 	}
+	att = steps.recallOrigin(ctx, att)
 
 	if call.CheckOnly {
 		switch steps.forecast(ctx, att) {
@@ -108,15 +109,24 @@ func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began 
 	return att
 }
 
-// recallOrigin returns an attempt with an untrusted target if an equal call with a key has requested approval as one.
-// Otherwise it returns att. An approval covers the origin, but a new instance does not know it, and the first one
-// trusts the target once it is approved. Without this, a retry would require a second approval.
+// recallOrigin returns the result of [pipeline.findMarked] if there is one, and att has no request of its own.
+// Otherwise it returns att. An approval covers the origin of the targets. But a new instance does not know it, and the
+// first one trusts an approved target. Without this, a retry would require a second approval.
 func (p *pipeline) recallOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
+	if marked := p.findMarked(ctx, att); marked != nil && !p.gate.Inquiry(att).HasRequest(ctx) {
+		return marked
+	}
+	return att
+}
+
+// findMarked returns an attempt of the same call with an untrusted target, if the call has a key and has requested
+// approval with one. Otherwise it returns nil.
+func (p *pipeline) findMarked(ctx context.Context, att *record.Attempt) *record.Attempt {
 	ruled := att.Ruling
 	isMarked := len(ruled.Rating.Noise) > 0 || ruled.Rating.Alarm != ""
 	asks := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
 	if ruled.Repeat == nil || isMarked || ruled.RatingErr != nil || !slices.ContainsFunc(ruled.RegionalRules(), asks) {
-		return att
+		return nil
 	}
 
 	facts := p.factsOf(att.Call)
@@ -126,7 +136,7 @@ func (p *pipeline) recallOrigin(ctx context.Context, att *record.Attempt) *recor
 	if marked := p.newAttemptWith(att.Call, facts, att.Began); p.gate.Inquiry(marked).HasRequest(ctx) {
 		return marked
 	}
-	return att
+	return nil
 }
 
 // needsProof reports whether a call has a key, and may run only with the region's receipt.
@@ -151,7 +161,11 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 // stop the retry of a call that has been allowed, because its approval is spent and has no request.
 func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
-	if err := p.gate.Inquiry(att).Withdraw(ctx); err != nil {
+	err := p.gate.Inquiry(att).Withdraw(ctx)
+	if marked := p.findMarked(ctx, att); marked != nil {
+		err = errors.Join(err, p.gate.Inquiry(marked).Withdraw(ctx))
+	}
+	if err != nil {
 		denied.Warning = record.Explain(err)
 	}
 	return denied
@@ -174,7 +188,7 @@ func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
 	falseAlarmHint := ""
 	if refused == nil && len(att.Ruling.Secrets) > 0 {
 		falseAlarmHint = p.gate.SettleFalseAlarms(ctx, att)
-		*att = *p.newAttempt(att.Call, att.Began)
+		*att = *p.recallOrigin(ctx, p.newAttempt(att.Call, att.Began))
 	}
 
 	inquiry := p.gate.Inquiry(att)

@@ -175,14 +175,38 @@ func orderCredit(t *testing.T, amount string) *policy.Call {
 	return call
 }
 
-func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
-	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
-	home := region.newContainer()
-
+func readOrderInProse(t *testing.T, home *governtest.Home) {
 	lookup := governtest.NewCall(t, "find_order", `{}`)
 	lookup.Conversation = ticketName
 	home.Before(t.Context(), lookup)
 	check.NoError(t, home.After(t.Context(), lookup, govern.Result{Output: []byte(`"The last order is ORD-3fa81c07."`)}))
+}
+
+func TestKeyedCall_RejectionWithdrawsRequestsOfBothOrigins(t *testing.T) {
+	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
+	home := region.newContainer()
+	plain := wantHeld(t, home, orderCredit(t, "900"), "")
+	readOrderInProse(t, home)
+	marked := wantHeld(t, home, orderCredit(t, "900"), "")
+
+	other := region.newContainer()
+	if got := wantHeld(t, other, orderCredit(t, "900"), ""); got != plain {
+		t.Errorf("a new instance waits for the approval %s, want %s", got, plain)
+	}
+	region.approve(home, plain)
+	region.approve(home, marked)
+
+	rejected := orderCredit(t, "900")
+	rejected.Rejected = true
+	other.Before(t.Context(), rejected)
+	wantHeld(t, other, orderCredit(t, "900"), "")
+}
+
+func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
+	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
+	home := region.newContainer()
+
+	readOrderInProse(t, home)
 
 	// A new instance has not seen that result.
 	id := wantHeld(t, home, orderCredit(t, "900"), "")
@@ -204,10 +228,15 @@ func TestKeyedCall_ErrorThatNamesTargetHoldsNoRetry(t *testing.T) {
 
 	call := orderCredit(t, "20")
 	first := wantAllowed(t, home, call, 0)
-	timeout := govern.Result{Failed: true, Output: []byte(`"The bank sent no response for ORD-3fa81c07."`)}
+	timeout := govern.Result{Failed: true, Output: []byte(`"The bank sent no response for ORD-3fa81c07. Try ORD-3fa81c07-b."`)}
 	check.NoError(t, home.After(t.Context(), call, timeout))
 
 	wantAllowed(t, home, orderCredit(t, "20"), first.Entry)
+
+	another := orderCredit(t, "20")
+	another.Input = governtest.NewCall(t, "", `{"amount":20,"order":"ORD-3fa81c07-b"}`).Input
+	another.Key = another.KeyFor("bot")
+	wantHeld(t, home, another, "outside-target")
 }
 
 // The person at a workstation approves the machine's own copy of the call.

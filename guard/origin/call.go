@@ -140,22 +140,6 @@ func (c *Call) mayOnlyOpen() bool {
 // Acts reports whether the call changes or sends something beyond this machine. It may have no targets.
 func (c *Call) Acts() bool { return slices.ContainsFunc(c.Findings, c.isAct) }
 
-// retriedWords returns the words in the targets of a call whose tool is idempotent. Its result is not their origin.
-// Otherwise an error that names the order would make the retry require approval.
-func (c *Call) retriedWords() map[string]bool {
-	if c.Declared == nil || c.Declared.IdempotentMillis == 0 {
-		return nil
-	}
-
-	all := map[string]bool{}
-	for _, target := range c.Targets() {
-		for word := range words(target.Text) {
-			all[word] = true
-		}
-	}
-	return all
-}
-
 // Mark returns findings of a call that has noise. Its acts get [effect.Outside], and come first so that a proof has
 // room for them. A call that only opens a link sends data with it.
 func (c *Call) Mark(findings []guard.Finding) []guard.Finding {

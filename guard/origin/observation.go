@@ -78,7 +78,7 @@ func FromPrompt(key Key, text string) *Observation {
 	lesson := &Observation{key: key, ofPerson: true, isPrompt: true}
 	texts := []string{text[:min(len(text), TextBytesMax)]}
 	lesson.addAddresses(Person, texts, nil)
-	lesson.addWords(Person, texts, nil)
+	lesson.addWords(Person, texts)
 	return lesson
 }
 
@@ -119,15 +119,24 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 		lesson.inputCut = !complete || lesson.size == HashesMax
 	}
 
+	// The call has passed the rules. An error that names its order must not make the retry require approval.
+	if call.Declared != nil && call.Declared.IdempotentMillis > 0 {
+		for _, target := range call.Targets() {
+			if target.Kind == Name {
+				lesson.add(Field, key.ofTarget(target))
+			}
+		}
+	}
+
 	switch {
 	case author == strangers && complete:
 		lesson.addAddresses(Prose, lesson.Parts.Prose, echoed)
 		lesson.addAddresses(Field, lesson.Parts.Fields, echoed)
-		lesson.addWords(Prose, lesson.Parts.Prose, call.retriedWords())
-		lesson.addWords(Field, lesson.Parts.Fields, nil)
+		lesson.addWords(Prose, lesson.Parts.Prose)
+		lesson.addWords(Field, lesson.Parts.Fields)
 	case author == strangers:
 		lesson.addAddresses(Prose, all, echoed)
-		lesson.addWords(Prose, all, call.retriedWords())
+		lesson.addWords(Prose, all)
 	case author == unvouched:
 		// The words of all builds and tests would fill the memory, and make most names noise.
 		lesson.addAddresses(printed, all, echoed)
@@ -180,14 +189,12 @@ func (l *Observation) addAddresses(origin Origin, texts []string, except map[str
 }
 
 // addWords also adds the pairs that span two texts, because a first and a last name are often two fields.
-func (l *Observation) addWords(origin Origin, texts []string, except map[string]bool) {
+func (l *Observation) addWords(origin Origin, texts []string) {
 	previous := ""
 	for _, text := range texts {
 		for word := range words(text) {
-			if !except[word] {
-				l.add(origin, l.key.hash(ofWords, word))
-			}
-			if isExcepted := except[previous] && except[word]; previous != "" && !isExcepted {
+			l.add(origin, l.key.hash(ofWords, word))
+			if previous != "" {
 				l.add(origin, l.key.hash(ofWords, previous, word))
 			}
 			previous = word
