@@ -181,7 +181,7 @@ func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	switch status := response.StatusCode; {
 	case status < http.StatusMultipleChoices:
 		return nil
-	case status == http.StatusTooManyRequests:
+	case status == http.StatusTooManyRequests, status > http.StatusInternalServerError:
 		return fmt.Errorf("the receiver responded with status %d", status)
 	default:
 		return fmt.Errorf("%w with status %d", errRefused, status)

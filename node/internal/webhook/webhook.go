@@ -35,6 +35,7 @@ const ConversationPostsPerMinute = 3
 
 const (
 	pollInterval = time.Second
+	warnInterval = time.Minute
 	// rescanInterval bounds the time until a change that makes no new request is seen, such as another team in a rule.
 	rescanInterval = time.Minute
 )
@@ -59,6 +60,7 @@ type notifier struct {
 	open    []approvals.Request    // pending or approved at the last round
 	newest  int64                  // [approvals.View.LatestRequest] at the last round
 	due     time.Time              // of the next round, if nothing changes
+	warned  time.Time              // when a failure was last logged
 }
 
 // retry is the backoff of a message that could not be posted. Each has its own, so that it delays no other.
@@ -108,9 +110,11 @@ func (n *notifier) poll(ctx context.Context) {
 
 	n.newest = newest
 	n.due = time.Now().Add(rescanInterval)
-	if err := n.round(ctx); err != nil && ctx.Err() == nil {
+	err = n.round(ctx)
+	if err != nil && ctx.Err() == nil && time.Since(n.warned) >= warnInterval {
+		n.warned = time.Now()
 		n.Log.Warn("approvers may not be notified of pending approvals; check --approval-webhook and its receiver",
-			"team", n.Team, "error", err, "retry_in", max(time.Until(n.due), pollInterval).Round(time.Second))
+			"team", n.Team, "error", err)
 	}
 }
 
@@ -164,7 +168,7 @@ func (n *notifier) round(ctx context.Context) error {
 
 	// An application may be waiting for a decision to resume its run. But a message that has failed may end the round
 	// again, so it goes last.
-	queue := append(decisions, others...)
+	queue := slices.Concat(decisions, others)
 	slices.SortStableFunc(queue, func(a, b *approvals.Request) int {
 		return n.retries[messageID(a)].due.Compare(n.retries[messageID(b)].due)
 	})
@@ -195,19 +199,22 @@ func (n *notifier) requests(v *fsm.View) (wanted []approvals.Request, err error)
 	}
 }
 
-// postAll posts the messages whose backoff and rate allow it, and plans a round for the rest. It returns the last error.
+// postAll posts the messages whose backoff and rate allow it, and plans a round for the rest. It returns the last
+// error.
 func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (failure error) {
+	began := time.Now()
 	for i, call := range calls {
 		if !n.Leads() {
 			break
 		}
 
 		id := messageID(call)
-		if due := n.retries[id].due; time.Now().Before(due) {
-			n.planRound(due)
+		earlier, isRetry := n.retries[id]
+		if time.Now().Before(earlier.due) {
+			n.planRound(earlier.due)
 			continue
 		}
-		if !isDecided(call) && !n.takeTurn(call) {
+		if !isRetry && !isDecided(call) && !n.takeTurn(call) {
 			continue
 		}
 
@@ -219,8 +226,10 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		failure = err
 		n.backOff(id)
 
-		// The receiver is down or overloaded, so try only one message in each round.
-		if !errors.Is(err, errRefused) && i+1 < len(calls) {
+		// Try only one message in each round if the receiver is down or overloaded. And slow refusals must not delay a
+		// new message, which only the next round finds.
+		endsRound := !errors.Is(err, errRefused) || time.Since(began) >= pollInterval
+		if endsRound && i+1 < len(calls) {
 			n.planRound(time.Now())
 			break
 		}

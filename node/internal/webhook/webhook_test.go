@@ -35,6 +35,7 @@ type notifierRig struct {
 	isFollower atomic.Bool
 	log        strings.Builder // read it after stop
 	stop       func()
+	delay      time.Duration // of each failure
 	limiter    *rate.Limiter // of the receiver; may be nil
 
 	mu       sync.Mutex
@@ -95,6 +96,9 @@ func (c *notifierRig) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	c.mu.Unlock()
 
+	if fails {
+		<-time.After(c.delay)
+	}
 	if status == 0 {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
@@ -307,6 +311,26 @@ func TestNotifier_FailedDecisionDelaysNoOtherMessage(t *testing.T) {
 			c.waitAndExpect(postTimeout+pollInterval, 2)
 		})
 	}
+}
+
+func TestNotifier_ManyRefusalsDelayNoNewRequest(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
+		c.stop()
+		c.delay = 3 * time.Second
+		c.setResponseStatus(map[string]int{"refund_x": http.StatusInternalServerError})
+		c.start()
+
+		fay := c.Enroll("fay", "fay", "finance")
+		for i := range 20 {
+			if call, _ := c.CallWithApprovalRequest(c.bot, "refund_x", fmt.Sprint(i)); i >= PostsPerMinute {
+				c.reject(fay, call)
+			}
+		}
+		c.waitAndExpect(10*time.Minute, 0)
+
+		c.CallWithApprovalRequest(c.bot, "refund", "new")
+		c.waitAndExpect(c.delay+pollInterval, 1)
+	})
 }
 
 func TestNotifier_KeepsPaceWithLimitedReceiver(t *testing.T) {
