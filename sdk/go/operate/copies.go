@@ -383,7 +383,11 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.RequestState == outcome.RequestApproved {
 		attempts.approved[call.RequestEntry] = true
 	}
-	if isKeyed := call.Key != "" || call.Retries != 0 || call.Repeats != 0; isKeyed && call.InputDigest != "" {
+
+	// The key of an erased call is unknown, but it may have been retried since.
+	mayHaveKey := call.Key != "" || call.Retries != 0 || call.Repeats != 0 ||
+		call.ArgumentsState == wire.ArgumentsErased
+	if mayHaveKey && call.InputDigest != "" {
 		attempts.keyedInputs[call.InputDigest] = true
 	}
 	return s.addAttachments(ctx, call)

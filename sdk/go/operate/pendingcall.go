@@ -82,8 +82,8 @@ func NewPendingCall(request *wire.Request) PendingCall {
 
 	switch err := call.readText(); {
 	case errors.Is(err, wire.ErrNoText):
-		call.Warning = "this node does not have the arguments of this call: " +
-			"if it is a read replica, use a voter; otherwise approve the call on the agent's machine"
+		call.Warning = "this node does not have the arguments of this call: if they were erased, reject it; " +
+			"if this is a read replica, use a voter; otherwise approve the call on the agent's machine"
 	case err != nil:
 		call.Warning = err.Error()
 	}

@@ -62,7 +62,7 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.rule, "rule", "", "show only calls that this rule decided, or would have decided in audit mode")
 	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")
 	f.StringVar(&opts.text, "text", "",
-		"show only calls whose command or arguments contain these words; ord* matches any word starting with ord")
+		"show only calls with these words in their command, arguments or context; ord* matches a word's beginning")
 }
 
 // AddRowFilterFlags adds the filters that the command itself applies to the calls from the index.
