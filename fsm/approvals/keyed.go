@@ -84,7 +84,8 @@ func FindEarlier(ex *module.Exec, attempt *Attempt) error {
 	}
 
 	// Without the input, nothing shows that the two calls are equal.
-	if !call.InputReceived(attempt.Analysis) || !earlier.allowsRetry(ex.Policy.Tools.IdempotentMillis(call.Tool), ex.Now) {
+	isEqual := call.InputReceived(attempt.Analysis)
+	if !isEqual || !earlier.allowsRetry(ex.Policy.Tools.IdempotentMillis(call.Tool), ex.Now) {
 		attempt.Outcome.Repeats = earlier.Entry
 		return nil
 	}

@@ -42,8 +42,8 @@ func (r *reader) readTools(n *node) effect.Declarations {
 // readTool reads and validates the declaration of one tool: what it does, the kinds of its arguments, how long its
 // server stores idempotency keys, the arguments that rules can read in later calls ("keep"), and the compute resource
 // that it uses.
-func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
-	m := r.asMapping(n, path, "does", "arguments", "idempotent", "keep", "resource")
+func (r *reader) readTool(declaration *node, path string) (tool effect.Declaration) {
+	m := r.asMapping(declaration, path, "does", "arguments", "idempotent", "keep", "resource")
 	if m == nil {
 		return tool
 	}
@@ -69,7 +69,7 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	}
 
 	if err := tool.Validate(); err != nil {
-		r.addProblem(n, path, "%v", err)
+		r.addProblem(declaration, path, "%v", err)
 	}
 	return tool
 }

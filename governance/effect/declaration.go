@@ -235,7 +235,7 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 }
 
 // IdempotentMillis returns [Declaration.IdempotentMillis] of a tool, or 0 if the tool is not declared.
-func (ds Declarations) IdempotentMillis(tool string) int64 {
+func (all Declarations) IdempotentMillis(tool string) int64 {
 	// Only the exact name counts. Another spelling may reach a server that stores no keys.
-	return ds[tool].IdempotentMillis
+	return all[tool].IdempotentMillis
 }

@@ -201,7 +201,8 @@ func hasCheckOfCall(expr ast.Expr, isNegated bool) bool {
 	case operators.LogicalNot:
 		return hasCheckOfCall(call.Args()[0], !isNegated)
 	case alternatives:
-		return slices.ContainsFunc(call.Args(), func(operand ast.Expr) bool { return hasCheckOfCall(operand, isNegated) })
+		hasCheck := func(operand ast.Expr) bool { return hasCheckOfCall(operand, isNegated) }
+		return slices.ContainsFunc(call.Args(), hasCheck)
 	}
 
 	uses, _ := inspect(expr) // the whole condition has passed

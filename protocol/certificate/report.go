@@ -286,21 +286,22 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 	}
 
 	// If the user has probably chosen the wrong document, say which one to use.
-	if err != nil && len(v.levelsBelow) > 0 {
-		err = fmt.Errorf("%w. No level below the root references the provided federation document either: "+
+	switch {
+	case err == nil:
+	case len(v.levelsBelow) > 0:
+		return "", fmt.Errorf("%w. No level below the root references the provided federation document either: "+
 			"use the root's document, or a version that has the keys of one of the levels", err)
-	} else if err != nil && isOtherFederation {
-		err = fmt.Errorf(
+	case isOtherFederation:
+		return "", fmt.Errorf(
 			"%w. Use that federation's document. To verify against the root federation's document, "+
 				"save the bundle with --wait root", err)
-	} else if err != nil && len(v.documents) > 0 && v.documents[0].Version > trustedVersion {
-		err = fmt.Errorf("%w. The bundle's documents begin after the provided one: "+
+	case len(v.documents) > 0 && v.documents[0].Version > trustedVersion:
+		return "", fmt.Errorf("%w. The bundle's documents begin after the provided one: "+
 			"update that with `bizra federation show FILE --follow --json`", err)
-	}
-
-	if err != nil {
+	default:
 		return "", err
 	}
+
 	if trustedVersion < point.Document {
 		return fmt.Sprintf(
 			"version %d, adopted after version %d with signatures of the regions or their operators; digest %x",

@@ -142,8 +142,8 @@ func (c *Coverage) Statement() []string {
 		say("listed without arguments: %s", &c.WithoutArguments)
 	}
 	if c.Retries > 0 {
-		say("listed as a retry, which is not charged again: %s; in a count or a sum, take each charged_entry of the CSV once",
-			format.Count(c.Retries, "allowed call", "allowed calls"))
+		say("listed as a retry, which is not charged again: %s; in a count or a sum, "+
+			"take each charged_entry of the CSV once", format.Count(c.Retries, "allowed call", "allowed calls"))
 	}
 	if c.WithClaims > 0 {
 		say("listed with a condition that only the agent claims is false: %s; see claimed_cleared in CSV or JSON",

@@ -50,38 +50,38 @@ type matcher struct {
 // byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
 // scopes. A row's coverage is the share of the terms that it has, from 0 to 1, where rare terms count more.
 func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scores, coverage []float64, err error) {
-	m := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
-	m.covered = make([]float64, len(visible.rows))
+	match := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
+	match.covered = make([]float64, len(visible.rows))
 	for _, r := range visible.rows {
 		if r != nil {
-			m.live++
-			m.length += float64(r.terms)
-			m.low = min(m.low, r.place)
-			m.high = max(m.high, r.place)
+			match.live++
+			match.length += float64(r.terms)
+			match.low = min(match.low, r.place)
+			match.high = max(match.high, r.place)
 		}
 	}
 
 	for _, term := range terms {
-		whole, err := m.find(ctx, selectMatching, `"`+term+`"`)
+		whole, err := match.find(ctx, selectMatching, `"`+term+`"`)
 		if err != nil {
 			return nil, nil, err
 		}
-		m.add(whole, m.rarity(len(whole)))
+		match.add(whole, match.rarity(len(whole)))
 
-		partial, err := m.findParts(ctx, term, whole, len(terms) <= scannedTermsMax)
+		partial, err := match.findParts(ctx, term, whole, len(terms) <= scannedTermsMax)
 		if err != nil {
 			return nil, nil, err
 		}
-		m.add(partial, partWeight*m.rarity(len(whole)+len(partial)))
-		m.cover(term, whole, partial)
+		match.add(partial, partWeight*match.rarity(len(whole)+len(partial)))
+		match.cover(term, whole, partial)
 	}
 
-	for i, weight := range m.covered {
+	for i, weight := range match.covered {
 		if weight > 0 {
-			m.covered[i] = weight / m.total
+			match.covered[i] = weight / match.total
 		}
 	}
-	return m.scores, m.covered, nil
+	return match.scores, match.covered, nil
 }
 
 // cover counts a term for the rows that have all of it. An identifier may be shortened, as a commit hash is.

@@ -266,7 +266,8 @@ func (x *Index) chooseLeaders(ctx context.Context, v view, query string, cosines
 	first := v.best(scores, leaders)
 
 	// A term may only look like an ID, so the nearest memory is always among them.
-	if nearest := v.best(cosines, 1); len(first) == leaders && len(nearest) == 1 && !slices.Contains(first, nearest[0]) {
+	nearest := v.best(cosines, 1)
+	if len(first) == leaders && len(nearest) == 1 && !slices.Contains(first, nearest[0]) {
 		first[leaders-1] = nearest[0]
 	}
 	return first, err

@@ -151,7 +151,7 @@ func (v view) explainDegraded(vector []byte) string {
 	}
 
 	size := len(signs(vector))
-	lacksVector := func(r *row) bool { return r != nil && (r.signs == nil || len(r.signs[0]) != size) }
+	lacksVector := func(r *row) bool { return r != nil && (len(r.signs) == 0 || len(r.signs[0]) != size) }
 	if slices.ContainsFunc(v.rows, lacksVector) {
 		return "some memories have no embeddings yet, so only their keywords were matched"
 	}

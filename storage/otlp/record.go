@@ -106,11 +106,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("bizra.digest", call.Digest)
 	attrs.add("bizra.generation", call.Generation)
 
-	var effects, labels []string
-	for _, e := range call.Effects {
-		effects = append(effects, e.String())
-		labels = append(labels, e.Labels.Names()...)
-	}
+	effects, labels := describeEffects(call)
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
 	attrs.addList("bizra.other_rules", call.OtherRules)
@@ -136,6 +132,14 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("log.record.uid", uidOf(call, region))
 	record.Attributes = attrs
 	return record
+}
+
+func describeEffects(call *wire.Call) (effects, labels []string) {
+	for _, one := range call.Effects {
+		effects = append(effects, one.String())
+		labels = append(labels, one.Labels.Names()...)
+	}
+	return effects, labels
 }
 
 // resultOf returns the result of a call. It is "unknown" until a call that may have run reports one.

@@ -237,7 +237,7 @@ func (d *discovered) checkPurpose(token string, verified *oidc.IDToken, claims m
 // parseMediaType returns the type in a token's header, in its short form (RFC 7515 §4.1.9). It may be "".
 func parseMediaType(token string) (string, error) {
 	encoded, _, _ := strings.Cut(token, ".")
-	text, err := base64.RawURLEncoding.DecodeString(encoded)
+	text, err := base64.RawURLEncoding.DecodeString(encoded) //nolint:forbidigo // as the library has read it
 	if err != nil {
 		return "", err
 	}
