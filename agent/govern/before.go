@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,34 +110,41 @@ func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began 
 	return att
 }
 
-// recallOrigin returns the result of [pipeline.findMarked] if there is one, and att has no request of its own.
+// earlierAlarm marks an attempt as one with an untrusted target.
+const earlierAlarm = "In an earlier attempt, a target of this call did not come from you."
+
+// recallOrigin returns an attempt with an untrusted target, if a call with a key has requested approval only with one.
 // Otherwise it returns att. An approval covers the origin of the targets. But a new instance does not know it, and the
 // first one trusts an approved target. Without this, a retry would require a second approval.
 func (p *pipeline) recallOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
-	if marked := p.findMarked(ctx, att); marked != nil && !p.gate.Inquiry(att).HasRequest(ctx) {
+	ruled := att.Ruling
+	asks := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
+	mayBeHeld := slices.ContainsFunc(ruled.RegionalRules(), asks)
+	if ruled.Repeat == nil || !mayBeHeld || isMarked(att) || ruled.RatingErr != nil {
+		return att
+	}
+
+	marked := p.flipOrigin(att)
+	if p.gate.Inquiry(marked).HasRequest(ctx) && !p.gate.Inquiry(att).HasRequest(ctx) {
 		return marked
 	}
 	return att
 }
 
-// findMarked returns an attempt of the same call with an untrusted target, if the call has a key and has requested
-// approval with one. Otherwise it returns nil.
-func (p *pipeline) findMarked(ctx context.Context, att *record.Attempt) *record.Attempt {
-	ruled := att.Ruling
-	isMarked := len(ruled.Rating.Noise) > 0 || ruled.Rating.Alarm != ""
-	asks := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
-	if ruled.Repeat == nil || isMarked || ruled.RatingErr != nil || !slices.ContainsFunc(ruled.RegionalRules(), asks) {
-		return nil
+func isMarked(att *record.Attempt) bool {
+	return len(att.Ruling.Rating.Noise) > 0 || att.Ruling.Rating.Alarm != ""
+}
+
+// flipOrigin evaluates an attempt again: without its untrusted targets if it has any, and otherwise with one.
+func (p *pipeline) flipOrigin(att *record.Attempt) *record.Attempt {
+	var rating origin.Rating
+	if !isMarked(att) {
+		rating.Alarm = earlierAlarm
 	}
 
 	facts := p.factsOf(att.Call)
-	facts.Rate = func([]origin.Target) (origin.Rating, error) {
-		return origin.Rating{Alarm: "In an earlier attempt, a target of this call did not come from you."}, nil
-	}
-	if marked := p.newAttemptWith(att.Call, facts, att.Began); p.gate.Inquiry(marked).HasRequest(ctx) {
-		return marked
-	}
-	return nil
+	facts.Rate = func([]origin.Target) (origin.Rating, error) { return rating, nil }
+	return p.newAttemptWith(att.Call, facts, att.Began)
 }
 
 // needsProof reports whether a call has a key, and may run only with the region's receipt.
@@ -162,8 +170,10 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
 	err := p.gate.Inquiry(att).Withdraw(ctx)
-	if marked := p.findMarked(ctx, att); marked != nil {
-		err = errors.Join(err, p.gate.Inquiry(marked).Withdraw(ctx))
+
+	// A call with a key may have a request for each origin; see [pipeline.recallOrigin].
+	if att.Ruling.Repeat != nil {
+		err = cmp.Or(p.gate.Inquiry(p.flipOrigin(att)).Withdraw(ctx), err)
 	}
 	if err != nil {
 		denied.Warning = record.Explain(err)

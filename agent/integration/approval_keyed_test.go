@@ -183,23 +183,29 @@ func readOrderInProse(t *testing.T, home *governtest.Home) {
 }
 
 func TestKeyedCall_RejectionWithdrawsRequestsOfBothOrigins(t *testing.T) {
-	region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
-	home := region.newContainer()
-	plain := wantHeld(t, home, orderCredit(t, "900"), "")
-	readOrderInProse(t, home)
-	marked := wantHeld(t, home, orderCredit(t, "900"), "")
+	for _, knowsOrigin := range []bool{false, true} {
+		region := startRegionWithRules(t, `{name: large, ask: {tool: credit}, when: "args.amount > 100"}`, outsideRule)
+		home := region.newContainer()
+		plain := wantHeld(t, home, orderCredit(t, "900"), "")
+		readOrderInProse(t, home)
+		marked := wantHeld(t, home, orderCredit(t, "900"), "")
 
-	other := region.newContainer()
-	if got := wantHeld(t, other, orderCredit(t, "900"), ""); got != plain {
-		t.Errorf("a new instance waits for the approval %s, want %s", got, plain)
+		other := region.newContainer()
+		if got := wantHeld(t, other, orderCredit(t, "900"), ""); got != plain {
+			t.Errorf("a new instance waits for the approval %s, want %s", got, plain)
+		}
+		region.approve(home, plain)
+		region.approve(home, marked)
+
+		rejecting := other
+		if knowsOrigin {
+			rejecting = home
+		}
+		rejected := orderCredit(t, "900")
+		rejected.Rejected = true
+		rejecting.Before(t.Context(), rejected)
+		wantHeld(t, other, orderCredit(t, "900"), "")
 	}
-	region.approve(home, plain)
-	region.approve(home, marked)
-
-	rejected := orderCredit(t, "900")
-	rejected.Rejected = true
-	other.Before(t.Context(), rejected)
-	wantHeld(t, other, orderCredit(t, "900"), "")
 }
 
 func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
@@ -221,6 +227,17 @@ func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
 
 	wantAllowed(t, home, orderCredit(t, "900"), first.Entry)
 	wantAllowed(t, region.newContainer(), orderCredit(t, "900"), first.Entry)
+}
+
+// A hook's call may come from a transcript, in which a denied call has a result too.
+func TestKeyedCall_ResultOfHookVouchesForNoTarget(t *testing.T) {
+	home := startRegionWithRules(t, outsideRule).newContainer()
+	readOrderInProse(t, home)
+
+	denied := orderCredit(t, "20")
+	denied.Event, denied.Key = "PostToolUse", ""
+	check.NoError(t, home.After(t.Context(), denied, govern.Result{Output: []byte(`"bizra denied this call."`)}))
+	wantHeld(t, home, orderCredit(t, "20"), "outside-target")
 }
 
 func TestKeyedCall_ErrorThatNamesTargetHoldsNoRetry(t *testing.T) {

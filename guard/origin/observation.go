@@ -119,8 +119,9 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 		lesson.inputCut = !complete || lesson.size == HashesMax
 	}
 
-	// The call has passed the rules. An error that names its order must not make the retry require approval.
-	if call.Declared != nil && call.Declared.IdempotentMillis > 0 {
+	// An error that names a call's order must not make the retry require approval. Only an SDK's call is known to have
+	// passed the rules: in a transcript, a denied call has a result too.
+	if call.FromSDK && call.Declared != nil && call.Declared.IdempotentMillis > 0 {
 		for _, target := range call.Targets() {
 			if target.Kind == Name {
 				lesson.add(Field, key.ofTarget(target))
