@@ -37,7 +37,7 @@ func valueEnd(text []byte, start, depthLeft int) int {
 	}
 
 	end := start + numberLen(text[start:])
-	if end == start || end-start > numberBytesMax || !fitsFloat64(text[start:end]) {
+	if end == start || end-start > NumberBytesMax || !fitsFloat64(text[start:end]) {
 		return notCanonical
 	}
 	return end

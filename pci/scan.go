@@ -380,9 +380,9 @@ func decodeUnicodeEscape(rest []byte) (r rune, size int) {
 	return r, pair
 }
 
-// numberBytesMax is the length of the longest number. Parsers disagree about much longer ones: Go's misplaces the point
+// NumberBytesMax is the length of the longest number. Parsers disagree about much longer ones: Go's misplaces the point
 // after 800 digits, so a rule could read 9 where a bank reads 900,000.
-const numberBytesMax = 512
+const NumberBytesMax = 512
 
 // scanNumber consumes a number that fits in a float64. It copies the number verbatim, because the canonical form
 // preserves numbers as received.
@@ -391,8 +391,8 @@ func (s *scanner) scanNumber() error {
 	if n == 0 {
 		return s.errorf("invalid JSON number")
 	}
-	if n > numberBytesMax {
-		return s.errorf("number is too long: must have at most %d characters", numberBytesMax)
+	if n > NumberBytesMax {
+		return s.errorf("number is too long: must have at most %d characters", NumberBytesMax)
 	}
 
 	token := s.src[s.pos : s.pos+n]

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/bizra/bizra/pci"
 )
 
 // Real programs write JSON that [parse] refuses. JavaScript cuts a string inside an emoji, Python writes NaN, and a
@@ -129,7 +131,8 @@ func nextValue(text []byte) []byte {
 	return text
 }
 
-// mendScalar replaces the broken characters of a string, and turns a number that is not finite into a string.
+// mendScalar replaces the broken characters of a string, and turns a number that is too long or not finite into a
+// string.
 func mendScalar(token []byte) []byte {
 	if len(token) == 1 {
 		return token
@@ -142,7 +145,9 @@ func mendScalar(token []byte) []byte {
 
 	text = string(token)
 	_, err := strconv.ParseFloat(text, 64)
-	if errors.Is(err, strconv.ErrRange) || slices.Contains([]string{"NaN", "Infinity", "-Infinity"}, text) {
+	isTooLong := err == nil && len(token) > pci.NumberBytesMax
+	isNotFinite := errors.Is(err, strconv.ErrRange) || slices.Contains([]string{"NaN", "Infinity", "-Infinity"}, text)
+	if isTooLong || isNotFinite {
 		return quote(text)
 	}
 	return token

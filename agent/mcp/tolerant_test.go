@@ -8,9 +8,11 @@ import (
 func TestTolerance_ForwardsAndRecordsMalformedResult(t *testing.T) {
 	const room = messageDepthMax - 2
 	for sent, recorded := range map[string]string{
-		`"cut \ud83d"`:               "\"cut \\ufffd\"",
-		`{"\ude00":"\\ud83d\""}`:     "{\"\\ufffd\":" + `"\\ud83d\""}`,
-		"\"caf\xe9\"":                "\"caf\\ufffd\"",
+		`"cut \ud83d"`:                         "\"cut \\ufffd\"",
+		`{"\ude00":"\\ud83d\""}`:               "{\"\\ufffd\":" + `"\\ud83d\""}`,
+		"\"caf\xe9\"":                          "\"caf\\ufffd\"",
+		"[3." + strings.Repeat("1", 600) + "]": `["3.` + strings.Repeat("1", 600) + `"]`,
+
 		`[NaN, -Infinity,1e999,1.5]`: `["NaN","-Infinity","1e999",1.5]`,
 		`{"id":1,"\u0069d" :2}`:      `{"id":1,"id (repeated as field 2)":2}`,
 		nestedArrays(room + 2):       strings.Replace(nestedArrays(room), "[]", `["[[]]"]`, 1),
