@@ -123,6 +123,7 @@ func TestMaskContext_MasksCredentials(t *testing.T) {
 	const value = "8f3kQz7LmX2vRb9TnW4y"
 	for _, format := range []string{
 		`{"password":"%s"}`, `{"auth":{"access_token":"%s"}}`, `{"authorization":"Bearer %s"}`, `{"cookie":"sessionid=%s"}`,
+		`{"headers":[{"name":"X-Api-Key","value":"%s"}]}`, `{"flags":["--password","%s"]}`, `{"openai_key":"%s"}`,
 	} {
 		if got := string(MaskContext(fmt.Appendf(nil, format, value), nil)); strings.Contains(got, value) {
 			t.Errorf("the context is shown as %s, want the credential masked", got)

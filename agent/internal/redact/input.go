@@ -77,7 +77,10 @@ func MaskedInFull(text json.RawMessage) json.RawMessage { return maskInFull(text
 // It still masks one that is certainly a secret, or that its field's name calls a credential.
 func MaskedExceptIDs(text json.RawMessage) json.RawMessage { return maskInFull(text, true) }
 
-var idPattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+var idPattern = regexp.MustCompile(`^[A-Za-z0-9_|:-]{1,64}$`)
+
+// mayNameSecret matches fields such as openai_key, and the one that another field names in {"name": …, "value": …}.
+var mayNameSecret = regexp.MustCompile(`(?i)^value$|key$|bearer`)
 
 func maskInFull(text json.RawMessage, keepsIDs bool) json.RawMessage {
 	var rounded, exact any
@@ -110,12 +113,15 @@ func forApprover(masked, exact any, namedSecret, keepsIDs bool) any {
 	case []any:
 		list, _ := masked.([]any)
 		for i := range min(len(list), len(exact)) {
-			list[i] = forApprover(list[i], exact[i], namedSecret, keepsIDs)
+			// An element may follow an option such as --password.
+			_, isText := exact[i].(string)
+			list[i] = forApprover(list[i], exact[i], namedSecret, keepsIDs && !isText)
 		}
 	case map[string]any:
 		object, _ := masked.(map[string]any)
 		for name, value := range object {
-			object[name] = forApprover(value, exact[name], namedSecret || secret.IsCredentialName(name), keepsIDs)
+			isSecret := namedSecret || secret.IsCredentialName(name)
+			object[name] = forApprover(value, exact[name], isSecret, keepsIDs && !mayNameSecret.MatchString(name))
 		}
 	}
 	return masked
