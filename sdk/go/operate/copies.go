@@ -132,12 +132,13 @@ type kind struct {
 	conversations      map[string]bool
 	approved           map[int64]bool  // entries of requests
 	keyedInputs        map[string]bool // digests of inputs, which all calls with one idempotency key share
+	erasedInputs       map[string]bool // digests of the inputs of erased calls, whose keys are unknown
 }
 
 // includes reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
 // made its own request, or has run, unless it is a retry or a repeat.
 func (k *kind) includes(call *wire.Call) bool {
-	if k.keyedInputs[call.InputDigest] {
+	if k.keyedInputs[call.InputDigest] || (k.erasedInputs[call.InputDigest] && hasKey(call)) {
 		return true
 	}
 	if call.Verdict == outcome.Allowed {
@@ -152,6 +153,8 @@ func (k *kind) includes(call *wire.Call) bool {
 	inOtherConversation := isNamed && !k.conversations[call.Conversation]
 	return !call.MayHaveRun() && k.commands[commandOf(call)] && !inOtherConversation
 }
+
+func hasKey(call *wire.Call) bool { return call.Key != "" || call.Retries != 0 || call.Repeats != 0 }
 
 // commandOf returns the tool and the arguments of a call, as a list has them.
 func commandOf(call *wire.Call) string {
@@ -351,6 +354,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 			commands:      map[string]bool{},
 			conversations: map[string]bool{},
 			approved:      map[int64]bool{},
+			erasedInputs:  map[string]bool{},
 			keyedInputs:   map[string]bool{},
 		}
 		s.attempts[nameOf(call)] = attempts
@@ -384,11 +388,12 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		attempts.approved[call.RequestEntry] = true
 	}
 
-	// The key of an erased call is unknown, but it may have been retried since.
-	mayHaveKey := call.Key != "" || call.Retries != 0 || call.Repeats != 0 ||
-		call.ArgumentsState == wire.ArgumentsErased
-	if mayHaveKey && call.InputDigest != "" {
+	switch {
+	case call.InputDigest == "":
+	case hasKey(call):
 		attempts.keyedInputs[call.InputDigest] = true
+	case call.ArgumentsState == wire.ArgumentsErased: // it may have been retried since
+		attempts.erasedInputs[call.InputDigest] = true
 	}
 	return s.addAttachments(ctx, call)
 }
@@ -397,7 +402,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 func (s *copySearch) addAttempts(ctx context.Context) error {
 	for agent, attempts := range s.attempts {
 		verdicts := []outcome.Verdict{outcome.Held, outcome.Denied}
-		if len(attempts.approved)+len(attempts.keyedInputs) > 0 {
+		if len(attempts.approved)+len(attempts.keyedInputs)+len(attempts.erasedInputs) > 0 {
 			verdicts = append(verdicts, outcome.Allowed)
 		}
 
