@@ -221,15 +221,16 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		err := n.post(ctx, call)
 		if err == nil {
 			n.posted[id] = true
-			continue
+		} else {
+			failure = err
+			n.backOff(id)
 		}
-		failure = err
-		n.backOff(id)
 
-		// Try only one message in each round if the receiver is down or overloaded. And slow refusals must not delay a
-		// new message, which only the next round finds.
-		endsRound := !errors.Is(err, errRefused) || time.Since(began) >= pollInterval
-		if endsRound && i+1 < len(calls) {
+		// Try only one message in each round if the receiver is down or overloaded. And retries must not delay a new
+		// message, which only the next round finds.
+		isDown := err != nil && !errors.Is(err, errRefused)
+		isSlow := (isRetry || err != nil) && time.Since(began) >= pollInterval
+		if (isDown || isSlow) && i+1 < len(calls) {
 			n.planRound(time.Now())
 			break
 		}
