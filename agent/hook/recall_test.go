@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -47,6 +48,9 @@ func newForkedSession(t *testing.T, cli string) *forkedSession {
 
 	home := check.Must(homedir.Open(filepath.Join(user, ".bizra")))
 	t.Cleanup(home.Close)
+
+	// The default is the address of `bizra dev`, which another test or the developer may be running.
+	check.NoError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
 
 	// As if a service ran, so that no event looks for a region.
 	lock := check.Must(durable.Lock(t.Context(), home.Path(outbox.LockDrain), 0))
