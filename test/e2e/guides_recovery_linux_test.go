@@ -195,7 +195,10 @@ func (r *recoveryTour) attestEverywhere(voter, session string) (size int64) {
 		return s.Ready && s.Attestation.Attested == size
 	})
 
-	isKnown := func(mirror wire.RegionStatus) bool { return mirror.Region == "eu" && mirror.Attested >= size }
+	// The other regions are a quorum without us, so its mirror may get the certificate before the entry.
+	isKnown := func(mirror wire.RegionStatus) bool {
+		return mirror.Region == "eu" && min(mirror.Attested, mirror.Size) >= size
+	}
 	r.awaitStatus("us", "us has it", func(s *wire.Status) bool { return slices.ContainsFunc(s.Regions, isKnown) })
 	return size
 }
