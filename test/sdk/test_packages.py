@@ -25,9 +25,10 @@ def check_first_example(sdk: str, language: str, interpreter: str | Path, script
     example = re.search(rf"```{language}\n(.*?)```", (CLONE / "sdk" / sdk / "README.md").read_text(), re.DOTALL)
     assert example
 
-    # The active policy has one more rule, for other tests.
+    # The active policy has one more rule and the payout tools, for other tests.
     policy = example.string.split("```yaml\n")[1].split("```")[0]
-    assert (Path.home() / "policy.yaml").read_text().startswith(policy), "the README's policy is not the active one"
+    active = re.sub(r'"\w*payout", ', "", (Path.home() / "policy.yaml").read_text())
+    assert active.startswith(policy), "the README's policy is not the active one"
 
     script.write_text(example[1])
     bare = {"HOME": os.environ["HOME"], "PATH": str(script.parent)}  # only the package has a guard
