@@ -353,6 +353,7 @@ func (m *Machine) AccessVersion() int64 { return m.head.Access.Version }
 type Result struct {
 	Skipped       bool                // the command had been applied before
 	Size          int64               // of the ledger after the command, in entries
+	Document      int64               // version of the federation document that is active after the command
 	Receipts      []Receipt           // one for each proof, in order
 	Seal          *entry.Seal         // created by this command; nil if the ledger has not grown since the last one
 	Withheld      *entry.Seal         // created instead of Seal, see [View.WithheldAt]
@@ -393,6 +394,7 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 	}
 
 	res.Size = m.log.Size()
+	res.Document = m.head.DocumentVersion
 	m.meta.Index = c.Index
 	m.meta.Term = c.Term
 

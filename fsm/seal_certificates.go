@@ -11,9 +11,16 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// UncertifiedSealsMax is the number of seals that may be awaiting certificates. Further seals are withheld until one is
-// certified. Proofs do not wait.
+// UncertifiedSealsMax is the number of seals that may be awaiting certificates. Further seals are withheld, except for
+// one after each pause. Proofs do not wait.
 const UncertifiedSealsMax = 4
+
+const (
+	// sealPauseMillis is the first such pause, in log time. It doubles with each seal, so that a slow cosigner still
+	// catches up with one, and an isolated region makes only 20 in a year.
+	sealPauseMillis       = 60_000
+	sealPauseDoublingsMax = 30 // prevents an overflow
+)
 
 // ApplyCertificate records a certificate, a checkpoint of this ledger that a quorum of regions has signed, on a replica
 // that follows the ledger without Raft. The caller must have verified it. The result is [attestation.RefusedSeal] if
@@ -32,8 +39,7 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 		return res, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
 	}
 
-	// Find the seal by its size, under any version of the federation document.
-	number, err := findSealNumber(m.txn, m.meta.SealCount, 0, c.Size)
+	number, err := findSealNumber(m.txn, m.meta.SealCount, c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
 	}
@@ -50,20 +56,29 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 }
 
 // isSealBacklogFull reports whether [UncertifiedSealsMax] seals (the region's checkpoints) under the active federation
-// document are still awaiting their certificates, the signatures of a quorum of regions.
+// document are still awaiting their certificates, and the pause after the last one has not ended.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).CertifiedSealCount()
-	if err != nil || m.meta.SealCount-certified < UncertifiedSealsMax {
+	surplus := m.meta.SealCount - certified - UncertifiedSealsMax
+	if err != nil || surplus < 0 {
 		return false, err
 	}
-	oldest, err := loadSeal(m.txn, m.meta.SealCount-UncertifiedSealsMax)
-	if err != nil {
+
+	oldest, err1 := loadSeal(m.txn, m.meta.SealCount-UncertifiedSealsMax)
+	latest, err2 := loadSeal(m.txn, m.meta.SealCount-1)
+	if err := errors.Join(err1, err2); err != nil {
 		return false, err
 	}
 
 	// Seals under an earlier document do not count. They will never get their own certificate, and the next certificate
 	// covers them.
-	return oldest.Document == m.head.DocumentVersion, nil
+	if oldest.Document != m.head.DocumentVersion {
+		return false, nil
+	}
+
+	// Only the latest seal gets votes. A mirror that has missed it cannot vote, and needs another one.
+	pauseMillis := int64(sealPauseMillis) << min(surplus, sealPauseDoublingsMax)
+	return m.head.TimeMillis-latest.TimeMillis < pauseMillis, nil
 }
 
 // CertifiedSize returns the size of the ledger at the latest checkpoint that a quorum of regions has signed, or 0 if

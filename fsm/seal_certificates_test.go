@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -41,6 +42,25 @@ func TestSealBacklog_IsLimited(t *testing.T) {
 
 	if s := r.AppendAndSeal("seventh"); s != nil {
 		t.Fatalf("seal %d was made while four are uncertified", s.Number)
+	}
+}
+
+func TestSealBacklog_AllowsOneSealAfterEachPause(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(4, 3))
+	for i := range fsm.UncertifiedSealsMax {
+		r.AppendAndSeal(fmt.Sprint("agent", i))
+	}
+
+	var got []int
+	for minute := 1; minute <= 20; minute++ {
+		r.Now += 60_000
+		if r.AppendAndSeal(fmt.Sprint("later", minute)) != nil {
+			got = append(got, minute)
+		}
+	}
+
+	if want := []int{1, 3, 7, 15}; !slices.Equal(got, want) {
+		t.Errorf("seals were made in the minutes %v, want %v", got, want)
 	}
 }
 

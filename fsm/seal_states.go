@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// sealedViewsMax is the number of sealed states that are kept: the latest certified one, and all later ones.
+// sealedViewsMax is the number of sealed states that are kept: the latest certified one, and the latest others.
 const sealedViewsMax = UncertifiedSealsMax + 1
 
 // sealedStates keeps views of the state at recent seals, so that a session can be proved at a seal after the state has
-// moved on. Any uncertified seal may be certified next, so all of them are kept.
+// moved on. A certificate may still arrive for a seal that has been replaced, so several are kept.
 type sealedStates struct {
 	mu             sync.Mutex     // protects views and certified
 	views          []*sealedView  // by seal, oldest first; at most sealedViewsMax

@@ -336,37 +336,31 @@ func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 // SealFrom returns the number of the first seal (unsigned checkpoint) that covers at least size entries, or else the
 // number of seals. It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
-	return v.SealFromDocument(0, size)
-}
-
-// SealFromDocument is like [View.SealFrom], but skips seals from before a version of the federation document.
-func (v *View) SealFromDocument(document, size int64) (int64, error) {
-	return findSealNumber(v.snap, v.meta.SealCount, document, size)
+	return findSealNumber(v.snap, v.meta.SealCount, size)
 }
 
 // SealCovering returns the number of the first stored seal (unsigned checkpoint) that covers at least size entries, or
 // else the number of seals. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can
 // use a later seal instead of a deleted one.
 func (v *View) SealCovering(size int64) (int64, error) {
-	number, _, err := searchSeals(v.snap, v.meta.SealCount, 0, size)
+	number, _, err := searchSeals(v.snap, v.meta.SealCount, size)
 	return number, err
 }
 
-// findSealNumber returns the number of the first seal (unsigned checkpoint) with at least the given federation document
-// version and ledger size, or sealCount if there is none. It returns [merkle.ErrPruned] if an earlier seal that was
-// deleted may also have matched.
-func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, error) {
-	number, certain, err := searchSeals(g, sealCount, document, size)
+// findSealNumber returns the number of the first seal (unsigned checkpoint) that covers at least size entries, or
+// sealCount if there is none. It returns [merkle.ErrPruned] if an earlier seal that was deleted may also have matched.
+func findSealNumber(g store.Reader, sealCount, size int64) (int64, error) {
+	number, certain, err := searchSeals(g, sealCount, size)
 	if err == nil && !certain {
 		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.NewPrunedError(g))
 	}
 	return number, err
 }
 
-// searchSeals binary-searches for the first stored seal (unsigned checkpoint) with at least the given federation
-// document version and ledger size. It returns that seal's number, or sealCount if there is none. certain is false if
-// an earlier seal that was pruned or discarded may also have matched.
-func searchSeals(g store.Reader, sealCount, document, size int64) (number int64, certain bool, readErr error) {
+// searchSeals binary-searches for the first stored seal (unsigned checkpoint) that covers at least size entries. It
+// returns that seal's number, or sealCount if there is none. certain is false if an earlier seal that was pruned or
+// discarded may also have matched.
+func searchSeals(g store.Reader, sealCount, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.Seal
 	from := sort.Search(int(sealCount), func(i int) bool {
 		s, err := loadNextSeal(g, int64(i))
@@ -374,7 +368,7 @@ func searchSeals(g store.Reader, sealCount, document, size int64) (number int64,
 			readErr = err
 			return true
 		}
-		if s.Size < size || s.Document < document {
+		if s.Size < size {
 			return false
 		}
 

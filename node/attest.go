@@ -15,23 +15,6 @@ import (
 // startAttestation starts the driver that signs this region's checkpoints and votes on those of other regions. A
 // federation of one region needs it too, because its seals also wait for certificates.
 func (n *Node) startAttestation(replica *region.Region) error {
-	// A region that has lost attested entries must not take part in attestation. See "Old disks" in
-	// docs/spec/safety.md.
-	isMuted := func() bool { return n.voter.entriesLostError() != nil }
-	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
-		Host:   n.host,
-		Access: n.access,
-		Gossip: func(t attest.Topic, data []byte) error { return attester.Publish(n.router, t, data) },
-		Deliver: func(data []byte) {
-			if d := n.voter.attester.Load(); d != nil {
-				d.Received(data)
-			}
-		},
-		Muted:  isMuted,
-		Logger: n.log,
-	})
-	n.voter.dispatcher.Store(dispatcher)
-
 	ownRegion := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
@@ -47,13 +30,17 @@ func (n *Node) startAttestation(replica *region.Region) error {
 		Host:     n.host,
 		Access:   n.access,
 		Leading:  replica.IsLeader,
+		Leader:   n.queue.RaftLeader,
 		Alone:    n.cfg.Alone,
-		Muted:    isMuted,
+		// A region that has lost attested entries must not take part in attestation. See "Old disks" in
+		// docs/spec/safety.md.
+		Muted: func() bool { return n.voter.entriesLostError() != nil },
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := replica.Attest(ctx, command)
 			return err
 		},
-		Publish:       n.publishAttestation,
+		Publish:       func(t attest.Topic, data []byte) error { return attester.Publish(n.router, t, data) },
+		OnPublish:     n.cfg.Hooks.Publish,
 		OnCertificate: n.certificates.handleCertificate,
 		OnAlarm:       n.onAlarm,
 		OnFailure:     n.failures.failUnlessClosing,
@@ -108,10 +95,4 @@ func (n *Node) anchorUpstream() (from peer.ID, voter bool) {
 		return all[rand.IntN(len(all))], false //nolint:gosec // spreads load
 	}
 	return n.peers.nearestVoter(), false
-}
-
-// publishAttestation sends a message of the attestation driver through the dispatcher, which exists before the driver.
-func (n *Node) publishAttestation(t attest.Topic, data []byte) error {
-	callHook(n.cfg.Hooks.Publish, t)
-	return n.voter.dispatcher.Load().Publish(t, data)
 }

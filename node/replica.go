@@ -100,6 +100,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		Snapshot:   n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
 		LogSynced:  n.metrics.LogSynced,
+		Awaited:    n.voter.onCertificateAwaited,
 	}
 
 	if n.memories != nil {

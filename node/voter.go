@@ -43,7 +43,6 @@ type voter struct {
 	membership    atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
 	mirrors       atomic.Pointer[follow.Mirrors] // nil while there are no other regions
 	attester      atomic.Pointer[attester.Driver]
-	dispatcher    atomic.Pointer[attester.Dispatcher] // set before attester
 }
 
 // notifyApplied passes a result of the state machine to the duties that have started.
@@ -79,8 +78,8 @@ func (v *voter) notifyApplied(res *fsm.Result) {
 
 // closeDuties closes everything but Raft, which the duties use.
 func (v *voter) closeDuties() error {
-	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.dispatcher), closeIfSet(&v.mirrors),
-		closeIfSet(&v.membership), closeIfSet(&v.seals), closeIfSet(&v.withheldSeals), closeIfSet(&v.lossDetector))
+	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.mirrors), closeIfSet(&v.membership),
+		closeIfSet(&v.seals), closeIfSet(&v.withheldSeals), closeIfSet(&v.lossDetector))
 }
 
 // closeIfSet closes the part that p points to, unless it is nil.
@@ -147,6 +146,13 @@ func (v *voter) isLeader() bool {
 func (v *voter) onSealAgreed(number int64) {
 	if d := v.attester.Load(); d != nil {
 		d.Agreed(number)
+	}
+}
+
+// onCertificateAwaited tells attestation that a client waits for a certificate that covers size entries.
+func (v *voter) onCertificateAwaited(size int64) {
+	if d := v.attester.Load(); d != nil {
+		d.Awaited(size)
 	}
 }
 

@@ -105,9 +105,8 @@ func Rules() []Rule {
 		{
 			ProtocolAttest,
 			[]Role{Foreign},
-			"voters of different regions exchange checkpoints, cosignatures and certificates",
+			"a leader delivers its checkpoint, certificate and evidence, and gets the cosignature",
 		},
-		{ProtocolDirect, []Role{Foreign}, "leaders send the checkpoints and votes that are too frequent for gossip"},
 		{
 			ProtocolRecover, Roles(),
 			"a recovering region has no known nodes, so requests require its operator's signature, " +

@@ -114,7 +114,7 @@ func TestAccess_EveryRoleAndProtocol(t *testing.T) {
 				asked++
 				short := strings.Split(string(proto), "/")[2]
 				reason := want.reason
-				if (proto == ProtocolAttest || proto == ProtocolDirect) && want.role >= ReadReplica {
+				if proto == ProtocolAttest && want.role >= ReadReplica {
 					reason = ErrOwnRegion
 				}
 
@@ -132,8 +132,8 @@ func TestAccess_EveryRoleAndProtocol(t *testing.T) {
 			}
 		}
 
-		if asked != 10*19 {
-			t.Errorf("asked %d combinations, want 190", asked)
+		if asked != 10*18 {
+			t.Errorf("asked %d combinations, want 180", asked)
 		}
 	})
 }

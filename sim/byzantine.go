@@ -69,6 +69,21 @@ func (l *byzantineRegion) speaker() host.Host {
 	return running[0].Host
 }
 
+// toldMessagesMax is the number of messages that fit into [newRequest].
+const toldMessagesMax = attest.ExchangeMessagesMax - 1
+
+// newRequest returns a request that delivers any messages. It begins with an empty one, because a leader holds a
+// request that begins with a checkpoint until it can vote, which for a false one is never.
+func newRequest(from, to string, document int64, messages [][]byte) *attest.Exchange {
+	return &attest.Exchange{
+		Version:  1,
+		Region:   from,
+		To:       to,
+		Document: document,
+		Messages: append([][]byte{nil}, messages...),
+	}
+}
+
 func (l *byzantineRegion) tellFrom(
 	ctx context.Context, from host.Host, region string, messages [][]byte,
 ) (told int, err error) {
@@ -76,13 +91,7 @@ func (l *byzantineRegion) tellFrom(
 		return 0, world.ErrNotRunning
 	}
 
-	request := &attest.Exchange{
-		Version:  1,
-		Region:   l.Region,
-		Document: l.world.Fed.Document.Version,
-		Messages: messages,
-		Evidence: []string{},
-	}
+	request := newRequest(l.Region, region, l.world.Fed.Document.Version, messages)
 	for _, n := range l.world.Voters(region) {
 		if n.Running() == nil {
 			continue

@@ -321,7 +321,7 @@ func TestByzantineCosigner_ReplayedMessagesHaveNoEffect(t *testing.T) {
 		w.sleepAndAudit(t, 5*time.Second)
 		before := w.Leader("a").Running().RaftStatus().LastIndex
 		for range 20 {
-			for part := range slices.Chunk(old, attest.ExchangeMessagesMax) {
+			for part := range slices.Chunk(old, toldMessagesMax) {
 				broadcastFrom(t, d, part...)
 				w.sleepAndAudit(t, time.Second)
 			}

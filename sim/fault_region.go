@@ -134,7 +134,7 @@ func (l *byzantineRegion) tellEveryone(messages ...[]byte) {
 		}
 
 		l.tellInBackground(func() {
-			for part := range slices.Chunk(messages, attest.ExchangeMessagesMax) {
+			for part := range slices.Chunk(messages, toldMessagesMax) {
 				if _, err := l.tellFrom(context.Background(), from, region, part); err != nil {
 					l.world.Auditor.Note("%s could not send messages to %s: %v", l.Region, region, err)
 				}
@@ -220,7 +220,7 @@ func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 func voteLate(f *Fault, w *testbed, _ []*byzantineRegion) error {
 	late := f.inRegion()
 	w.Impair(f.key(), func(from, to *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
-		if late(from) && from.Region != to.Region && (world.CarriesSignatures(proto) || proto == p2p.ProtocolGossip) {
+		if late(from) && from.Region != to.Region && (proto == p2p.ProtocolAttest || proto == p2p.ProtocolGossip) {
 			i.Delay = f.cfg.Delay
 			f.effects.Add(1)
 		}

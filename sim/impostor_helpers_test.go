@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -162,9 +163,14 @@ func (i *impostor) collectCosignatures(t *testing.T, message []byte, c *checkpoi
 	doc, lines := i.w.Fed.Document, map[string][]byte{}
 	for range 3 {
 		for _, name := range regions {
-			request := &attest.Exchange{Version: 1, Region: "a", Document: doc.Version, Messages: [][]byte{message}, Evidence: []string{}}
+			request := &attest.Exchange{Version: 1, Region: "a", To: name, Document: doc.Version, Messages: [][]byte{message}}
 			var response attest.Exchange
-			check.NoError(t, p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response))
+			err := p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response)
+
+			// A region that neither votes nor refuses holds the request.
+			if remote, ok := errors.AsType[*p2p.RemoteError](err); !ok || remote.Code != p2p.CodeTimeout {
+				check.NoError(t, err)
+			}
 			for _, m := range response.Messages {
 				if s, err := attest.Open(m, doc); err == nil && s.Kind == attest.KindCosignature && *s.Checkpoint == *c {
 					lines[s.Region] = s.Line

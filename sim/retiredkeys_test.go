@@ -72,7 +72,7 @@ func testLiesToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [
 		w.sleepAndAudit(t, 5*time.Second)
 
 		b := w.Nodes("b")[0]
-		request := &attest.Exchange{Version: 1, Region: "a", Document: 1, Messages: forge(t, w), Evidence: []string{}}
+		request := newRequest("a", "b", 1, forge(t, w))
 		check.NoError(t, p2p.Call(t.Context(), a.Host, b.ID, p2p.ProtocolAttest, request, &attest.Exchange{}))
 		<-time.After(15 * time.Second)
 

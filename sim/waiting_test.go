@@ -13,17 +13,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
-	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -84,13 +81,13 @@ func (w *testbed) warmUp(t *testing.T) {
 
 func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 	clients := check.ByTier(15, 50)
-	var directWrites, gossiped atomic.Int64
+	var exchangeWrites, gossiped atomic.Int64
 	configure := func(c *world.Config) {
 		nearRegions(c)
 		c.ReadReplicas = 2
 		c.Tap = func(_, _ peer.ID, proto protocol.ID, _ []byte) {
-			if proto == p2p.ProtocolDirect {
-				directWrites.Add(1)
+			if proto == p2p.ProtocolAttest {
+				exchangeWrites.Add(1)
 			}
 		}
 		c.Configure = func(n *world.Node, cfg *node.Config) {
@@ -129,38 +126,38 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		}
 		w.awaitAttested(t, time.Millisecond, "a", leader.Running().RaftStatus().Entries-1)
 
+		<-time.After(3 * time.Second) // the other regions acknowledge the last certificate
 		applied := leader.Running().RaftStatus().AppliedIndex
-		directWrites.Store(0)
+		exchangeWrites.Store(0)
 		<-time.After(time.Minute)
-		if more := leader.Running().RaftStatus().AppliedIndex - applied; more > 0 || directWrites.Load() > 0 {
-			t.Errorf("an idle region added %d Raft entries and %d direct messages", more, directWrites.Load())
+		if more := leader.Running().RaftStatus().AppliedIndex - applied; more > 0 || exchangeWrites.Load() > 0 {
+			t.Errorf("an idle region added %d Raft entries and %d writes of exchanges", more, exchangeWrites.Load())
 		}
 
-		for range clients {
-			w.mustSubmit(t, "a", 1)
-			<-time.After(100 * time.Millisecond)
+		// The first checkpoint after a pause makes the leader ask whether the others have its certificate.
+		for range 2 {
+			exchangeWrites.Store(0)
+			for range 30 {
+				w.mustSubmit(t, "a", 1)
+				<-time.After(100 * time.Millisecond)
+			}
 		}
-		if directWrites.Load() > 0 {
-			t.Errorf("periodic checkpoints caused %d direct messages, want none", directWrites.Load())
+		if exchangeWrites.Load() > 0 {
+			t.Errorf("periodic checkpoints caused %d writes of exchanges, want none", exchangeWrites.Load())
 		}
 		w.sleepAndAudit(t, time.Second)
 	})
 }
 
-func TestWaitingClient_IsServedWithoutDirectPath(t *testing.T) {
+func TestWaitingClient_IsServedByGossipAlone(t *testing.T) {
 	withTestbed(t, smallNearRegions, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
-		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
-			if world.CarriesSignatures(proto) {
-				i.Delay = time.Minute
-			}
-			return i
-		})
+		w.blockProtocol(p2p.ProtocolAttest)
 
 		if took := w.longestWait(t, w.Leader("a"), 20); took < 500*time.Millisecond || took > 2*time.Second {
 			t.Errorf("the longest wait was %v, want one or two turns of gossip", took)
 		}
-		w.Impair("only gossip", nil)
+		w.Impair("blocked", nil)
 	})
 }
 
@@ -190,7 +187,7 @@ func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
 	})
 }
 
-// Region d ignores the gap, and floods the direct streams of the others with messages that each need a signature check.
+// Region d ignores the gap, and floods the others with requests that each need a signature check.
 func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
 	const gap = 20 * time.Millisecond
 	duration := time.Duration(check.ByTier(1, 3)) * time.Second
@@ -222,7 +219,7 @@ func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
 		var flooding sync.WaitGroup
 		defer flooding.Wait()
 		for _, victim := range []string{"a", "b", "c"} {
-			flooding.Go(func() { floodDirectStream(ctx, w.Leader("d"), w.Voters(victim)[0]) })
+			flooding.Go(func() { floodWithRequests(ctx, w.Leader("d"), w.Voters(victim)[0]) })
 		}
 		flooding.Go(func() { w.writeWithoutPause(ctx, "d") })
 
@@ -239,8 +236,9 @@ func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
 		}
 
 		gaps := int64(duration / gap)
-		if got := flooded.Load(); got < gaps/2 || got > 2*gaps+20 {
-			t.Errorf("b verified %d forgeries, want up to two in each of %d gaps", got, gaps)
+		const perSecond, burst = 2 * 4, attest.ExchangeMessagesMax * 4 // with four regions
+		if got, most := flooded.Load(), 2*gaps+perSecond*int64(duration.Seconds())+burst; got < gaps/2 || got > most {
+			t.Errorf("b verified %d forgeries in %d gaps, want at most %d", got, gaps, most)
 		}
 		if got := votes.Load(); got < attest.VoteBatchMax/4 || got > gaps+attest.VoteBatchMax+1 {
 			t.Errorf("b voted %d times for d, want up to once in each of %d gaps, and one burst", got, gaps)
@@ -267,23 +265,20 @@ func countWorkForD(cfg *node.Config, forgeries, votes *atomic.Int64) {
 	}
 }
 
-func floodDirectStream(ctx context.Context, from, to *world.Node) {
-	stream, err := from.Host.NewStream(ctx, to.ID, p2p.ProtocolDirect)
-	if err != nil {
-		return // the test then finds no forgeries
-	}
-	context.AfterFunc(ctx, func() { _ = stream.Reset() })
+func floodWithRequests(ctx context.Context, from, to *world.Node) {
+	for i := 0; ctx.Err() == nil; i++ {
+		request := &attest.Exchange{Version: 1, Region: from.Region, To: to.Region, Document: 1}
+		for range attest.ExchangeMessagesMax {
+			forgery := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: fmt.Append(nil, i)}
+			request.Messages = append(request.Messages, forgery.Encode())
+		}
 
-	// The flood first fills the stream's window, which takes seconds of CPU time with the smallest messages.
-	padding := make([]byte, check.ByTier(checkpoint.NoteBytesMax/2, 0))
-	for i := 0; err == nil; i++ {
-		forgery := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: fmt.Append(padding, i)}
-		frame := &attester.DirectMessage{Region: from.Region, Message: forgery.Encode()}
-		err = p2p.WriteMessage(stream, attester.DirectBytesMax, frame)
+		// A failure takes a round trip too. If all requests fail, the test finds no forgeries.
+		_ = p2p.Call(ctx, from.Host, to.ID, p2p.ProtocolAttest, request, &attest.Exchange{})
 	}
 }
 
-// writeWithoutPause commits a proof every 2 ms until ctx ends.
+// writeWithoutPause commits a proof and requests a certificate every 2 ms, until ctx ends.
 func (w *testbed) writeWithoutPause(ctx context.Context, region string) {
 	agent := w.NewAgent("hasty")
 	leader := w.Leader(region)
@@ -291,6 +286,7 @@ func (w *testbed) writeWithoutPause(ctx context.Context, region string) {
 		agent.NowMillis = w.WallMillis()
 		data := map[string]any{"region": region, "session": fmt.Sprint("hasty-", i)}
 		_, _ = leader.Submit(ctx, agent.Sign(action.SessionOpen, data, "").Canonical())
+		_, _ = leader.Running().RequestCertificate(leader.Running().RaftStatus().Entries)
 		<-time.After(2 * time.Millisecond)
 	}
 }
@@ -304,14 +300,39 @@ func TestFailover_FinishesCheckpointInProgress(t *testing.T) {
 		for _, millis := range []int{0, 1, 2, 3, 5, 30, 53, 55, 56, 57, 80, 107, 108, 109} {
 			after := time.Duration(millis) * time.Millisecond
 			t.Run(fmt.Sprint(victim, " after ", after), func(t *testing.T) {
-				withTestbed(t, nil, func(t *testing.T, w *testbed) { w.crashDuringCheckpoint(t, victim, after) })
+				withTestbed(t, nil, func(t *testing.T, w *testbed) {
+					w.warmUp(t)
+					w.crashDuringCheckpoint(t, victim, after, time.Second)
+				})
 			})
 		}
 	}
 }
 
-func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.Duration) {
-	w.warmUp(t)
+// Either path alone finishes the checkpoint, but takes longer.
+func TestFailover_FinishesCheckpointWithOnePath(t *testing.T) {
+	check.E2E(t)
+
+	for _, blocked := range []protocol.ID{p2p.ProtocolAttest, p2p.ProtocolGossip} {
+		for _, victim := range []string{"a", "b"} {
+			for _, millis := range []int{2, 55, 108, 850, 1620} {
+				after := time.Duration(millis) * time.Millisecond
+				t.Run(fmt.Sprint(victim, " after ", after, " without ", blocked), func(t *testing.T) {
+					withTestbed(t, nil, func(t *testing.T, w *testbed) {
+						w.warmUp(t)
+						w.blockProtocol(blocked)
+						defer w.Impair("blocked", nil)
+						w.crashDuringCheckpoint(t, victim, after, 4*time.Second)
+					})
+				})
+			}
+		}
+	}
+}
+
+// crashDuringCheckpoint cuts the power of a region's leader some time after a client has begun to wait. That client
+// must have its certificate within limit of the election, and the next client must not wait longer either.
+func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after, limit time.Duration) {
 	w.stopRegions(t, "d")
 	w.longestWait(t, w.Leader("a"), 8) // uses up the budget of gossip
 
@@ -336,8 +357,8 @@ func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.
 	next := w.submitAndWait(t, w.Leader("a"))
 
 	t.Logf("finished %v after the election; the next client waited %v", finished, next)
-	if finished > time.Second || next > time.Second {
-		t.Errorf("the checkpoint took %v after the election, and the next one %v, want 1s at most", finished, next)
+	if finished > limit || next > limit {
+		t.Errorf("the checkpoint took %v after the election, and the next one %v, want %v at most", finished, next, limit)
 	}
 }
 
@@ -359,34 +380,5 @@ func TestWaitingClient_FindsLeadersInLargeFederation(t *testing.T) {
 		if took := w.longestWait(t, w.Leader("a"), 15); took > 4*world.LatencyFar {
 			t.Errorf("a client waited %v, want about one round trip", took)
 		}
-	})
-}
-
-// Votes are cast in order, so a lost checkpoint blocks the later ones until it is sent again.
-func TestWaitingClient_IsServedUnderLoadWithoutDirectPath(t *testing.T) {
-	withTestbed(t, smallNearRegions, func(t *testing.T, w *testbed) {
-		w.warmUp(t)
-		w.Impair("only gossip", func(_, _ *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
-			if world.CarriesSignatures(proto) {
-				i.Delay = time.Minute
-			}
-			return i
-		})
-
-		// Other clients keep the ledger growing, which causes periodic checkpoints.
-		ctx, cancel := context.WithCancel(t.Context())
-		var load sync.WaitGroup
-		load.Go(func() {
-			for ; ctx.Err() == nil; <-time.After(70 * time.Millisecond) {
-				_, _ = w.Submit(ctx, w.Leader("a"))
-			}
-		})
-		defer load.Wait()
-		defer cancel()
-
-		if took := w.longestWait(t, w.Leader("a"), check.ByTier(10, 20)); took > 3*time.Second {
-			t.Errorf("the longest wait was %v, want a few turns of gossip", took)
-		}
-		w.Impair("only gossip", nil)
 	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // loadCertified reads this region's latest applied certificate, a checkpoint that a quorum of regions has signed, and
-// drops the uncertified checkpoints that it covers. Seals are the region's checkpoints before they are signed, numbered
+// drops the checkpoint in flight if it covers that. Seals are the region's checkpoints before they are signed, numbered
 // from 0.
 func (m *Machine) loadCertified(v *fsm.View) error {
 	certified, err := v.Attestation().CertifiedSealCount()
@@ -31,72 +31,40 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 
 	m.own.certifiedSeals = certified
 	m.own.certifiedSize = s.Size
-	for len(m.own.uncertified) > 0 && m.own.uncertified[0].sealNumber < certified {
-		m.own.uncertified = m.own.uncertified[1:]
+	if m.own.inFlight != nil && m.own.inFlight.sealNumber < certified {
+		m.own.inFlight = nil
 	}
 	return nil
 }
 
-// signAgreedSeals signs this region's seals, or unsigned checkpoints, that a majority of its voters has computed
-// identically and that no certificate covers. Every voter signs them, but only the leader publishes the checkpoints and
-// tries to certify them.
-func (m *Machine) signAgreedSeals() error {
-	alreadySigned := len(m.own.uncertified)
-	err := m.readOwnState(func(v *fsm.View) error {
+// signLatestSeal makes the latest seal that a majority of this region's voters has computed identically the checkpoint
+// in flight, unless a certificate covers it. Every voter signs it, but only the leader publishes it.
+func (m *Machine) signLatestSeal() error {
+	var signed *ownCheckpoint
+	err := m.readOwnState(func(v *fsm.View) (err error) {
 		if err := m.loadAppliedState(v); err != nil {
 			return err
 		}
-		alreadySigned = len(m.own.uncertified) // loadAppliedState may have dropped some
-		return m.signSealsBelow(v, min(m.own.agreedSeals, v.Seals()))
+
+		number := min(m.own.agreedSeals, v.Seals()) - 1
+		isSigned := m.own.inFlight != nil && m.own.inFlight.sealNumber == number
+		if number >= m.own.certifiedSeals && !isSigned {
+			signed, err = m.signSeal(v, number)
+		}
+		return err
 	})
-	if err != nil || len(m.own.uncertified) == alreadySigned {
+	if err != nil || signed == nil {
 		return err
 	}
-	if m.leading {
-		for _, s := range m.own.uncertified[alreadySigned:] {
-			m.publish(TopicCheckpoints, "", m.encodeMessage(KindCheckpoint, s.note))
-		}
 
-		// The checkpoint is older than this leadership, so the previous leader may have published it and received its
-		// cosignatures. Fetch them now, because gossip will not repeat them.
-		if m.own.uncertified[alreadySigned].timeMillis < m.own.leaderSince {
-			for _, name := range m.regionNames {
-				m.requestExchangeNow(m.regions[name])
-			}
-		}
-	}
-
-	return m.maybeCertify()
-}
-
-// signSealsBelow signs this region's seals, or unsigned checkpoints, with numbers below end, oldest first, and appends
-// them to m.own.uncertified. It stops at fsm.UncertifiedSealsMax checkpoints, or when a signature is not ready; the
-// next tick then retries.
-func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
-	next := m.own.certifiedSeals
-	if k := len(m.own.uncertified); k > 0 {
-		next = m.own.uncertified[k-1].sealNumber + 1
-	}
-
-	for n := next; n < end && len(m.own.uncertified) < fsm.UncertifiedSealsMax; n++ {
-		s, err := m.signSeal(v, n)
-		if errors.Is(err, ErrUnsigned) {
-			m.awaitsSignature = true
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if s != nil { // nil for a seal from another federation document
-			m.own.uncertified = append(m.own.uncertified, s)
-		}
-	}
-
-	return nil
+	// The certificate of this checkpoint will also cover the one that it replaces.
+	m.own.inFlight = signed
+	return m.publishCheckpoint()
 }
 
 // signSeal turns one of this region's seals, the ledger root that its voters recorded, into a signed checkpoint. It
-// returns nil if the seal was made under another federation document, whose keys this node doesn't have.
+// returns nil if the seal was made under another federation document, whose keys this node doesn't have. It also
+// returns nil if the signature is not ready; the next tick then retries.
 func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	s, err := v.SealAt(number)
 	if err != nil {
@@ -109,83 +77,102 @@ func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	}
 
 	note, err := m.cfg.Signer.Checkpoint(c)
+	if errors.Is(err, ErrUnsigned) {
+		m.awaitsSignature = true
+		return nil, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("sign checkpoint %d: %w", number, err)
 	}
 
-	return &ownCheckpoint{
-		sealNumber:   number,
-		body:         s.Body(),
-		size:         s.Size,
-		timeMillis:   s.TimeMillis,
-		note:         note,
-		cosignatures: map[string][]byte{},
-		refusedBy:    map[string]bool{},
-	}, nil
+	return &ownCheckpoint{signedCheckpoint{note, *c}, number}, nil
 }
 
-// receiveCosignature adds another region's verified cosignature to the matching uncertified checkpoint of this region,
-// and certifies the checkpoint if it now has a quorum. It reports whether the cosignature was added.
+// publishCheckpoint publishes the checkpoint in flight, if there is one and this node is the leader. It may already
+// have a quorum: a federation of one region needs no cosignatures, and a new leader may have received them earlier.
+func (m *Machine) publishCheckpoint() error {
+	if !m.leading || m.own.inFlight == nil {
+		return nil
+	}
+
+	m.publish(TopicCheckpoints, "", m.encodeMessage(KindCheckpoint, m.own.inFlight.note))
+	return m.maybeCertify()
+}
+
+// receiveCosignature keeps another region's verified cosignature of a checkpoint of this region, and certifies the
+// checkpoint in flight if that now has a quorum. It reports whether the cosignature was new.
 func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	if s.Origin != m.cfg.Region {
 		return false, nil // only the region whose checkpoint it is collects cosignatures
 	}
 
-	body := s.Checkpoint.Body()
-	for _, own := range m.own.uncertified {
-		if _, has := own.cosignatures[s.Region]; !has && bytes.Equal(own.body, body) {
-			own.cosignatures[s.Region] = s.Line
-			m.regions[s.Region].receivedRefusal = refusedCheckpoint{} // that region no longer refuses to cosign
-			return true, m.maybeCertify()
-		}
+	// Keep a cosignature even if this voter has not signed its checkpoint yet. A follower can be behind, and needs it
+	// if it becomes the leader.
+	cosigner := m.regions[s.Region]
+	isLatest := cosigner.receivedCosignature == nil || s.Checkpoint.Size > cosigner.receivedCosignature.Checkpoint.Size
+	isNeeded := m.lacksCosignature(cosigner) && *s.Checkpoint == m.own.inFlight.Checkpoint
+	if !isLatest && !isNeeded {
+		return false, nil
 	}
 
-	return false, nil
+	cosigner.receivedCosignature = s
+	if s.Checkpoint.Size >= cosigner.receivedRefusal.size {
+		cosigner.receivedRefusal.size = 0 // it no longer refuses; the digest stays, to prevent a second alarm
+	}
+	m.postponeRetry(cosigner)
+	return true, m.maybeCertify()
 }
 
-// maybeCertify assembles a certificate for this region's latest checkpoint that a quorum of regions has signed,
-// publishes it, and proposes it to Raft. That certificate covers all earlier checkpoints. Only the leader does so.
+// lacksCosignature reports whether this region has a checkpoint in flight that another region, r, has not cosigned.
+func (m *Machine) lacksCosignature(r *regionState) bool {
+	if m.own.inFlight == nil || r.isOwn {
+		return false
+	}
+	return r.receivedCosignature == nil || *r.receivedCosignature.Checkpoint != m.own.inFlight.Checkpoint
+}
+
+// maybeCertify assembles a certificate for the checkpoint in flight once a quorum of regions has signed that, publishes
+// it, and proposes it to Raft. Only the leader does so.
 func (m *Machine) maybeCertify() error {
-	if !m.leading {
+	own := m.own.inFlight
+	if !m.leading || own == nil || m.own.certificateProposal.isPending(own.Size, m.now) {
 		return nil
 	}
 
-	for i := len(m.own.uncertified) - 1; i >= 0; i-- {
-		s := m.own.uncertified[i]
-		if len(s.cosignatures) < m.cosignaturesNeeded {
-			continue
+	cosignatures := map[string][]byte{}
+	for name, r := range m.regions {
+		if !r.isOwn && !m.lacksCosignature(r) {
+			cosignatures[name] = r.receivedCosignature.Line
 		}
-		if m.own.certificateProposal.isPending(s.size, m.now) {
-			return nil
-		}
-
-		cert, err := certificate.Assemble(s.note, s.cosignatures, m.cfg.Document)
-		if err != nil {
-			return err
-		}
-
-		m.publish(TopicCertificates, "", m.encodeMessage(KindCertificate, cert))
-		m.proposeCertificate(s, cert)
+	}
+	if len(cosignatures) < m.cosignaturesNeeded {
 		return nil
 	}
 
+	cert, err := certificate.Assemble(own.note, cosignatures, m.cfg.Document)
+	if err != nil {
+		return err
+	}
+
+	m.publish(TopicCertificates, "", m.encodeMessage(KindCertificate, cert))
+	m.proposeCertificate(cert)
 	return nil
 }
 
-// proposeCertificate proposes to record cert as the certificate of this region's checkpoint s.
-func (m *Machine) proposeCertificate(s *ownCheckpoint, cert []byte) {
-	m.own.certificateProposal = proposal{s.size, m.now}
+// proposeCertificate proposes to record cert as the certificate of the checkpoint in flight.
+func (m *Machine) proposeCertificate(cert []byte) {
+	own := m.own.inFlight
+	m.own.certificateProposal = proposal{own.Size, m.now}
 	m.emit(Propose{
-		Command:   fsm.EncodeCertify(s.sealNumber, cert),
+		Command:   fsm.EncodeCertify(own.sealNumber, cert),
 		Statement: attestation.KindCertificate,
 		Origin:    m.cfg.Region,
-		Size:      s.size,
+		Size:      own.Size,
 	})
 }
 
 // handleAppliedCertificate processes the result of a Raft command that records a certificate of this region, and
-// reports a new certificate to the caller. Only a few checkpoints may be uncertified at a time, so it then signs any
-// that this limit had held back.
+// reports a new certificate to the caller.
 func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 	if err := m.readOwnState(m.loadCertified); err != nil {
 		return err
@@ -200,13 +187,12 @@ func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 		// The certificate does not match the applied state. Retry after RetryMillis.
 		m.own.certificateProposal.atMillis = m.now
 	}
-	return m.signAgreedSeals()
+	return nil
 }
 
 // receiveOwnCertificate processes a verified certificate of this region's ledger that arrived from another node. It
-// raises an alarm if the certificate contradicts the ledger. If it is for a checkpoint whose certificate Raft has not
-// recorded yet, the leader proposes it, and a follower reports it to the caller. It reports whether the message was
-// useful.
+// raises an alarm if the certificate contradicts the ledger. If it is for the checkpoint in flight, the leader proposes
+// it, and a follower reports it to the caller. It reports whether the message was useful.
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	const forkedDetail = "a quorum attested a ledger that differs from this region's ledger"
 
@@ -215,29 +201,26 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 		m.cfg.OnOwnCertificate(stmt.Note)
 	}
 
-	for _, own := range m.own.uncertified {
-		if own.size != stmt.Checkpoint.Size {
-			continue
-		}
-		if !bytes.Equal(own.body, stmt.Checkpoint.Body()) {
+	if own := m.own.inFlight; own != nil && own.Size == stmt.Checkpoint.Size {
+		if own.Checkpoint != *stmt.Checkpoint {
 			return true, m.raiseConflictAlarm(m.regions[m.cfg.Region], stmt, AlarmForked, forkedDetail)
 		}
-		if m.leading && !m.own.certificateProposal.isPending(own.size, m.now) {
+		if m.leading && !m.own.certificateProposal.isPending(own.Size, m.now) {
 			// An earlier leader may have published the certificate and failed before it was committed.
-			m.proposeCertificate(own, stmt.Note)
+			m.proposeCertificate(stmt.Note)
 			return true, nil
 		}
-		if m.leading || own.size <= m.own.receivedCertificateSize {
+		if m.leading || own.Size <= m.own.receivedCertificateSize {
 			return false, nil
 		}
 
 		// Report the certificate now, because Raft brings it to a follower only some heartbeats later.
-		m.own.receivedCertificateSize = own.size
-		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: stmt.Note})
+		m.own.receivedCertificateSize = own.Size
+		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.Size, Note: stmt.Note})
 		return true, nil
 	}
 
-	// No uncertified checkpoint has this size, so compare with the checkpoints (seals) that Raft has applied.
+	// It is not for the checkpoint in flight, so compare with the checkpoints (seals) that Raft has applied.
 	var contradicts bool
 	err := m.readOwnState(func(v *fsm.View) (err error) {
 		contradicts, err = contradictsSeals(v, stmt.Checkpoint)

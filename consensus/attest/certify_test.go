@@ -123,3 +123,27 @@ func TestOwnCertificate_IsReportedIfStateIsAheadOfEvents(t *testing.T) {
 		w.wantEvents("a-1: learned that a is attested", 1)
 	}
 }
+
+// A follower learns late that its region agrees on a seal. Gossip does not repeat the cosignatures that came before.
+func TestCertify_NewLeaderUsesCosignaturesThatCameBeforeItsCheckpoint(t *testing.T) {
+	w := newWorld(t, 4, 3)
+	late := w.nodes["a-3"]
+	late.crash()
+	sealed := w.sealNextCheckpoint()
+	for _, id := range []string{"b-1", "c-1"} {
+		w.nodes[id].receiveAndVote(sealed)
+	}
+
+	var err error
+	late.machine, err = attest.New(attest.Config{
+		Region: "a", Document: w.fed.Document, Views: late,
+		Signer: attest.NewKeys("a", w.fed.LogKeys["a"], w.fed.Cosign["a"]),
+	}, w.now)
+	w.mustSucceed(err)
+	for _, p := range w.sent {
+		late.step(attest.Received{Data: p.data})
+	}
+
+	w.elect(late)
+	w.wantEvents("a-3: propose certificate", 1)
+}

@@ -97,7 +97,7 @@ func (d *dialogue) run(args []string) {
 		"exchange": d.exchange, "settle": d.settle, "fork": d.fork, "rewrite": d.rewrite, "lie": d.lie,
 		"serve": d.serve, "restore": d.restore,
 		"replay": d.replay, "retired": d.retired, "locks": d.locks, "status": d.status, "garbage": d.garbage,
-		"offer": d.offer, "ahead": d.ahead,
+		"retry": d.retry, "wait": d.wait, "ahead": d.ahead,
 		"repropose": d.repropose, "oldvote": d.oldVote, "colluders": d.colluders, "certificates": d.certificates,
 	}
 
@@ -424,20 +424,21 @@ func (d *dialogue) status(args []string) {
 	}
 }
 
-// offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there
-// are no more.
-func (d *dialogue) offer(args []string) {
+// retry [seconds=COUNT] lets time pass, and runs the exchanges that the leaders start.
+func (d *dialogue) retry(args []string) {
+	d.w.startedExchanges = nil
 	d.w.tick(0) // as in tick
 	for range d.intOrDefault(argValue(args, "seconds"), 10) {
-		mark := d.w.transcript.Len()
 		d.w.tick(1000)
-		for from, region := range d.w.requestedExchanges(mark) {
-			z := d.w.regions[region]
-			if i := slices.IndexFunc(z.nodes, (*node).isUp); i >= 0 {
-				d.w.exchange(d.w.nodes[from], z.nodes[i])
-			}
-		}
+		d.w.runExchanges()
 	}
+}
+
+// wait NODE makes a client wait for a certificate of the node's whole ledger, and runs the exchanges that this starts.
+func (d *dialogue) wait(args []string) {
+	n := d.lookupNode(args[0])
+	n.step(attest.Awaited{Size: n.state.Size()})
+	d.w.runExchanges()
 }
 
 // ahead REGION SECONDS sets the leader's clock ahead.

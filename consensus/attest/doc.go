@@ -22,9 +22,9 @@
 // and learns the rest from the other regions. The caller passes events to [Machine.Step], one at a time, as soon as the
 // views contain what an event reports, and carries out the outputs. The time must be approximately correct.
 //
-// In an exchange, two regions send each other messages that gossip missed. The initiator sends [Machine.Exchange]. The
-// other passes that to Step as [Exchanged], and responds with its own [Machine.Exchange], which the first passes to
-// Step.
+// A region has one checkpoint in flight, and only the latest message of each kind counts. Gossip carries all of them.
+// The origin also delivers its checkpoint in an exchange, whose response waits for the vote: at once if a client waits,
+// and otherwise when gossip has brought nothing for a second. Only the origin retries.
 //
 // Messages may be lost, duplicated, delayed, replayed and forged, and proposals may be lost.
 //

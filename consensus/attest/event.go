@@ -51,6 +51,8 @@ type (
 	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's
 	// seal Number and all before it.
 	Agreed struct{ Number int64 }
+	// Awaited says that a client is waiting for a certificate that covers Size entries of this region.
+	Awaited struct{ Size int64 }
 	// Applied is the result of an attestation command in this region's Raft, whichever voter proposed it.
 	Applied struct{ Result attestation.Result }
 	// Executed says that the mirror of a region's ledger has advanced.
@@ -61,16 +63,19 @@ type (
 		Code   string // a refusal code of package certificate
 		Detail string
 	}
-	// Received is a message from gossip, or directly from another region's leader. It is not verified yet.
+	// Received is a message from gossip. It is not verified yet.
 	Received struct{ Data []byte }
-	// Exchanged is the request or response of another region's node in an exchange.
-	Exchanged struct {
+	// Requested is another region's request in an exchange. It replaces an earlier one that still waits for its
+	// [Respond].
+	Requested struct {
 		Region   string // the sender's region, as authenticated by the stream
 		Exchange *Exchange
 	}
+	// Responded is another region's response to a [Machine.TakeRequest].
+	Responded Requested
 )
 
-// Output is something that the caller must do: a [Publish], [RequestExchange], [Propose], [NewCertificate] or [Alarm].
+// Output is something that the caller must do: one of the types from [Publish] to [Alarm].
 type Output any
 
 // Topic is a gossip topic.
@@ -94,9 +99,13 @@ type (
 		Topic Topic
 		Data  []byte
 	}
-	// RequestExchange requests an exchange with a region, because one of the two regions lacks a message. The caller
-	// picks a different voter each time.
-	RequestExchange struct{ Region string }
+	// StartExchange tells the caller to send [Machine.TakeRequest] to a region's leader.
+	StartExchange struct{ Region string }
+	// Respond is the response to a region's latest [Requested].
+	Respond struct {
+		Region   string
+		Exchange *Exchange
+	}
 	// Propose is a command for this region's Raft.
 	Propose struct {
 		Command   []byte

@@ -2,7 +2,6 @@ package attest
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,8 +26,8 @@ func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([
 
 	// Somebody who has stolen this region's key can contradict its own checkpoints.
 	if r.isOwn {
-		for _, s := range m.own.uncertified {
-			notes = append(notes, s.note)
+		if m.own.inFlight != nil {
+			notes = append(notes, m.own.inFlight.note)
 		}
 		if m.own.certificate != nil {
 			notes = append(notes, checkpoint.OriginNote(m.own.certificate))
@@ -79,7 +78,7 @@ func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (
 // findSameSizeConflict returns evidence of equivocation if two of a region's checkpoints have the same size but differ,
 // and otherwise nil. It sorts all by size in place.
 func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
-	slices.SortStableFunc(all, func(a, b signedCheckpoint) int { return cmp.Compare(a.Size, b.Size) })
+	slices.SortStableFunc(all, compareSizes)
 	for i := 1; i < len(all); i++ {
 		if all[i-1].Size == all[i].Size && all[i-1].Checkpoint != all[i].Checkpoint {
 			return checkpoint.Contradiction(all[i-1].note, all[i].note)

@@ -3,245 +3,254 @@ package attest
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// The kinds of message that can be missing between this region and another.
 const (
-	awaitedCosignature = iota // its cosignature of a checkpoint of this region
-	awaitedCheckpoint         // its checkpoint of a seal that the mirror has executed
-	awaitedCertificate        // its certificate of a checkpoint that this region has cosigned
-	awaitedEvidence           // its confirmation that it has this region's evidence
-	awaitedKinds
+	// exchangeDelayMillisMin is how long to wait for gossip before starting an exchange. The delay doubles with each
+	// retry, up to exchangeDelayMillisMax.
+	exchangeDelayMillisMin = 1_000
+	exchangeDelayMillisMax = 8_000
+	// followerDelayMillis replaces exchangeDelayMillisMin for the first exchange of a follower.
+	followerDelayMillis = 2 * exchangeDelayMillisMin
+	// tickJitterMillis is how early a tick may arrive. Without this tolerance, an exchange that is almost due would
+	// wait for the next tick.
+	tickJitterMillis = 100
 )
 
-// exchangeEvidenceMax limits the evidence that is read from one exchange. The next exchange brings the rest.
-const exchangeEvidenceMax = 4
+// exchangeState is the state of the exchanges between this voter and another region.
+type exchangeState struct {
+	ackedCertifiedSize int64    // size of the latest certificate of this region that the other has
+	ackedEvidence      []string // regions against which it has evidence
+	ackedAt            int64    // when it last said so
 
-// awaitedMessage is the oldest missing message of one kind. Each kind has its own schedule, so that steady traffic of
-// one kind neither delays nor speeds up the exchange that recovers another.
-type awaitedMessage struct {
-	id         int64 // changes when the message arrives; 0 if nothing is missing
-	exchangeAt int64 // time of the next exchange
-	backoff    int64 // milliseconds between exchanges
+	startedSize      int64 // of the last checkpoint for which a waiting client has started an exchange
+	certificateDueAt int64 // when a request may have a certificate again
+	retryAt          int64 // time of the next exchange, if backoff is not 0
+	backoff          int64 // milliseconds after that until the next one; 0 while no exchange is scheduled
+
+	request *heldRequest // the other region's request that waits for a response, or nil
 }
 
-// missingMessages returns, for each kind, an ID of the oldest message that is missing between this region and the
-// other, or 0 if none is. An ID is only compared with the previous one, to detect progress. It is a ledger size or, for
-// evidence of equivocation, the number of accused regions whose evidence the other lacks.
-func (m *Machine) missingMessages(other *regionState) (ids [awaitedKinds]int64) {
-	if other.isOwn {
-		return ids
-	}
+// heldRequest is a request whose response waits for this region's vote.
+type heldRequest struct {
+	size int64 // of its checkpoint, or 0 if it has none
+}
 
-	for _, s := range m.own.uncertified {
-		if _, has := s.cosignatures[other.name]; !has {
-			ids[awaitedCosignature] = s.size
-			break
-		}
-	}
-
-	// This node's replay of the other's ledger has reached a checkpoint, but its signed form has not arrived.
-	if other.awaitsCheckpoint {
-		ids[awaitedCheckpoint] = max(other.lastVotedSize(), other.certified.Size) + 1
-	}
-	if other.evidence == nil && other.lastVotedSize() > other.certified.Size {
-		// This region has voted to cosign a checkpoint, and waits for its certificate. Keep the ID until that arrives.
-		// Otherwise, anybody could restart the retry timer by replaying older certificates.
-		ids[awaitedCertificate] = other.awaited[awaitedCertificate].id
-		if ids[awaitedCertificate] <= other.certified.Size {
-			ids[awaitedCertificate] = other.lastVotedSize()
-		}
-	}
-
-	// Count the evidence that the other region has not confirmed receiving.
+// advanceExchanges starts the exchanges that a waiting client needs, and responds to the requests that need not wait
+// any longer. It runs after every event.
+func (m *Machine) advanceExchanges() error {
+	isClientWaiting := m.leading && m.own.awaitedSize > m.own.certifiedSize
 	for _, name := range m.regionNames {
-		if name != other.name && m.regions[name].evidenceRecorded && !slices.Contains(other.ackedEvidence, name) {
-			ids[awaitedEvidence]++
+		r := m.regions[name]
+		if isClientWaiting && m.lacksCosignature(r) && r.exchange.startedSize != m.own.inFlight.Size {
+			r.exchange.startedSize = m.own.inFlight.Size
+			m.emit(StartExchange{name})
+		}
+
+		if err := m.maybeRespond(r); err != nil {
+			return err
 		}
 	}
-
-	return ids
+	return nil
 }
 
-// updateAwaited restarts the timer of each kind of message whose oldest missing one has changed since the last call.
-// That gives gossip time to deliver the message before it is requested from r directly.
-func (m *Machine) updateAwaited(r *regionState) {
-	for kind, id := range m.missingMessages(r) {
-		if id != r.awaited[kind].id {
-			r.awaited[kind] = awaitedMessage{id: id, exchangeAt: m.now + exchangeDelayMillisMin}
-		}
+// retryExchangeIfDue starts an exchange with r if something has been missing for a second, and then with exponential
+// backoff: its cosignature, or its acknowledgment of this region's certificate or evidence.
+func (m *Machine) retryExchangeIfDue(r *regionState) {
+	isMissing := m.lacksCosignature(r) || m.lacksCertificate(r) || len(m.listUnackedEvidence(r)) > 0
+	delay := int64(exchangeDelayMillisMin)
+
+	// The leader may be cut off from the other regions. A follower then delivers the checkpoint, and gossip relays the
+	// cosignatures to the leader.
+	if !m.leading {
+		isMissing = m.lacksCosignature(r)
+		delay = followerDelayMillis
+	}
+
+	state := &r.exchange
+	switch {
+	case !isMissing:
+		state.backoff = 0
+	case state.backoff == 0:
+		state.backoff = delay
+		state.retryAt = m.now + delay
+	case state.retryAt <= m.now+tickJitterMillis:
+		state.retryAt = m.now + state.backoff
+		state.backoff = min(2*state.backoff, exchangeDelayMillisMax)
+		m.emit(StartExchange{r.name})
 	}
 }
 
-// requestExchangeIfDue requests an exchange with r, a direct call in which each region sends what the other lacks, if a
-// message is still missing after gossip has had time to deliver it. Further requests for the same message back off
-// exponentially.
-func (m *Machine) requestExchangeIfDue(r *regionState) {
-	m.updateAwaited(r)
-
-	isDue := func(a awaitedMessage) bool { return a.id != 0 && a.exchangeAt <= m.now+tickJitterMillis }
-	if !slices.ContainsFunc(r.awaited[:], isDue) {
-		return
-	}
-
-	for kind := range r.awaited {
-		if a := &r.awaited[kind]; isDue(*a) {
-			a.backoff = min(max(2*a.backoff, exchangeDelayMillisMin), exchangeDelayMillisMax)
-			a.exchangeAt = m.now + a.backoff
-		}
-	}
-	m.emit(RequestExchange{r.name})
+// hastenRetry makes an exchange with r due, if anything is missing at the next check.
+func (m *Machine) hastenRetry(r *regionState) {
+	r.exchange.backoff = exchangeDelayMillisMin
+	r.exchange.retryAt = m.now
 }
 
-// requestExchangeNow requests an exchange with r, a direct call in which each region sends what the other lacks, if any
-// message is missing. It skips the usual wait for gossip: a new leader uses it to fetch what r sent to the previous
-// leader, which r will not gossip again.
-func (m *Machine) requestExchangeNow(r *regionState) {
-	for kind, id := range m.missingMessages(r) {
-		r.awaited[kind] = awaitedMessage{id: id, exchangeAt: m.now}
+// postponeRetry restarts the schedule of exchanges with r, whose new cosignature shows that gossip gets through. It
+// shows nothing about certificates and evidence, so those must not wait for a pause in the traffic.
+func (m *Machine) postponeRetry(r *regionState) {
+	isAckRecent := m.now-r.exchange.ackedAt < exchangeDelayMillisMax
+	if !m.leading || (isAckRecent && len(m.listUnackedEvidence(r)) == 0) {
+		r.exchange.backoff = 0
 	}
-	m.requestExchangeIfDue(r)
 }
 
-// handleExchange processes the request or response that the named region sent in an exchange, a direct call in which
-// each region sends what gossip did not deliver to the other. It records which certificate of this region and which
-// evidence of equivocation that region has, so that they are not sent again, and then processes its messages. It
-// ignores an exchange that is malformed or under another federation document.
-func (m *Machine) handleExchange(name string, x *Exchange) error {
+// lacksCertificate reports whether another region, r, has not acknowledged this region's latest certificate.
+func (m *Machine) lacksCertificate(r *regionState) bool {
+	return !r.isOwn && r.exchange.ackedCertifiedSize < m.own.certifiedSize
+}
+
+// listUnackedEvidence returns the regions against which this node has evidence that another region, r, has not
+// acknowledged.
+func (m *Machine) listUnackedEvidence(r *regionState) []string {
+	if r.isOwn {
+		return nil
+	}
+	return slices.DeleteFunc(m.regionsWithEvidence(), func(accused string) bool {
+		return slices.Contains(r.exchange.ackedEvidence, accused)
+	})
+}
+
+// TakeRequest returns the request for an exchange with the named region: the checkpoint in flight, the latest
+// certificate and the evidence, as far as that region lacks them. It returns nil if there is nothing to send.
+func (m *Machine) TakeRequest(name string) *Exchange {
 	other, ok := m.regions[name]
-	usable := x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version
-	if !usable || !ok || other.isOwn {
+	if !ok {
+		return nil
+	}
+
+	request := m.newExchange(other)
+	if m.lacksCosignature(other) {
+		request.Messages = append(request.Messages, m.encodeMessage(KindCheckpoint, m.own.inFlight.note))
+	}
+
+	// Waiting clients cause hundreds of exchanges a second, and a certificate has a signature of most regions.
+	if m.lacksCertificate(other) && other.exchange.certificateDueAt <= m.now+tickJitterMillis {
+		other.exchange.certificateDueAt = m.now + exchangeDelayMillisMin
+		request.Messages = append(request.Messages, m.encodeMessage(KindCertificate, m.own.certificate))
+	}
+
+	for _, accused := range m.listUnackedEvidence(other) {
+		if len(request.Messages) < ExchangeMessagesMax {
+			request.Messages = append(request.Messages, m.encodeEvidence(m.regions[accused]))
+		}
+	}
+
+	if len(request.Messages) == 0 {
+		return nil
+	}
+	return request
+}
+
+// newExchange returns a request or response for another region that has no messages yet.
+func (m *Machine) newExchange(other *regionState) *Exchange {
+	return &Exchange{
+		Version:   exchangeVersion,
+		Region:    m.cfg.Region,
+		To:        other.name,
+		Document:  m.cfg.Document.Version,
+		Certified: other.certified.Size,
+		Evidence:  m.regionsWithEvidence(),
+	}
+}
+
+// receiveExchange processes a request or response of the named region. It records what that region acknowledges, and
+// then processes its messages. It ignores an exchange that is malformed or under another federation document.
+func (m *Machine) receiveExchange(name string, x *Exchange) error {
+	other, ok := m.regions[name]
+	if !ok || other.isOwn || !m.isUsable(x) {
 		m.counts.Other++
 		return nil
 	}
 
-	other.ackedCertifiedSize = x.Certified
-	other.ackedEvidence = slices.Clone(x.Evidence)
-	other.lacksOwnCertificate = false
-
-	// Each message costs a signature check, so read no more of each kind than an honest node can send.
-	remaining := map[Kind]int{
-		KindCheckpoint:  fsm.UncertifiedSealsMax,
-		KindCosignature: attestation.LockVotesMax,
-		KindCertificate: 2,
-		KindRefusal:     1,
-		KindEvidence:    exchangeEvidenceMax,
-	}
+	other.exchange.ackedCertifiedSize = x.Certified
+	other.exchange.ackedEvidence = slices.Clone(x.Evidence)
+	other.exchange.ackedAt = m.now
 	for _, data := range x.Messages {
-		if s, err := DecodeMessage(data); err == nil {
-			if remaining[s.Kind] == 0 {
-				m.counts.Useless++
-				continue
-			}
-			remaining[s.Kind]--
-			// A region sends only checkpoints for which it has no certificate. If this node has one, [Machine.Exchange]
-			// sends it back.
-			if s.Kind == KindCheckpoint && other.isCertified(s.Payload) {
-				other.lacksOwnCertificate = true
-			}
-		}
 		if err := m.receiveMessage(data); err != nil {
 			return err
 		}
 	}
-
 	return nil
 }
 
-// isCertified reports whether note is a signed checkpoint of r that the latest known certificate of r covers. It does
-// not verify the signature.
-func (r *regionState) isCertified(note []byte) bool {
-	c, err := parseNoteBody(note)
-	return err == nil && c.Region() == r.name && c.Size <= r.certified.Size
+func (m *Machine) isUsable(x *Exchange) bool {
+	return x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version
 }
 
-// Exchange returns the messages that the named region may lack because gossip lost them, as many as fit: certificates,
-// checkpoints that it has not cosigned, this region's cosignatures and refusal for its checkpoints, and evidence of
-// equivocation. The result is sent to that region as a request, or as the response once its request was passed to
-// [Machine.Step]. An error means that this node's keys failed, as in Step.
-func (m *Machine) Exchange(name string) (*Exchange, error) {
-	exchange := &Exchange{
-		Version:  exchangeVersion,
-		Region:   m.cfg.Region,
-		Document: m.cfg.Document.Version,
-		Evidence: m.regionsWithEvidence(),
-	}
-
+// handleRequest processes a request of the named region, and holds it for [Machine.maybeRespond].
+func (m *Machine) handleRequest(name string, request *Exchange) error {
 	other, ok := m.regions[name]
 	if !ok || other.isOwn {
-		return exchange, nil
+		m.counts.Other++
+		return nil
 	}
 
-	exchange.Certified = other.certified.Size
-	total := 0
-	add := func(data []byte) {
-		if len(exchange.Messages) < ExchangeMessagesMax && total+len(data) <= ExchangeBytesMax {
-			exchange.Messages = append(exchange.Messages, data)
-			total += len(data)
-		}
+	other.exchange.request = &heldRequest{}
+	if m.isUsable(request) {
+		other.exchange.request.size = findCheckpointSize(request)
 	}
 
-	// The other region's leader may have published its certificate and crashed before its Raft committed it. Without
-	// it, that region is stuck: nobody cosigns a certified checkpoint again, and it makes no new checkpoints while too
-	// many are uncertified.
-	if other.lacksOwnCertificate {
-		add(m.encodeMessage(KindCertificate, other.certificate))
+	// That region may be back after an outage, during which the retries have become rare.
+	if other.exchange.backoff == exchangeDelayMillisMax {
+		m.hastenRetry(other)
 	}
-	if m.own.certificate != nil && other.ackedCertifiedSize < m.own.certifiedSize {
-		add(m.encodeMessage(KindCertificate, m.own.certificate))
-	}
-
-	for _, s := range m.own.uncertified {
-		if _, has := s.cosignatures[name]; !has {
-			add(m.encodeMessage(KindCheckpoint, s.note))
-		}
-	}
-
-	cosignatures, err := m.cosignUncertifiedVotes(other)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, cosignature := range cosignatures {
-		add(cosignature)
-	}
-
-	if other.refusalMessage != nil && other.sentRefusal.size > other.certified.Size {
-		add(other.refusalMessage)
-	}
-
-	for _, origin := range exchange.Evidence {
-		if !slices.Contains(other.ackedEvidence, origin) {
-			add(m.encodeEvidence(m.regions[origin]))
-		}
-	}
-
-	return exchange, nil
+	return m.receiveExchange(name, request)
 }
 
-// cosignUncertifiedVotes returns the encoded cosignatures for the checkpoints of r that this region has voted to
-// cosign, and that no known certificate covers. It omits signatures that are not ready, and returns none if there is
-// evidence that r has equivocated.
-func (m *Machine) cosignUncertifiedVotes(r *regionState) ([][]byte, error) {
-	if r.evidence != nil {
-		return nil, nil
+// findCheckpointSize returns the size of the checkpoint that a request begins with, or 0. It does not verify the
+// signature, because the size only selects the response.
+func findCheckpointSize(request *Exchange) int64 {
+	if len(request.Messages) == 0 {
+		return 0
 	}
 
-	var messages [][]byte
-	for _, n := range r.votes {
-		if n.Size <= r.certified.Size || !m.isUnderActiveDocument(&n.Checkpoint) {
-			continue
-		}
-		message, err := m.cosignVote(r, n.Checkpoint)
-		if err != nil {
-			return nil, err
-		}
-		if message != nil {
-			messages = append(messages, message)
-		}
+	message, err := DecodeMessage(request.Messages[0])
+	if err != nil || message.Kind != KindCheckpoint {
+		return 0
 	}
 
-	return messages, nil
+	c, err := checkpoint.ParseUnverified(message.Payload)
+	if err != nil {
+		return 0
+	}
+	return c.Size
+}
+
+// maybeRespond responds to the held request of origin, unless this node is the leader and may still vote for its
+// checkpoint. A follower responds at once, from the applied votes.
+func (m *Machine) maybeRespond(origin *regionState) error {
+	request := origin.exchange.request
+	if request == nil {
+		return nil
+	}
+
+	var message []byte
+	var err error
+	switch {
+	case request.size == 0:
+	case request.size <= origin.certified.Size:
+		// The origin's leader may have published this certificate and crashed before its Raft committed it. Nobody
+		// cosigns a certified checkpoint again, so the origin needs it back.
+		message = m.encodeMessage(KindCertificate, origin.certificate)
+	case request.size <= origin.lastVotedSize():
+		message, err = m.cosignLastVote(origin)
+	case request.size == origin.sentRefusal.size:
+		message = origin.refusalMessage
+	}
+
+	awaitsVote := message == nil && request.size > 0 && m.mayVoteFor(origin)
+	if err != nil || awaitsVote {
+		return err
+	}
+
+	response := m.newExchange(origin)
+	if message != nil {
+		response.Messages = [][]byte{message}
+	}
+	origin.exchange.request = nil
+	m.emit(Respond{origin.name, response})
+	return nil
 }

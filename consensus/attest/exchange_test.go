@@ -1,6 +1,7 @@
 package attest_test
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -13,7 +14,7 @@ import (
 )
 
 // runUnderLoad lets each region seal twice per second for some seconds. Gossip loses the packets that isLost selects.
-// The leaders open the exchanges that they ask for.
+// The exchanges that the leaders start lose nothing.
 func (w *world) runUnderLoad(seconds int, isLost func(packet) bool) {
 	for range seconds {
 		for range 2 {
@@ -24,11 +25,8 @@ func (w *world) runUnderLoad(seconds int, isLost func(packet) bool) {
 			w.runRounds(isLost)
 		}
 
-		mark := w.transcript.Len()
 		w.tick(0)
-		for from, region := range w.requestedExchanges(mark) {
-			w.exchange(w.nodes[from], w.regions[region].nodes[0])
-		}
+		w.runExchanges()
 		w.runRounds(isLost)
 	}
 }
@@ -55,38 +53,198 @@ func (w *world) runRounds(isLost func(packet) bool) {
 
 func losesNothing(packet) bool { return false }
 
-func TestExchange_IsNotOpenedWhileGossipDelivers(t *testing.T) {
+// The origin only asks from time to time whether its certificates arrive.
+func TestExchange_IsRareWhileGossipDelivers(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	w.runUnderLoad(10, losesNothing)
+	w.runUnderLoad(20, losesNothing)
 
-	if offers := w.stats["offer"]; offers != 0 {
-		t.Errorf("the regions opened %d exchanges, want none:\n%s", offers, &w.transcript)
-	}
-	if status := w.nodes["a-1"].machine.Status(); status.Certified != 20 {
-		t.Errorf("%d seals of region a are certified, want all 20", status.Certified)
+	w.wantEvents("a-1: start exchange with b", 3)
+	w.wantEvents("> b-1: checkpoint", 0)
+	if status := w.nodes["a-1"].machine.Status(); status.Certified != 40 {
+		t.Errorf("%d seals of region a are certified, want all 40", status.Certified)
 	}
 }
 
-func TestExchange_IsNotPostponedByLaterMessages(t *testing.T) {
+func TestExchange_DeliversCertificatesUnderLoad(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	w.runUnderLoad(20, func(p packet) bool { return strings.HasPrefix(w.describe(p.data), "certificate") })
+
+	w.wantEvents("b-1: learned that a is attested", 3)
+}
+
+func TestExchange_FollowerDeliversCheckpointOfIsolatedLeader(t *testing.T) {
+	w := newWorld(t, 4, 3)
+	w.sealNextCheckpoint()
+	w.inFlight = nil
+
+	for range 3 {
+		w.tick(1000)
+		w.startedExchanges = slices.DeleteFunc(w.startedExchanges, func(x startedExchange) bool { return x.from.isLeader() })
+		w.runExchanges()
+		w.runRounds(losesNothing)
+	}
+	w.wantEvents("a-1: applied certificate", 1)
+}
+
+func TestExchange_IsRetriedSoonAfterRegionReturns(t *testing.T) {
+	w := newWorld(t, 3, 1)
+	w.runUnderLoad(2, losesNothing)
+	away := w.nodes["c-1"]
+	away.crash()
+	w.sealNextCheckpoint()
+	for range 17 { // ends just after a retry
+		w.tick(1000)
+		w.runExchanges()
+		w.runRounds(losesNothing)
+	}
+
+	away.start()
+	w.elect(away)
+	w.runExchanges()
+	w.tick(1000)
+	w.runExchanges()
+	w.runRounds(losesNothing)
+
+	if waiting := w.nodes["a-1"].machine.Status().Waiting; waiting != 0 {
+		t.Errorf("%d seals still wait a second after the election, want none", waiting)
+	}
+}
+
+func TestExchange_IsNotPostponedByLaterCheckpoints(t *testing.T) {
+	for _, lost := range []string{"checkpoint of a", "cosignature by b of a"} {
+		t.Run(lost, func(t *testing.T) {
+			w := newWorld(t, 4, 1) // the other regions keep certifying without b
+			w.runUnderLoad(3, losesNothing)
+			w.transcript.Reset()
+
+			w.runUnderLoad(2, func(p packet) bool {
+				return p.to <= "b-1" && strings.HasPrefix(w.describe(p.data), lost)
+			})
+			w.wantEvents("a-1: start exchange with b", 2) // after each second
+			w.wantEvents("start exchange", 2)
+		})
+	}
+}
+
+func TestExchange_DeliversLastCertificateOnce(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	last := w.sealNextCheckpoint()
+	w.runRounds(func(p packet) bool { return strings.HasPrefix(w.describe(p.data), "certificate") })
+
+	for range 30 {
+		w.tick(1000)
+		w.runExchanges()
+	}
+	w.wantEvents(fmt.Sprint("b-1: learned that a is attested at ", last.Size), 1)
+	w.wantEvents("a-1: start exchange with b", 1)
+}
+
+// A restarted voter has forgotten the certificate that it acknowledged. Its own first request says so.
+func TestExchange_DeliversCertificateAgainAfterRestart(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	w.runUnderLoad(1, losesNothing)
+	runIdle := func() {
+		for range 5 {
+			w.tick(1000)
+			w.runExchanges()
+		}
+	}
+	runIdle()
+
+	b := w.nodes["b-1"]
+	b.crash()
+	b.start()
+	w.elect(b)
+	runIdle()
+
+	if got, want := w.regionStatus(b, "a").Certified, w.nodes["a-1"].state.Size(); got != want {
+		t.Errorf("b knows of %d certified entries of a, want %d", got, want)
+	}
+}
+
+func TestExchange_DeliversEvidenceUnderLoad(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	w.runUnderLoad(2, losesNothing)
+	sealed := w.regions["d"].servedLedger(w, "").seals[0].Checkpoint()
+	w.nodes["a-1"].receiveCheckpoint(withOtherRoot(sealed))
+
+	w.runUnderLoad(3, func(p packet) bool { return strings.HasPrefix(w.describe(p.data), "evidence") })
+	if !w.regionStatus(w.nodes["b-1"], "d").Evidence {
+		t.Errorf("b lacks the evidence after three seconds; the last events:\n%s", lastLines(w.transcript.String(), 12))
+	}
+}
+
+func TestExchange_StartsAtOnceForWaitingClient(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	origin := w.nodes["a-1"]
+	losesAll := func(packet) bool { return true }
+
+	const checkpoints = 10
+	for range checkpoints {
+		w.now += 10
+		sealed := w.sealNextCheckpoint()
+		for range 2 {
+			origin.step(attest.Awaited{Size: sealed.Size})
+		}
+		w.runExchanges()
+		w.runRounds(losesAll)
+	}
+
+	w.wantEvents("a-1: start exchange with b", checkpoints)
+	w.wantEvents("b-1 > a-1: cosignature by b", checkpoints)
+	w.wantEvents("a-1 > b-1: certificate", 1) // at most one each second
+	if got := origin.machine.Status().Certified; got != checkpoints {
+		t.Errorf("%d seals are certified, want %d", got, checkpoints)
+	}
+
+	// Nobody waits for the next one.
+	w.sealNextCheckpoint()
+	w.wantEvents("a-1: start exchange with b", checkpoints)
+}
+
+func TestExchange_ResponseWaitsOnlyWhileVoteIsPossible(t *testing.T) {
 	tests := []struct {
-		lost string // the beginning of the messages that gossip loses
-		want string
+		name      string
+		voter     string
+		meanwhile func(voter *node, sealed *checkpoint.Checkpoint)
+		want      string // the message of the response
 	}{
-		{"checkpoint of a", "a-1: offer b"},
-		{"checkpoint of a", "b-1: offer a"},
-		{"cosignature by b of a", "a-1: offer b"},
-		{"certificate of a", "b-1: offer a"},
+		{"the vote is applied", "b-1", (*node).receiveAndVote, "cosignature by b"},
+		{"the others certify it", "b-1", (*node).receiveCertificate, "certificate of a"},
+		{"the mirror diverges", "b-1", func(n *node, _ *checkpoint.Checkpoint) {
+			n.followFork(n.w.regions["a"], "")
+			n.step(attest.Diverged{Origin: "a"})
+		}, "refusal by b"},
+		{"the origin equivocates", "b-1", func(n *node, c *checkpoint.Checkpoint) {
+			n.receiveCheckpoint(withOtherRoot(c))
+		}, ""},
+		{"the node stops leading", "b-1", func(n *node, _ *checkpoint.Checkpoint) { n.step(attest.Leading{}) }, ""},
+		{"the node is a follower", "b-2", nil, ""},
 	}
 
 	for _, test := range tests {
-		t.Run(test.lost+", "+test.want, func(t *testing.T) {
-			w := newWorld(t, 3, 1) // a certificate needs every region
-			w.runUnderLoad(3, losesNothing)
+		t.Run(test.name, func(t *testing.T) {
+			w := newWorld(t, 4, 3)
+			voter := w.nodes[test.voter]
+			sealed := w.sealNextCheckpoint()
+			w.exchange(w.nodes["a-1"], voter)
 
-			w.runUnderLoad(2, func(p packet) bool { return strings.HasPrefix(w.describe(p.data), test.lost) })
-			if !strings.Contains(w.transcript.String(), test.want) {
-				t.Errorf("two seconds after the loss, the dialogue lacks %q:\n%s", test.want, &w.transcript)
+			if test.meanwhile != nil {
+				voter.step(attest.Tick{})
+				if voter.callers["a"] == nil {
+					t.Fatal("the leader responded before it could vote")
+				}
+				test.meanwhile(voter, sealed)
 			}
+
+			if voter.callers["a"] != nil {
+				t.Fatal("the request has no response")
+			}
+			if test.want == "" {
+				w.wantEvents(test.voter+" > a-1", 0)
+				return
+			}
+			w.wantEvents(test.voter+" > a-1: "+test.want, 1)
 		})
 	}
 }
@@ -97,10 +255,10 @@ func TestExchange_BacksOffAndToleratesEarlyTicks(t *testing.T) {
 
 	var got []int
 	for tick := range 26 {
-		before := w.stats["offer"]
+		before := w.stats["start exchange"]
 		w.now += 999
 		w.nodes["a-1"].step(attest.Tick{})
-		if w.stats["offer"] > before {
+		if w.stats["start exchange"] > before {
 			got = append(got, tick)
 		}
 	}
@@ -113,6 +271,10 @@ func TestExchange_BacksOffAndToleratesEarlyTicks(t *testing.T) {
 func TestExchange_IsNotOpenedForMessagesInFlight(t *testing.T) {
 	for _, kind := range []string{"checkpoint", "cosignature", "certificate"} {
 		w := newWorld(t, 4, 1)
+
+		w.runUnderLoad(2, losesNothing)
+		w.tick(0)
+		clear(w.stats)
 
 		// Each tick finds another message in flight.
 		for range 5 {
@@ -131,52 +293,26 @@ func TestExchange_IsNotOpenedForMessagesInFlight(t *testing.T) {
 			w.runRounds(losesNothing)
 		}
 
-		if offers := w.stats["offer"]; offers != 0 {
+		if offers := w.stats["start exchange"]; offers != 0 {
 			t.Errorf("with a %s in flight at each tick, the regions opened %d exchanges, want none", kind, offers)
 		}
 	}
 }
 
-func TestExchange_IsNotPostponedByReplayedCertificates(t *testing.T) {
-	w := newWorld(t, 4, 1)
-	isCertificateForB := func(p packet) bool {
-		return p.to == "b-1" && strings.HasPrefix(w.describe(p.data), "certificate")
-	}
+func TestExchange_IsNotPostponedByReplayedCosignatures(t *testing.T) {
+	w := newWorld(t, 3, 1)
+	w.runUnderLoad(2, losesNothing)
+	old := slices.Clone(w.sent)
+	w.transcript.Reset()
 
-	var missed []*checkpoint.Checkpoint
-	for range 3 {
-		w.now += 500
-		missed = append(missed, w.sealNextCheckpoint())
-		w.runRounds(isCertificateForB)
-	}
-
-	for _, old := range missed[:2] {
-		w.nodes["b-1"].receiveCertificate(old)
+	w.sealNextCheckpoint()
+	for range 2 {
+		for _, p := range old {
+			w.nodes["a-1"].step(attest.Received{Data: p.data})
+		}
 		w.tick(1000)
 	}
-	if !strings.Contains(w.transcript.String(), "b-1: offer a") {
-		t.Errorf("region b did not ask for the latest certificate in two seconds:\n%s", &w.transcript)
-	}
-}
-
-// TestExchange_LimitsMessagesPerKind: a node reads no more statements of one exchange than an honest node can send.
-// Each checkpoint costs a signature check and a read of the mirror's roots.
-func TestExchange_LimitsMessagesPerKind(t *testing.T) {
-	w := newWorld(t, 4, 1)
-	z, b := w.regions["a"], w.nodes["b-1"]
-	z.appendAndSeal(w, 1)
-	c := *z.servedLedger(w, "").seals[0].Checkpoint()
-	x := &attest.Exchange{Version: 1, Document: w.fed.Document.Version}
-	for i := range int64(attest.ExchangeMessagesMax) {
-		far := c
-		far.Size = 1000 + i
-		x.Messages = append(x.Messages, w.checkpointMessage(&far))
-	}
-
-	b.step(attest.Exchanged{Region: "a", Exchange: x})
-	if st := w.regionStatus(b, "a"); st.Waiting != fsm.UncertifiedSealsMax || b.machine.Status().Counts.Received != fsm.UncertifiedSealsMax {
-		t.Fatalf("of %d checkpoints %d wait: %+v", len(x.Messages), st.Waiting, b.machine.Status().Counts)
-	}
+	w.wantEvents("a-1: start exchange with b", 1)
 }
 
 // TestExchange_ReturnsCertificateThatOriginLost: a leader is cut off from its own region but still reaches the others.
@@ -215,7 +351,7 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 		z.proposed, w.inFlight = nil, nil
 		w.nodes["a-1"].start() // the partition has ended
 		w.elect(w.nodes["a-2"])
-		for round := range 120 { // two minutes
+		for range 120 { // two minutes
 			z.appendEntries(w, 1)
 			if seals == fsm.UncertifiedSealsMax { // otherwise the region is idle
 				z.log = append(z.log, fsm.EncodeSeal())
@@ -231,11 +367,8 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 			}
 
 			w.deliver(func(packet) bool { return true })
-			mark := w.transcript.Len()
 			w.tick(1000)
-			for from, to := range w.requestedExchanges(mark) {
-				w.exchange(w.nodes[from], w.regions[to].nodes[round%3])
-			}
+			w.runExchanges()
 		}
 
 		if st := w.nodes["a-2"].machine.Status(); st.Certified < int64(seals) {
@@ -245,17 +378,34 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 	}
 }
 
-// Forged evidence costs signature checks on the goroutine that handles the messages of all regions.
-func TestExchange_LimitsEvidence(t *testing.T) {
+// The driver limits each region by this count.
+func TestExchange_CountsSignatures(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	b := w.nodes["b-1"]
-	x := &attest.Exchange{Version: 1, Document: w.fed.Document.Version}
-	for range attest.ExchangeMessagesMax {
-		x.Messages = append(x.Messages, attest.EncodeEvidence(x.Document, "a", []byte("forged")))
+	messages := validMessages(t, w.fed)
+	want := map[attest.Kind]int{
+		attest.KindCheckpoint: 1, attest.KindCosignature: 1, attest.KindRefusal: 1,
+		attest.KindEvidence: 2, attest.KindCertificate: 4,
 	}
 
-	b.step(attest.Exchanged{Region: "a", Exchange: x})
-	if got := b.machine.Status().Counts.Received; got != 4 {
-		t.Errorf("%d of %d pieces of evidence were verified, want 4", got, len(x.Messages))
+	for kind, signatures := range want {
+		if got := w.newRequest("a", messages[kind], messages[kind]).CountSignatures(4); got != 2*signatures {
+			t.Errorf("two messages of kind %d count as %d signatures, want %d", kind, got, 2*signatures)
+		}
 	}
+}
+
+func TestRequest_LeavesExcessEvidenceForNextExchange(t *testing.T) {
+	w := newWorld(t, attest.ExchangeMessagesMax+3, 1)
+	a, b := w.nodes["a-1"], w.nodes["b-1"]
+	for _, accused := range w.regionNames()[2:] {
+		w.regions[accused].appendAndSeal(w, 1)
+		sealed := w.regions[accused].servedLedger(w, "").seals[0].Checkpoint()
+		a.receiveCheckpoint(sealed)
+		a.receiveCheckpoint(withOtherRoot(sealed))
+	}
+
+	w.exchange(a, b)
+	w.wantEvents("a-1 > b-1: evidence", attest.ExchangeMessagesMax)
+	w.exchange(a, b)
+	w.wantEvents("a-1 > b-1: evidence", attest.ExchangeMessagesMax+1)
 }

@@ -40,6 +40,11 @@ func (w *world) checkpointMessage(c *checkpoint.Checkpoint) []byte {
 	return (&attest.Message{Kind: attest.KindCheckpoint, Document: w.fed.Document.Version, Payload: note}).Encode()
 }
 
+// newRequest returns a request of a region that acknowledges nothing.
+func (w *world) newRequest(region string, messages ...[]byte) *attest.Exchange {
+	return &attest.Exchange{Version: 1, Region: region, Document: w.fed.Document.Version, Messages: messages}
+}
+
 func (w *world) regionStatus(n *node, region string) attest.RegionStatus {
 	w.t.Helper()
 	for _, r := range n.machine.Status().Regions {

@@ -1,6 +1,7 @@
 package attest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,18 +15,8 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints that are kept for each region until they get a vote. See
-	// [regionState.trimPendingCheckpoints].
-	NotesMax = 16
 	// RetryMillis is how long to wait for the result of a Raft proposal before proposing it again.
 	RetryMillis = 5_000
-	// exchangeDelayMillisMin is how long to wait for gossip before opening an exchange. The delay doubles with each
-	// retry, up to exchangeDelayMillisMax.
-	exchangeDelayMillisMin = 1_000
-	exchangeDelayMillisMax = 8_000
-	// tickJitterMillis is how early a tick may arrive. Without this tolerance, an exchange that is almost due would
-	// wait for the next tick.
-	tickJitterMillis = 100
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
 	// VoteBatchMax is the burst size of the rate limit on votes, which allows one vote per origin and
@@ -87,28 +78,22 @@ type Counts struct {
 
 // ownState tracks the certification of this region's own ledger.
 type ownState struct {
-	agreedSeals             int64            // seals below this number may be signed
-	certifiedSeals          int64            // seals below this number are certified, or covered by a certificate
-	reportedSeals           int64            // certifiedSeals at the start, or at the last [NewCertificate] from Raft
-	certifiedSize           int64            // entries covered by the latest applied certificate
-	certificate             []byte           // the latest applied certificate
-	receivedCertificateSize int64            // entries covered by the latest received, unapplied certificate
-	uncertified             []*ownCheckpoint // oldest first, at most fsm.UncertifiedSealsMax
+	agreedSeals             int64          // seals below this number may be signed
+	certifiedSeals          int64          // seals below this number are certified, or covered by a certificate
+	reportedSeals           int64          // certifiedSeals at the start, or at the last [NewCertificate] from Raft
+	certifiedSize           int64          // entries covered by the latest applied certificate
+	certificate             []byte         // the latest applied certificate
+	receivedCertificateSize int64          // entries covered by the latest received, unapplied certificate
+	inFlight                *ownCheckpoint // the latest signed checkpoint; nil once it is certified
 	certificateProposal     proposal
-	leaderSince             int64 // when this node last became the leader
+	awaitedSize             int64 // the largest number of entries for whose certificate a client has waited
 	needsKeys               bool  // the region must not vote; see [documents.View.NeedsKeys]
 }
 
 // ownCheckpoint is a checkpoint of this region that is signed but not certified yet.
 type ownCheckpoint struct {
-	sealNumber   int64
-	body         []byte
-	size         int64
-	timeMillis   int64             // log time of its last entry
-	note         []byte            // the signed checkpoint
-	cosignatures map[string][]byte // signature lines, by cosigning region
-
-	refusedBy map[string]bool // regions that have refused to cosign it
+	signedCheckpoint
+	sealNumber int64
 }
 
 // proposal records the latest Raft proposal of one kind, so that it is not repeated before [RetryMillis] have passed.
@@ -131,7 +116,7 @@ type regionState struct {
 	lock               checkpoint.TreeHead   // the next vote must extend it
 	frozenUnderVersion int64                 // see [attestation.Lock]
 	votes              []signedCheckpoint    // applied votes, oldest first
-	pendingCheckpoints []signedCheckpoint    // await a vote, or were refused and may become evidence; sorted by size
+	pendingCheckpoints []signedCheckpoint    // beyond the last vote; sorted by size, and only the latest few
 	certificate        []byte                // the origin's latest verified certificate
 	certified          checkpoint.Checkpoint // the checkpoint in that certificate
 
@@ -149,21 +134,21 @@ type regionState struct {
 	awaitsHandover     bool                // the last vote was rejected with [attestation.RefusedLocks]
 
 	// This region's responses to the origin's checkpoints.
-	divergence       *Diverged // why the mirror is stuck, or nil
-	refusalMessage   []byte    // the latest refusal, encoded
-	sentRefusal      refusedCheckpoint
-	refusalSentAt    int64
-	cosignatures     map[checkpoint.Checkpoint][]byte // encoded messages, which are resent unchanged
-	awaitsCheckpoint bool                             // the mirror has a seal whose signed checkpoint has not arrived
+	divergence     *Diverged // why the mirror is stuck, or nil
+	refusalMessage []byte    // the latest refusal, encoded
+	sentRefusal    refusedCheckpoint
+	refusalSentAt  int64
+	cosignature    []byte // the encoded message for the vote of cosignedSize, which is resent unchanged
+	cosignedSize   int64
+	publishedSize  int64 // of the last vote whose cosignature this leader has published
 
 	// What the origin has sent.
+	receivedCosignature   *Statement        // its latest cosignature of a checkpoint of this region, or nil
 	receivedRefusal       refusedCheckpoint // the checkpoint of this region that it refused last
 	receivedRefusalDetail string
-	alarmedCertificate    []byte                       // the last of its certificates that raised an alarm
-	ackedCertifiedSize    int64                        // size of the latest certificate of this region that it has
-	ackedEvidence         []string                     // regions against which it has evidence
-	lacksOwnCertificate   bool                         // it still sends a checkpoint that is already certified
-	awaited               [awaitedKinds]awaitedMessage // messages that are missing in either direction, by kind
+	alarmedCertificate    []byte // the last of its certificates that raised an alarm
+
+	exchange exchangeState
 }
 
 // signedCheckpoint is a checkpoint together with its signed note.
@@ -171,6 +156,8 @@ type signedCheckpoint struct {
 	note []byte
 	checkpoint.Checkpoint
 }
+
+func compareSizes(a, b signedCheckpoint) int { return cmp.Compare(a.Size, b.Size) }
 
 // parseNotes parses signed checkpoints (C2SP signed notes) that were verified earlier. It does not check their
 // signatures again.
@@ -212,25 +199,21 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	return m, nil
 }
 
-// resetRegions discards this region's uncertified checkpoints and all per-region state, and creates an empty state for
+// resetRegions discards this region's checkpoint in flight and all per-region state, and creates an empty state for
 // each region in the federation document. It is called at the start and for each new document, under which earlier
 // signatures no longer count.
 func (m *Machine) resetRegions() {
 	doc := m.cfg.Document
 	m.documentDigest = doc.Digest()
 	m.cosignaturesNeeded = federation.Quorum(len(doc.Regions)) - 1
-	m.own.uncertified = nil
+	m.own.inFlight = nil
 	m.own.certificateProposal = proposal{}
 	m.regions = map[string]*regionState{}
 	m.regionNames = nil
 	for i := range doc.Regions {
 		name := doc.Regions[i].Name
 		m.regionNames = append(m.regionNames, name)
-		m.regions[name] = &regionState{
-			name:         name,
-			isOwn:        name == m.cfg.Region,
-			cosignatures: map[checkpoint.Checkpoint][]byte{},
-		}
+		m.regions[name] = &regionState{name: name, isOwn: name == m.cfg.Region}
 	}
 }
 
@@ -315,6 +298,9 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	m.outputs = nil
 
 	err := m.handleEvent(ev)
+	if err == nil {
+		err = m.advanceExchanges()
+	}
 	err = errors.Join(err, m.signErr) // publishRefusal stores a signer's failure instead of returning it
 
 	out := m.outputs
@@ -326,7 +312,6 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 // limits would stall until the clock reached its old value.
 func (m *Machine) shiftTimersBack(millis int64) {
 	m.own.certificateProposal.atMillis -= millis
-	m.own.leaderSince -= millis
 	for _, name := range m.regionNames {
 		r := m.regions[name]
 		r.voteProposal.atMillis -= millis
@@ -334,9 +319,9 @@ func (m *Machine) shiftTimersBack(millis int64) {
 		r.voteLimitUsedUntil -= millis
 		r.evidenceProposal.atMillis -= millis
 		r.refusalSentAt -= millis
-		for i := range r.awaited {
-			r.awaited[i].exchangeAt -= millis
-		}
+		r.exchange.retryAt -= millis
+		r.exchange.certificateDueAt -= millis
+		r.exchange.ackedAt -= millis
 	}
 }
 
@@ -351,7 +336,10 @@ func (m *Machine) handleEvent(ev Event) error {
 	case Agreed:
 		// A majority of the voters computed the same seals, or unsigned checkpoints, up to this one.
 		m.own.agreedSeals = max(m.own.agreedSeals, ev.Number+1)
-		return m.signAgreedSeals()
+		return m.signLatestSeal()
+	case Awaited:
+		m.own.awaitedSize = max(m.own.awaitedSize, ev.Size)
+		return nil
 	case Applied:
 		return m.handleApplied(&ev.Result)
 	case Executed:
@@ -374,8 +362,10 @@ func (m *Machine) handleEvent(ev Event) error {
 		return m.maybeVote(r)
 	case Received:
 		return m.receiveMessage(ev.Data)
-	case Exchanged:
-		return m.handleExchange(ev.Region, ev.Exchange)
+	case Requested:
+		return m.handleRequest(ev.Region, ev.Exchange)
+	case Responded:
+		return m.receiveExchange(ev.Region, ev.Exchange)
 	default:
 		return fmt.Errorf("attest: unknown event %T", ev)
 	}
@@ -401,14 +391,17 @@ func (m *Machine) encodeMessage(kind Kind, payload []byte) []byte {
 	return (&Message{Kind: kind, Document: m.cfg.Document.Version, Payload: payload}).Encode()
 }
 
-// handleTick retries delayed signatures. On the leader, it also retries lost Raft proposals, and requests an exchange,
-// a direct call to another region, for messages that gossip has not delivered.
+// handleTick retries delayed signatures and exchanges. On the leader, it also retries lost Raft proposals.
 func (m *Machine) handleTick() error {
 	if m.awaitsSignature {
 		m.awaitsSignature = false
 		if err := m.retrySigning(); err != nil {
 			return err
 		}
+	}
+
+	for _, name := range m.regionNames {
+		m.retryExchangeIfDue(m.regions[name])
 	}
 
 	if !m.leading {
@@ -433,81 +426,64 @@ func (m *Machine) handleTick() error {
 				return err
 			}
 		}
-		m.requestExchangeIfDue(r)
 	}
 
 	return nil
 }
 
 // handleLeadershipChange starts or stops acting for the region. A new leader finishes its predecessor's work: it
-// republishes the uncertified checkpoints and cosignatures, and repeats the proposals. Those may already be applied,
+// republishes the checkpoint in flight and the cosignatures, and repeats the proposals. Those may already be applied,
 // which is harmless because [fsm.Machine] accepts duplicates.
 func (m *Machine) handleLeadershipChange(leading bool) error {
 	if m.leading == leading {
 		return nil
 	}
 
-	// leading stays false until signAgreedSeals has signed any new checkpoints. Otherwise, that call would publish
-	// them, and the loop after it would publish them again.
+	// leading stays false until signLatestSeal has returned. Otherwise, that call would publish a new checkpoint, and
+	// this function would publish it again.
 	m.leading = false
 
-	// Forget the retry timers of proposals and of missing messages, so that a new leader acts immediately.
+	// Forget the retry timers, so that a new leader acts immediately. Also forget what the other regions have
+	// acknowledged, because they have since talked to another leader.
 	m.own.certificateProposal = proposal{}
 	for _, name := range m.regionNames {
 		r := m.regions[name]
 		r.voteProposal = proposal{}
 		r.evidenceProposal = proposal{}
-		clear(r.awaited[:])
+		r.publishedSize = 0
+		r.exchange = exchangeState{request: r.exchange.request}
 	}
 
 	if !leading {
 		return nil
 	}
 
-	// A Raft snapshot may have changed the applied state without any [Applied] event.
-	if err := m.readOwnState(m.loadAppliedState); err != nil {
+	// A Raft snapshot may have changed the applied state without any [Applied] event. This loads it too.
+	if err := m.signLatestSeal(); err != nil {
 		return err
 	}
-	if err := m.signAgreedSeals(); err != nil {
-		return err
-	}
-
 	m.leading = true
-	m.own.leaderSince = m.now
-	for _, s := range m.own.uncertified {
-		m.publish(TopicCheckpoints, "", m.encodeMessage(KindCheckpoint, s.note))
-	}
 
-	if err := m.maybeCertify(); err != nil {
+	if err := m.publishCheckpoint(); err != nil {
 		return err
 	}
 
 	for _, name := range m.regionNames {
-		if err := m.resumeAttestation(m.regions[name]); err != nil {
+		r := m.regions[name]
+		if err := m.findEvidenceOrVote(r); err != nil {
 			return err
 		}
+
+		// A vote is committed before it is cosigned, and the previous leader may have crashed in between.
+		if err := m.publishCosignature(r); err != nil {
+			return err
+		}
+
+		// Do not wait for gossip, which does not repeat what it brought to the previous leader.
+		m.hastenRetry(r)
+		m.retryExchangeIfDue(r)
 	}
 
-	return nil
-}
-
-// resumeAttestation is called on a new leader for each region r. It resumes voting to cosign r's checkpoints,
-// republishes the cosignatures that no certificate covers, and requests any missing messages from r directly.
-func (m *Machine) resumeAttestation(r *regionState) error {
-	if err := m.findEvidenceOrVote(r); err != nil {
-		return err
-	}
-
-	// A vote is committed in Raft before its cosignature is made, and the previous leader may have crashed in between.
-	messages, err := m.cosignUncertifiedVotes(r)
-	if err != nil {
-		return err
-	}
-	for _, message := range messages {
-		m.publish(TopicVotes, r.name, message)
-	}
-
-	m.requestExchangeNow(r)
 	return nil
 }
 
@@ -554,8 +530,8 @@ func (m *Machine) handleAppliedLocks() error {
 }
 
 // handleAppliedEvidence processes the result of a Raft command that records evidence: two conflicting checkpoints that
-// the accused region has signed. The first time, it drops that region's pending checkpoints and this region's
-// cosignatures for it, raises an alarm and, on the leader, publishes the evidence.
+// the accused region has signed. The first time, it drops that region's pending checkpoints, raises an alarm
+// and, on the leader, publishes the evidence.
 func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.Result) error {
 	if !res.Accepted() {
 		accused.evidence = nil // our evidence is invalid, which must be a bug
@@ -579,8 +555,6 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 
 	accused.evidenceReported = true
 	accused.pendingCheckpoints = nil
-	accused.awaitsCheckpoint = false
-	accused.cosignatures = map[checkpoint.Checkpoint][]byte{}
 	m.emit(Alarm{
 		AlarmEvidence, accused.name,
 		"the region signed two conflicting checkpoints; this region no longer votes for it",
@@ -654,25 +628,23 @@ func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 	return true, m.maybeVote(r) // proposes the evidence instead of a vote
 }
 
-// receiveRefusal raises an alarm if another region, s.Region, refuses to cosign an uncertified checkpoint of this
-// region. It reports whether it raised one.
+// receiveRefusal raises an alarm if another region, s.Region, refuses to cosign this region's checkpoint in flight. It
+// reports whether it raised one.
 func (m *Machine) receiveRefusal(s *Statement) bool {
 	r := m.regions[s.Region]
-	if s.Origin != m.cfg.Region {
-		return false // the refused checkpoint belongs to a third region
+	if s.Origin != m.cfg.Region || !m.lacksCosignature(r) {
+		return false
 	}
 
-	for _, own := range m.own.uncertified {
-		_, cosigned := own.cosignatures[r.name]
-		if cosigned || own.refusedBy[r.name] || certificate.BodyDigest(own.body) != s.Refusal.BodyDigest {
-			continue
-		}
-		own.refusedBy[r.name] = true // one alarm per checkpoint and region, however often the refusal is resent
-		r.receivedRefusal = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}
-		r.receivedRefusalDetail = s.Refusal.Detail
-		m.emit(Alarm{AlarmRefused, r.name, fmt.Sprintf("size %d: %s: %s", own.size, s.Refusal.Code, s.Refusal.Detail)})
-		return true
+	// Raise one alarm per checkpoint and region, however often the refusal is resent.
+	own := m.own.inFlight
+	digest := certificate.BodyDigest(own.Body())
+	if s.Refusal.BodyDigest != digest || r.receivedRefusal.digest == digest {
+		return false
 	}
 
-	return false
+	r.receivedRefusal = refusedCheckpoint{digest, own.Size, s.Refusal.Code}
+	r.receivedRefusalDetail = s.Refusal.Detail
+	m.emit(Alarm{AlarmRefused, r.name, fmt.Sprintf("size %d: %s: %s", own.Size, s.Refusal.Code, s.Refusal.Detail)})
+	return true
 }

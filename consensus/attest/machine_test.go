@@ -49,8 +49,8 @@ func TestMachine_ToleratesClockSetBack(t *testing.T) {
 	if len(b.region.proposed) != 1 {
 		t.Errorf("%d proposals of the vote that was lost", len(b.region.proposed))
 	}
-	if w.stats["offer"] == 0 {
-		t.Error("no exchange was asked for")
+	if w.stats["start exchange"] == 0 {
+		t.Error("no exchange was started")
 	}
 }
 
@@ -91,13 +91,10 @@ func TestMachine_FollowerOnlyResponds(t *testing.T) {
 	b := w.nodes["b-3"]
 	b.crash()
 	b.start()
-	x, err := b.machine.Exchange("a")
-	if err != nil || len(x.Messages) != 1 {
-		t.Fatalf("%d messages, %v", len(x.Messages), err)
-	}
-	if s, err := attest.Open(x.Messages[0], w.fed.Document); err != nil || s.Kind != attest.KindCosignature || s.Region != "b" {
-		t.Fatalf("Open of the first message = %+v, %v; want a cosignature of b", s, err)
-	}
+	request := w.newRequest("a", w.checkpointMessage(z.servedLedger(w, "").seals[0].Checkpoint()))
+	b.callers["a"] = w.nodes["a-1"]
+	b.step(attest.Requested{Region: "a", Exchange: request})
+	w.wantEvents("b-3 > a-1: cosignature by b", 1)
 }
 
 // TestMachine_RaisesOneAlarmPerRefusal checks that there is one alarm for each checkpoint and region.
@@ -117,13 +114,20 @@ func TestMachine_RaisesOneAlarmPerRefusal(t *testing.T) {
 		a.step(attest.Received{
 			Data: (&attest.Message{Kind: attest.KindRefusal, Document: w.fed.Document.Version, Payload: data}).Encode(),
 		})
+
+		// A cosignature of an invented checkpoint withdraws the refusal, but must not allow another alarm.
+		invented := *c
+		invented.Size += int64(1 + i)
+		line, err := keys.Cosign(invented.Body(), w.now/1000)
+		w.mustSucceed(err)
+		if st := w.regionStatus(a, "b"); i == 0 && (st.Refuses != "entry: reason 0  " || st.Missing != 1) {
+			t.Fatalf("status of b = %+v, want the refusal and 1 missing cosignature", st)
+		}
+		a.step(attest.Received{Data: attest.EncodeCosignature(c.Document, "b", invented.Body(), line)})
 	}
 
 	if w.stats["alarm refused"] != 1 {
 		t.Fatalf("%d alarms", w.stats["alarm refused"])
-	}
-	if st := w.regionStatus(a, "b"); st.Refuses != "entry: reason 0  " || st.Missing != 1 {
-		t.Fatalf("status of b = %+v, want the first refusal and 1 missing cosignature", st)
 	}
 }
 
@@ -184,8 +188,9 @@ func TestMachine_IgnoresUnknownRegions(t *testing.T) {
 		attest.Executed{Origin: "b"},
 		attest.Diverged{Origin: "z"},
 		attest.Diverged{Origin: "b"},
-		attest.Exchanged{Region: "z", Exchange: &attest.Exchange{Version: 1}},
-		attest.Exchanged{Region: "a"},
+		attest.Requested{Region: "z", Exchange: &attest.Exchange{Version: 1}},
+		attest.Requested{Region: "b", Exchange: w.newRequest("b")},
+		attest.Responded{Region: "a"},
 		attest.Applied{Result: attestation.Result{Origin: "z"}},
 	} {
 		if out, err := b.machine.Step(w.now, ev); err != nil || len(out) != 0 {
@@ -193,8 +198,8 @@ func TestMachine_IgnoresUnknownRegions(t *testing.T) {
 		}
 	}
 
-	if x, err := b.machine.Exchange("z"); err != nil || len(x.Messages) != 0 {
-		t.Fatalf("Exchange with an unknown region = %+v, %v; want no messages", x, err)
+	if request := b.machine.TakeRequest("z"); request != nil {
+		t.Errorf("the request for an unknown region is %+v, want none", request)
 	}
 }
 

@@ -63,6 +63,7 @@ func (c *randomWorld) runFaults(steps int) {
 			}
 		case roll < 94:
 			if a, b := c.randomNode(), c.randomNode(); a.region != b.region && !c.partitioned {
+				a.step(attest.Awaited{Size: a.state.Size()})
 				c.exchange(a, b)
 			}
 		case roll < 96 && len(c.sent) > 0 && !c.partitioned:
@@ -195,7 +196,7 @@ func (c *randomWorld) heal() {
 		z.log = append(z.log, fsm.EncodeSeal())
 	}
 
-	for round := range 40 {
+	for range 40 {
 		for _, name := range c.regionNames() {
 			z := c.regions[name]
 			z.commit()
@@ -211,12 +212,8 @@ func (c *randomWorld) heal() {
 		}
 
 		c.deliver(func(packet) bool { return true })
-		mark := c.transcript.Len()
 		c.tick(1000)
-		for from, to := range c.requestedExchanges(mark) {
-			z := c.regions[to]
-			c.exchange(c.nodes[from], z.nodes[round%len(z.nodes)])
-		}
+		c.runExchanges()
 	}
 }
 

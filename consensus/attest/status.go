@@ -5,7 +5,7 @@ type MachineStatus struct {
 	Leading            bool
 	Certified          int64 // seals of this region that are certified or covered by a later certificate
 	Size               int64 // certified entries of this region
-	Waiting            int   // checkpoints of this region that are signed but not certified
+	Waiting            int   // checkpoints of this region that wait for a certificate
 	Regions            []RegionStatus
 	Counts             Counts
 	CosignaturesNeeded int    // cosignatures that a certificate needs
@@ -19,8 +19,7 @@ type RegionStatus struct {
 	Voted     int64  // number of its entries that this region has voted for
 	Certified int64  // number of its entries that the latest known certificate covers
 	Waiting   int    // its checkpoints that wait for a vote
-	Missing   int    // checkpoints of this region that it has not cosigned
-	Delays    bool   // it has not cosigned the oldest uncertified checkpoint of this region
+	Missing   int    // [MachineStatus.Waiting] if it has not cosigned the latest of those checkpoints, or 0
 	Refuses   string // why it refused a checkpoint of this region, or ""
 	Refused   string // why this region refused one of its checkpoints, or ""
 	Diverged  string // why its ledger could not be replayed, or ""
@@ -33,9 +32,11 @@ func (m *Machine) Status() MachineStatus {
 		Leading:            m.leading,
 		Certified:          m.own.certifiedSeals,
 		Size:               m.own.certifiedSize,
-		Waiting:            len(m.own.uncertified),
 		Counts:             m.counts,
 		CosignaturesNeeded: m.cosignaturesNeeded,
+	}
+	if m.own.inFlight != nil {
+		st.Waiting = int(m.own.inFlight.sealNumber + 1 - m.own.certifiedSeals)
 	}
 
 	for _, name := range m.regionNames {
@@ -52,13 +53,8 @@ func (m *Machine) Status() MachineStatus {
 			Waiting:   len(other.pendingCheckpoints),
 		}
 
-		// Count this region's checkpoints that the other has not cosigned. It delays attestation if the oldest is among
-		// them.
-		for i, s := range m.own.uncertified {
-			if _, has := s.cosignatures[name]; !has && !other.isOwn {
-				rs.Missing++
-				rs.Delays = rs.Delays || i == 0
-			}
+		if m.lacksCosignature(other) {
+			rs.Missing = st.Waiting
 		}
 
 		// A refusal to cosign, by either region, is reported only until a later certificate or vote supersedes it.

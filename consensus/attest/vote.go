@@ -1,18 +1,14 @@
 package attest
 
 import (
-	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -37,8 +33,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	}
 
 	// Anybody can replay this region's checkpoints to it, so drop those without reading the state.
-	sameNote := func(own *ownCheckpoint) bool { return bytes.Equal(own.note, n.note) }
-	if origin.isOwn && slices.ContainsFunc(m.own.uncertified, sameNote) {
+	if m.own.inFlight != nil && m.own.inFlight.Checkpoint == n.Checkpoint {
 		return false, nil
 	}
 	if origin.isOwn || n.Size <= max(origin.lastVotedSize(), origin.certified.Size) {
@@ -46,7 +41,8 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 		return m.findEvidence(origin, n)
 	}
 
-	origin.addPendingCheckpoint(n)
+	origin.pendingCheckpoints = append(origin.pendingCheckpoints, n)
+	slices.SortStableFunc(origin.pendingCheckpoints, compareSizes)
 	if m.cfg.OnCheckpoint != nil {
 		m.cfg.OnCheckpoint(origin.name, n.Checkpoint)
 	}
@@ -67,38 +63,16 @@ func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingCheckpoints, same)
 }
 
-// addPendingCheckpoint queues a checkpoint of r until this region can vote to cosign it. The queue is bounded, and
-// sorted by size.
-func (r *regionState) addPendingCheckpoint(n signedCheckpoint) {
-	at, _ := slices.BinarySearchFunc(r.pendingCheckpoints, n.Size, func(o signedCheckpoint, size int64) int {
-		return cmp.Compare(o.Size, size)
-	})
-	r.pendingCheckpoints = slices.Insert(r.pendingCheckpoints, at, n)
-	r.trimPendingCheckpoints(NotesMax + 1) // one extra, until n has been checked for equivocation
-}
-
-// trimPendingCheckpoints drops checkpoints that wait for a vote until at most limit remain. It drops them from the
-// middle; r resends any that it still needs. The smallest stay, because votes are cast in order. So do the largest: an
-// honest region has at most [fsm.UncertifiedSealsMax] checkpoints without a certificate, its latest.
-func (r *regionState) trimPendingCheckpoints(limit int) {
-	if surplus := len(r.pendingCheckpoints) - limit; surplus > 0 {
-		largest := len(r.pendingCheckpoints) - fsm.UncertifiedSealsMax
-		r.pendingCheckpoints = slices.Delete(r.pendingCheckpoints, largest-surplus, largest)
-	}
-}
-
-// dropSettled drops the pending checkpoints of r that need no vote anymore, because this region has voted to cosign one
-// at least as large, or a certificate covers them. It also drops the cached cosignatures of checkpoints that are
-// certified, or no longer among the latest votes.
+// dropSettled drops the pending checkpoints of r that need no vote anymore, because this region has voted for one at
+// least as large, or a certificate covers them. Of the others, only the largest [fsm.UncertifiedSealsMax] stay.
 func (r *regionState) dropSettled() {
-	coveredSize := max(r.lastVotedSize(), r.certified.Size)
+	r.dropPendingBelow(max(r.lastVotedSize(), r.certified.Size) + 1)
+	r.pendingCheckpoints = r.pendingCheckpoints[max(0, len(r.pendingCheckpoints)-fsm.UncertifiedSealsMax):]
+}
+
+func (r *regionState) dropPendingBelow(size int64) {
 	r.pendingCheckpoints = slices.DeleteFunc(r.pendingCheckpoints, func(n signedCheckpoint) bool {
-		return n.Size <= coveredSize
-	})
-	r.trimPendingCheckpoints(NotesMax)
-	maps.DeleteFunc(r.cosignatures, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
-		isVote := func(vote signedCheckpoint) bool { return vote.Checkpoint == cosigned }
-		return cosigned.Size <= r.certified.Size || !slices.ContainsFunc(r.votes, isVote)
+		return n.Size < size
 	})
 }
 
@@ -126,11 +100,7 @@ func (m *Machine) maybeVote(origin *regionState) error {
 		return nil
 	}
 
-	// Once this region has prepared to readmit origin, which restarts its ledger with new keys, it casts no more votes
-	// for it under this federation document (docs/spec/safety.md, invariant 5). Nor may it vote while it needs new
-	// keys itself: it has equivocated, or may have lost its earlier votes in a recovery.
-	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
-	if origin.isOwn || m.own.needsKeys || frozen {
+	if !m.mayVoteFor(origin) {
 		return nil
 	}
 
@@ -149,6 +119,15 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	}
 
 	return m.readLedger(origin, func(v *fsm.View) error { return m.voteOnMirror(origin, v) })
+}
+
+// mayVoteFor reports whether this node may propose votes for origin.
+func (m *Machine) mayVoteFor(origin *regionState) bool {
+	// Once this region has prepared to readmit origin, which restarts its ledger with new keys, it casts no more votes
+	// for it under this federation document (docs/spec/safety.md, invariant 5). Nor may it vote while it needs new
+	// keys itself: it has equivocated, or may have lost its earlier votes in a recovery.
+	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
+	return m.leading && !origin.isOwn && origin.evidence == nil && !frozen && !m.own.needsKeys
 }
 
 // readLedger calls f with this node's copy of the ledger of r: the applied state if r is this region, and otherwise the
@@ -178,10 +157,8 @@ func (m *Machine) proposeEvidence(r *regionState) {
 	})
 }
 
-// voteOnMirror looks for the next checkpoint of origin that this region can vote to cosign. The mirror, this node's
-// replay of origin's ledger, has computed seals, which are unsigned checkpoints. voteOnMirror finds the first seal that
-// still needs a vote, and compares it with the signed checkpoints that origin has sent. Votes are cast in order, so
-// that each seal can be certified.
+// voteOnMirror evaluates the latest pending checkpoint of origin that the mirror, this node's replay of origin's
+// ledger, has reached. Earlier ones need no vote, because a certificate covers everything before it.
 func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
 	if err != nil {
@@ -193,57 +170,37 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 		return m.refuseIfDiverged(origin)
 	}
 
-	mirrorSize, err := mirror.Ledger().Size()
-	if err != nil {
-		return err
-	}
-
 	// A mirror that began with a snapshot can have a later certificate than this machine has received, and no earlier
 	// seal.
 	certified, err := mirror.CertifiedSize()
 	if err != nil {
 		return err
 	}
-	certified = max(certified, origin.certified.Size)
 
-	// The applied state shows a vote before its [Applied] event arrives and drops its pending checkpoint. The search
-	// for a seal begins after that vote, so that checkpoint would be refused for having no seal if it stayed.
-	votableFrom := max(certified+1, origin.lastVotedSize()+1, verifiedFrom)
-	origin.pendingCheckpoints = slices.DeleteFunc(origin.pendingCheckpoints, func(n signedCheckpoint) bool {
-		return n.Size < votableFrom
-	})
-
-	// A vote must extend the lock, the size and root that this region has already committed to. Also skip seals from an
-	// earlier federation document, because origin no longer signs them.
-	minSealSize := max(votableFrom, origin.lock.Size)
-	number, err := mirror.SealFromDocument(m.cfg.Document.Version, minSealSize)
-	if err != nil {
-		return err
-	}
-
-	var seal *entry.Seal
-	if number < mirror.Seals() {
-		if seal, err = mirror.SealAt(number); err != nil {
-			return err
-		}
-	}
-
-	origin.awaitsCheckpoint = seal != nil // requested from origin, unless it is among the pending ones
+	// The applied state shows a vote before its [Applied] event arrives, so the last vote may still be pending.
+	origin.dropPendingBelow(max(certified+1, origin.lastVotedSize()+1, verifiedFrom))
 	if len(origin.pendingCheckpoints) == 0 {
 		return m.maybeAdvanceLock(origin, mirror)
 	}
-	return m.voteOnCheckpoints(origin, mirror, seal, mirrorSize)
+
+	for _, next := range slices.Backward(origin.pendingCheckpoints) {
+		if reached, err := m.voteOnCheckpoint(origin, mirror, next); err != nil || reached {
+			return err
+		}
+	}
+	return nil
 }
 
-// refuseIfDiverged publishes a refusal to cosign origin's smallest pending checkpoint if the mirror, this node's replay
+// refuseIfDiverged publishes a refusal to cosign origin's latest pending checkpoint if the mirror, this node's replay
 // of origin's ledger, has rejected what origin serves. It is used while the snapshot that the mirror began with is
 // unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
 func (m *Machine) refuseIfDiverged(origin *regionState) error {
 	if origin.divergence == nil || len(origin.pendingCheckpoints) == 0 {
 		return nil
 	}
-	return m.publishRefusal(origin, &origin.pendingCheckpoints[0].Checkpoint,
-		origin.divergence.Code, origin.divergence.Detail)
+
+	latest := origin.pendingCheckpoints[len(origin.pendingCheckpoints)-1]
+	return m.publishRefusal(origin, &latest.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
 }
 
 // maybeAdvanceLock keeps this region's lock on origin, the size and root that its next vote must extend, from becoming
@@ -283,52 +240,71 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	return nil
 }
 
-// voteOnCheckpoints goes through the signed checkpoints that origin has sent, smallest first, and proposes a vote to
-// cosign the one that equals seal. It refuses or skips those that cannot get a vote. seal is the next unsigned
-// checkpoint that the mirror, this node's replay of origin's ledger, has computed, or nil if it has none.
-func (m *Machine) voteOnCheckpoints(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
-	for len(origin.pendingCheckpoints) > 0 {
-		note := origin.pendingCheckpoints[0]
-		switch {
-		case note.Size < origin.lock.Size:
-			// A vote must extend the lock, the size and root that this region has committed to. But under a new
-			// federation document, it takes over the locks that other regions report, and a Byzantine one can report an
-			// honest origin's second uncertified checkpoint. Skip the first, or votes would stop. The origin is at
-			// fault only if the checkpoint belongs to another ledger.
-			match, err := compareWithView(mirror, &note.Checkpoint)
-			if err == nil && match == matchConflict {
-				err = m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtendingDetail)
-			}
-			if err != nil {
-				return err
-			}
-			origin.pendingCheckpoints = origin.pendingCheckpoints[1:]
-		case seal != nil && note.Size == seal.Size:
-			origin.awaitsCheckpoint = false
-
-			// A region cosigns only what its own replay has produced (docs/spec/safety.md, invariant 3).
-			if note.Checkpoint != *seal.Checkpoint() {
-				return m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedDiverged,
-					"replay produced a different root, state or time")
-			}
-			return m.proposeVote(origin, mirror, note)
-		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < mirrorSize:
-			// The mirror has passed this size without a seal, so its state at this size can no longer be compared. The
-			// next checkpoint covers this one.
-			const detail = "the ledger that this region received has no checkpoint of this size"
-			if err := m.publishRefusal(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
-				return err
-			}
-			origin.pendingCheckpoints = origin.pendingCheckpoints[1:]
-		case seal == nil && origin.divergence != nil && note.Size > mirrorSize:
-			// The mirror is stuck before this checkpoint.
-			return m.publishRefusal(origin, &note.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
-		default:
-			return nil // wait for the mirror to catch up, or for an earlier checkpoint
+// voteOnCheckpoint compares next, a signed checkpoint of origin, with the seal that the mirror has computed at that
+// size. It proposes a vote if they are equal, and otherwise refuses. It reports false if the mirror has yet to reach
+// the checkpoint.
+func (m *Machine) voteOnCheckpoint(origin *regionState, mirror *fsm.View, next signedCheckpoint) (bool, error) {
+	// A vote must extend the lock. But under a new federation document, this region takes over the locks that other
+	// regions report, which can be at a checkpoint that has not arrived yet. The origin is at fault only if this one
+	// belongs to another ledger.
+	if next.Size < origin.lock.Size {
+		match, err := compareWithView(mirror, &next.Checkpoint)
+		if err == nil && match == matchConflict {
+			err = m.publishRefusal(origin, &next.Checkpoint, certificate.RefusedNotExtending, notExtendingDetail)
 		}
+		return true, err
 	}
 
-	return nil
+	mirrorSize, err1 := mirror.Ledger().Size()
+	replayed, err2 := findReplayedCheckpoint(mirror, next.Size)
+	if err := errors.Join(err1, err2); err != nil {
+		return false, err
+	}
+
+	var code, detail string
+	switch {
+	case replayed != nil && *replayed == next.Checkpoint:
+		// A region cosigns only what its own replay has produced (docs/spec/safety.md, invariant 3).
+		return true, m.proposeVote(origin, mirror, next)
+	case replayed != nil:
+		code = certificate.RefusedDiverged
+		detail = "replay produced a different root, state or time"
+	case next.Size < mirrorSize:
+		// The mirror has passed this size without a seal, so its state at this size can no longer be compared. The next
+		// checkpoint covers this one.
+		code = refusedUnsealed
+		detail = "the ledger that this region received has no checkpoint of this size"
+	case next.Size > mirrorSize && origin.divergence != nil:
+		// The mirror is stuck before this checkpoint.
+		code = origin.divergence.Code
+		detail = origin.divergence.Detail
+	default:
+		return false, nil
+	}
+	return true, m.publishRefusal(origin, &next.Checkpoint, code, detail)
+}
+
+// findReplayedCheckpoint returns the checkpoint that a mirror has computed at a size, or nil if it has no seal there.
+func findReplayedCheckpoint(mirror *fsm.View, size int64) (*checkpoint.Checkpoint, error) {
+	// The latest seal usually decides, which saves a search of all of them.
+	last, err := mirror.LastSeal()
+	if err != nil || last == nil || last.Size < size {
+		return nil, err
+	}
+	if last.Size == size {
+		return last.Checkpoint(), nil
+	}
+
+	number, err := mirror.SealFrom(size)
+	if err != nil {
+		return nil, err
+	}
+
+	seal, err := mirror.SealAt(number)
+	if err != nil || seal.Size != size {
+		return nil, err
+	}
+	return seal.Checkpoint(), nil
 }
 
 // refusedUnsealed is the refusal code for a checkpoint that the mirror has passed without receiving a seal of its size.
@@ -338,8 +314,8 @@ const notExtendingDetail = "the checkpoint does not extend this region's lock"
 
 // proposeVote proposes the Raft command by which this region commits to cosigning next, a checkpoint that its mirror of
 // origin's ledger has reproduced. The command has a consistency proof from the lock, the size and root that this region
-// last committed to. If next must not be cosigned, it publishes a refusal instead. It does nothing if the vote is
-// already pending or exceeds the rate limit; a later tick retries.
+// last committed to. If next must not be cosigned, it publishes a refusal instead. It does nothing if a vote is
+// already pending, or if this one exceeds the rate limit; a later tick retries.
 func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signedCheckpoint) error {
 	code, detail, err := origin.findRefusalReason(mirror, next)
 	if err != nil {
@@ -354,7 +330,10 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 	// make this region commit a vote for each.
 	gap := m.cfg.Document.CheckpointGap().Milliseconds()
 	rateLimited := origin.voteLimitUsedUntil > m.now+(VoteBatchMax-1)*gap
-	if origin.voteProposal.isPending(next.Size, m.now) || rateLimited {
+
+	// Wait for the previous vote, whichever checkpoint it is for. It moves the lock at which this one's proof begins.
+	unsettledSize := max(origin.lastVotedSize(), origin.certified.Size) + 1
+	if origin.voteProposal.isPending(unsettledSize, m.now) || rateLimited {
 		return nil
 	}
 
@@ -479,69 +458,61 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 	}
 
 	origin.dropSettled()
-	if !m.leading {
-		return nil
+	if err := m.publishCosignature(origin); err != nil {
+		return err
 	}
-
-	// Cosign only a vote that Raft has applied, so that no two voters of this region sign conflicting checkpoints.
-	for _, n := range origin.votes {
-		if n.Size != res.Size || !res.Accepted() || origin.evidence != nil || n.Size <= origin.certified.Size {
-			continue
-		}
-		if err := m.publishCosignature(origin, n.Checkpoint); err != nil {
-			return err
-		}
-	}
-
 	return m.maybeVote(origin)
 }
 
-// publishCosignature cosigns a checkpoint of r that this region has voted for, and publishes the cosignature. If the
-// signature is not ready, [Machine.retrySigning] publishes it later.
-func (m *Machine) publishCosignature(r *regionState, c checkpoint.Checkpoint) error {
-	message, err := m.cosignVote(r, c)
+// publishCosignature publishes the cosignature for this region's last vote for r, once per leadership. If the signature
+// is not ready, [Machine.retrySigning] publishes it later.
+func (m *Machine) publishCosignature(r *regionState) error {
+	if !m.leading || r.publishedSize == r.lastVotedSize() {
+		return nil
+	}
+
+	message, err := m.cosignLastVote(r)
 	if err != nil || message == nil {
 		return err
 	}
+
+	r.publishedSize = r.lastVotedSize()
 	m.publish(TopicVotes, r.name, message)
 	return nil
 }
 
-// retrySigning retries the signatures for which the signer returned [ErrUnsigned]: this region's own checkpoints and,
-// on the leader, the cosignatures that are still needed.
+// retrySigning retries the signatures for which the signer returned [ErrUnsigned]: this region's own checkpoint and, on
+// the leader, the cosignatures that are still needed.
 func (m *Machine) retrySigning() error {
-	if err := m.signAgreedSeals(); err != nil || !m.leading {
+	if err := m.signLatestSeal(); err != nil {
 		return err
 	}
 
 	for _, name := range m.regionNames {
-		r := m.regions[name]
-
-		// A committed vote needs no cosignature if it has one, if r has equivocated, if a certificate covers it, or if
-		// it is from an earlier federation document.
-		for _, n := range r.votes {
-			_, cosigned := r.cosignatures[n.Checkpoint]
-			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.isUnderActiveDocument(&n.Checkpoint) {
-				continue
-			}
-			if err := m.publishCosignature(r, n.Checkpoint); err != nil {
-				return err
-			}
+		if err := m.publishCosignature(m.regions[name]); err != nil {
+			return err
 		}
 	}
-
 	return nil
 }
 
-// cosignVote returns the encoded cosignature message for a checkpoint of r that this region's Raft has voted to cosign.
-// It caches the message, so repeated calls return the same bytes. If the signature is not ready yet, it returns nil,
-// and the next tick retries.
-func (m *Machine) cosignVote(r *regionState, c checkpoint.Checkpoint) ([]byte, error) {
-	if line, ok := r.cosignatures[c]; ok {
-		return line, nil
+// cosignLastVote returns the encoded cosignature for this region's last vote for r. Repeated calls return the same
+// bytes. It returns nil if no cosignature is needed, or if the signature is not ready yet; the next tick then retries.
+func (m *Machine) cosignLastVote(r *regionState) ([]byte, error) {
+	if r.evidence != nil || r.lastVotedSize() <= r.certified.Size {
+		return nil, nil
 	}
 
-	body := c.Body()
+	// Cosign only a vote that Raft has applied, so that no two voters of this region sign conflicting checkpoints.
+	voted := &r.votes[len(r.votes)-1].Checkpoint
+	if !m.isUnderActiveDocument(voted) {
+		return nil, nil
+	}
+	if r.cosignedSize == voted.Size {
+		return r.cosignature, nil
+	}
+
+	body := voted.Body()
 	line, err := m.cfg.Signer.Cosign(body, m.now/1000)
 	if errors.Is(err, ErrUnsigned) {
 		m.awaitsSignature = true
@@ -551,6 +522,7 @@ func (m *Machine) cosignVote(r *regionState, c checkpoint.Checkpoint) ([]byte, e
 		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", r.name, err)
 	}
 
-	r.cosignatures[c] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
-	return r.cosignatures[c], nil
+	r.cosignature = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
+	r.cosignedSize = voted.Size
+	return r.cosignature, nil
 }

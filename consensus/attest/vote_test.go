@@ -354,8 +354,7 @@ func TestReceiveCheckpoint_ReadsNoStateForOwnReplay(t *testing.T) {
 	}
 }
 
-// TestReceiveCheckpoint_BoundsFlood: an origin that signs endless checkpoints fills only a few slots, and does not
-// displace the next one to vote for.
+// TestReceiveCheckpoint_BoundsFlood: an origin that signs endless checkpoints fills only a few slots.
 func TestReceiveCheckpoint_BoundsFlood(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -367,15 +366,45 @@ func TestReceiveCheckpoint_BoundsFlood(t *testing.T) {
 		b.step(attest.Received{Data: w.checkpointMessage(&far)})
 	}
 
-	if st := w.regionStatus(b, "a"); st.Waiting != attest.NotesMax {
-		t.Fatalf("%d checkpoints are kept, want %d", st.Waiting, attest.NotesMax)
+	if got := w.regionStatus(b, "a").Waiting; got != fsm.UncertifiedSealsMax {
+		t.Errorf("%d checkpoints are kept, want %d", got, fsm.UncertifiedSealsMax)
+	}
+}
+
+// Anybody can replay old checkpoints, so they must not displace the latest one.
+func TestReceiveCheckpoint_KeepsLatestDespiteReplays(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	var sealed []*checkpoint.Checkpoint
+	for range 2 * fsm.UncertifiedSealsMax {
+		sealed = append(sealed, w.sealNextCheckpoint())
+		w.nodes["a-1"].receiveCertificate(sealed[len(sealed)-1])
+		w.regions["a"].commit()
+		w.regions["a"].applyAll()
 	}
 
-	w.deliver(func(packet) bool { return true })
-	b.syncMirror("a")
-	if w.stats["propose vote"] != 1 {
-		t.Fatalf("the checkpoint whose turn it was got %d votes\n%s", w.stats["propose vote"], w.transcript.String())
+	voter := w.nodes["b-1"]
+	for _, c := range slices.Backward(sealed) {
+		voter.receiveCheckpoint(c)
 	}
+	voter.syncMirror("a")
+
+	w.wantEvents("b-1: propose vote", 1)
+	w.wantEvents(fmt.Sprint("b-1: propose vote a ", sealed[len(sealed)-1].Size), 1)
+}
+
+func TestVote_IsForLatestCheckpointThatMirrorHasReached(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	voter := w.nodes["b-1"]
+	first := w.sealNextCheckpoint()
+	second := w.sealNextCheckpoint()
+	voter.syncMirror("a")
+	third := w.sealNextCheckpoint()
+
+	for _, c := range []*checkpoint.Checkpoint{third, second, first} {
+		voter.receiveCheckpoint(c)
+	}
+	w.wantEvents("b-1: propose vote", 1)
+	w.wantEvents(fmt.Sprint("b-1: propose vote a ", second.Size), 1)
 }
 
 // TestVote_IsRateLimited: a region that seals after each entry, without waiting for certificates, cannot make others
@@ -406,11 +435,11 @@ func TestVote_IsRateLimited(t *testing.T) {
 		t.Fatalf("%d votes at once", n)
 	}
 
+	// One vote covers all that have waited, so the rest of the pause is for four new ones.
 	w.tick(5 * w.fed.Document.CheckpointGap().Milliseconds())
-	for range 10 {
-		b.region.commit()
-		b.apply()
-	}
+	b.region.commit()
+	b.apply()
+	run(10)
 
 	if n := w.stats["propose vote"]; n != attest.VoteBatchMax+5 {
 		t.Fatalf("%d votes after a pause that is for five", n)
@@ -431,7 +460,7 @@ func TestRefusal_IsRateLimited(t *testing.T) {
 		b.step(attest.Received{Data: w.checkpointMessage(&bad)})
 	}
 
-	for size := c.Size - 1; size > 2; size-- {
+	for size := int64(2); size < c.Size-1; size++ {
 		bad(size)
 	}
 
@@ -440,7 +469,7 @@ func TestRefusal_IsRateLimited(t *testing.T) {
 	}
 
 	w.tick(attest.RefuseMillis)
-	bad(2)
+	bad(c.Size - 1)
 	if n := w.stats["alarm refuses"]; n != 2 {
 		t.Fatalf("%d refusals after a second more", n)
 	}
@@ -665,5 +694,47 @@ func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
 	if got := votes() - before; got != 1 || !attested || strings.Contains(w.transcript.String(), "ALARM") {
 		t.Errorf("got %d votes, want one that certifies the last seal, and no alarm; the last events:\n%s",
 			got, lastLines(w.transcript.String(), 12))
+	}
+}
+
+// The backlog is full and d is down. A faulty peer has omitted the last seal from the mirror of b.
+func TestVote_ResumesAfterMirrorMissedLastSealOfBacklog(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	w.nodes["d-1"].crash()
+	origin, b := w.regions["a"], w.nodes["b-1"]
+	for range fsm.UncertifiedSealsMax {
+		w.sealNextCheckpoint()
+	}
+	origin.appendAndSeal(w, 1) // withheld
+	b.followFork(origin, "")
+
+	// Only the mirror of b is fed by hand, with all seals but that one.
+	feed := func() {
+		served := origin.servedLedger(w, "")
+		seals := slices.Delete(slices.Clone(served.seals), fsm.UncertifiedSealsMax-1, fsm.UncertifiedSealsMax)
+		_, err := replayInto(b.mirrors["a"].state, &ledgerSource{entries: served.entries, seals: seals}, w.now)
+		w.mustSucceed(err)
+		for _, seal := range seals {
+			w.replayed["b "+string(seal.Body())] = true
+		}
+		b.step(attest.Executed{Origin: "a"})
+	}
+
+	for _, wantCertified := range []bool{false, true} {
+		for range 4 {
+			w.deliver(func(packet) bool { return true })
+			feed()
+			w.nodes["c-1"].syncMirror("a")
+			for _, z := range w.regions {
+				z.commit()
+				z.applyAll()
+			}
+		}
+		if got := w.nodes["a-1"].machine.Status().Size > 0; got != wantCertified {
+			t.Fatalf("certified = %v, want %v; the last events:\n%s", got, wantCertified, lastLines(w.transcript.String(), 12))
+		}
+
+		w.now += 60_000
+		origin.appendAndSeal(w, 1)
 	}
 }

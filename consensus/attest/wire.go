@@ -27,8 +27,9 @@ const (
 const (
 	// MessageBytesMax is the size of the longest message, a certificate.
 	MessageBytesMax = certificate.NoteBytesMax + 32
-	// ExchangeMessagesMax and ExchangeBytesMax limit the messages of an [Exchange].
-	ExchangeMessagesMax = 32
+	// ExchangeMessagesMax and ExchangeBytesMax limit the messages of an [Exchange]. A request has a checkpoint, a
+	// certificate and evidence. Evidence that does not fit goes into the next one.
+	ExchangeMessagesMax = 6
 	ExchangeBytesMax    = 128 << 10
 
 	messageVersion      = 1
@@ -278,10 +279,28 @@ type Exchange struct {
 	_         struct{} `cbor:",toarray"`
 	Version   uint8
 	Region    string   // of the sender
+	To        string   // region of the receiver
 	Document  int64    // version of the sender's federation document
 	Certified int64    // size of the latest certificate of the receiver's region that the sender has, or 0
 	Evidence  []string // regions against which the sender has evidence, sorted
 	Messages  [][]byte // encoded
+	Leader    []byte   // in a response: the peer ID of the sender's leader, if it knows one; set by the caller
+}
+
+// CountSignatures returns the most signatures that the receiver may have to verify, in a federation of so many regions.
+func (x *Exchange) CountSignatures(regions int) (count int) {
+	for _, data := range x.Messages {
+		message, err := DecodeMessage(data)
+		switch {
+		case err == nil && message.Kind == KindCertificate:
+			count += regions
+		case err == nil && message.Kind == KindEvidence:
+			count += 2
+		default:
+			count++
+		}
+	}
+	return count
 }
 
 // Check returns an error if the exchange, which another region has sent, exceeds a limit or has an unknown version. It

@@ -237,13 +237,18 @@ func FuzzExchanged(f *testing.F) {
 			Evidence:  []string{evidence},
 			Messages:  [][]byte{data, data},
 		}
-		if _, err := n.machine.Step(w.now, attest.Exchanged{Region: region, Exchange: x}); err != nil {
+		outputs, err := n.machine.Step(w.now, attest.Requested{Region: region, Exchange: x})
+		if err != nil {
 			t.Fatal(err)
 		}
 
-		response, err := n.machine.Exchange(region)
-		if err != nil || response.Check() != nil {
-			t.Fatalf("Exchange = %+v, %v; want a valid exchange", response, err)
+		for _, output := range outputs {
+			if response, ok := output.(attest.Respond); ok && response.Exchange.Check() != nil {
+				t.Fatalf("the response is invalid: %v", response.Exchange.Check())
+			}
+		}
+		if request := n.machine.TakeRequest(region); request != nil && request.Check() != nil {
+			t.Fatalf("the next request is invalid: %v", request.Check())
 		}
 	})
 }

@@ -150,7 +150,7 @@ func replayInto(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err er
 			}
 		}
 
-		if next == len(src.seals) {
+		if next >= len(src.seals) {
 			return seals, nil
 		}
 		if err := m.ApplySeal(src.seals[next]); err != nil {

@@ -42,6 +42,13 @@ type world struct {
 	sources      map[*fsm.Machine]*ledgerSource
 	opened       map[openedKey]*attest.Statement
 	fault        *readFault // nil if the stores work
+
+	startedExchanges []startedExchange // see [world.runExchanges]
+}
+
+type startedExchange struct {
+	from   *node
+	region string
 }
 
 // openedKey identifies a message that was opened under a version of the document.
@@ -80,6 +87,7 @@ type node struct {
 	machine *attest.Machine // nil while it is down
 	applied int
 	mirrors map[string]*testMirror
+	callers map[string]*node // by region: who waits for the response to its request
 }
 
 // testMirror is a mirror of another region's ledger.
@@ -199,6 +207,7 @@ func (n *node) start() {
 	w.mustSucceed(err)
 	w.t.Cleanup(func() { _ = m.Close() })
 	n.state = m
+	n.callers = map[string]*node{}
 	index, _ := m.AppliedIndex()
 	n.applied = int(index)
 	n.machine = nil
@@ -272,9 +281,17 @@ func (n *node) performOutput(o attest.Output) {
 		if n.isLeader() { // Raft accepts proposals only from the leader
 			n.region.proposed = append(n.region.proposed, o.Command)
 		}
-	case attest.RequestExchange:
-		w.logEvent("%s: offer %s", n.id, o.Region)
-		w.stats["offer"]++
+	case attest.StartExchange:
+		w.logEvent("%s: start exchange with %s", n.id, o.Region)
+		w.stats["start exchange"]++
+		w.startedExchanges = append(w.startedExchanges, startedExchange{n, o.Region})
+	case attest.Respond:
+		caller := n.callers[o.Region]
+		delete(n.callers, o.Region)
+		if caller != nil {
+			w.logExchange(n, caller, o.Exchange)
+			caller.step(attest.Responded{Region: n.region.name, Exchange: o.Exchange})
+		}
 	case attest.NewCertificate:
 		w.logEvent("%s: learned that %s is attested at %d", n.id, o.Origin, o.Size)
 	case attest.Alarm:
@@ -468,22 +485,22 @@ func (w *world) deliver(selects func(packet) bool) (count int) {
 	return count
 }
 
-// exchange runs an exchange between two nodes of different regions.
+// exchange sends a leader's request to a node of another region. The response arrives as soon as that node gives one.
 func (w *world) exchange(from, to *node) {
 	w.t.Helper()
 	if !from.isUp() || !to.isUp() {
 		return
 	}
 
+	request := from.machine.TakeRequest(to.region.name)
+	if request == nil {
+		return
+	}
+
 	w.stats["exchange"]++
-	request, err := from.machine.Exchange(to.region.name)
-	w.mustSucceed(err)
 	w.logExchange(from, to, request)
-	to.step(attest.Exchanged{Region: from.region.name, Exchange: request})
-	response, err := to.machine.Exchange(from.region.name)
-	w.mustSucceed(err)
-	w.logExchange(to, from, response)
-	from.step(attest.Exchanged{Region: to.region.name, Exchange: response})
+	to.callers[from.region.name] = from
+	to.step(attest.Requested{Region: from.region.name, Exchange: request})
 }
 
 func (w *world) logExchange(from, to *node, x *attest.Exchange) {
@@ -494,13 +511,14 @@ func (w *world) logExchange(from, to *node, x *attest.Exchange) {
 	}
 }
 
-// requestedExchanges returns the exchanges that were requested after an offset in the transcript, in order.
-func (w *world) requestedExchanges(mark int) func(yield func(from, region string) bool) {
-	return func(yield func(from, region string) bool) {
-		for line := range strings.Lines(w.transcript.String()[mark:]) {
-			if from, region, ok := strings.Cut(strings.TrimSpace(line), ": offer "); ok && !yield(from, region) {
-				return
-			}
+// runExchanges runs the exchanges that the machines have started since the last call, each with the region's leader.
+func (w *world) runExchanges() {
+	w.t.Helper()
+	started := w.startedExchanges
+	w.startedExchanges = nil
+	for _, exchange := range started {
+		if z := w.regions[exchange.region]; z.leader >= 0 {
+			w.exchange(exchange.from, z.nodes[z.leader])
 		}
 	}
 }

@@ -6,11 +6,9 @@
 // superseded events and drops events when its queues are full.
 //
 // Proposals, exchanges and gossip messages are sent by a limited number of goroutines. Beyond the limit they are
-// dropped, and the machine retries them. Successive exchanges with a region go to different voters, so that one of them
-// reaches its leader. The driver also serves the exchanges of other regions' voters on /bizra/attest/1.0.0.
-//
-// A [Dispatcher] keeps the driver's messages within the rate limits of gossip. While clients wait for attestation, it
-// sends the additional checkpoints and votes from leader to leader, on /bizra/direct/1.0.0.
+// dropped, and the machine retries them. Gossip messages also wait for their topic's rate limit. An exchange, on
+// /bizra/attest/1.0.0, goes to the voter that last responded as its region's leader. A follower names the leader, and
+// after a failure the next voter gets the request.
 //
 // A [CertificateCache] keeps the latest certificate of each region in memory. Certificates normally arrive by gossip:
 // see [CertificateCache.Handle] and [Publish]. Gossip may lose them, so a [CertificateFetcher] also polls another node

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -26,8 +27,8 @@ const (
 
 const (
 	tickInterval     = time.Second
-	idleTickInterval = time.Minute     // replaces tickInterval; see Config.Alone
-	exchangeTimeout  = 5 * time.Second // for one exchange
+	idleTickInterval = time.Minute // replaces tickInterval; see Config.Alone
+
 )
 
 // Config configures a [Driver].
@@ -41,6 +42,8 @@ type Config struct {
 	// Leading reports whether this node leads its region's Raft. It is called after each event, at least once a
 	// second; see [Driver.LeaderChanged].
 	Leading func() bool
+	// Leader returns the leader that this node's Raft knows, or "". It is called concurrently.
+	Leader func() peer.ID
 	// Alone says that this node never has peers. The driver then ticks rarely while no seal is waiting for its
 	// certificate.
 	Alone bool
@@ -50,8 +53,10 @@ type Config struct {
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
 	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
-	// Publish sends a message, which may be lost; see [Dispatcher]. It is called from one goroutine.
+	// Publish passes a message to gossip, which may lose it. It is called from one goroutine.
 	Publish func(topic attest.Topic, data []byte) error
+	// OnPublish is called for each message before it waits for its topic's rate limit. It may be nil.
+	OnPublish func(topic attest.Topic)
 	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which
 	// is also logged. They must not block.
 	OnCertificate func(attest.NewCertificate)
@@ -80,18 +85,18 @@ type Driver struct {
 	tasks          sync.WaitGroup // proposals, exchanges and background signatures
 	signatureReady chan struct{}  // receives when a background signature is ready
 
+	signatureBudgets sync.Map // a *rate.Limiter by region; see [Driver.awaitSignatureBudget]
+
 	machineLock chan struct{}                        // guards machine; a channel, so that Status can time out
 	machine     *attest.Machine                      // only run changes it
 	status      atomic.Pointer[attest.MachineStatus] // last result of Status
 
 	// The goroutine of run owns the fields below.
-	leading         bool                // as last reported to the machine
-	agreedSeal      int64               // latest seal of this region that a majority agrees on, or -1
-	agreedAt        map[int64]time.Time // when the majority agreed, by number of each uncertified seal
-	activeExchanges map[string]bool     // regions with which an exchange is running
-	queuedExchanges map[string]bool     // regions that need another exchange when the running one ends
-	exchangeCounts  map[string]int      // exchanges so far by region, to choose the next voter
-	proposalSlots   chan struct{}       // semaphore for proposalsMax
+	leading       bool                   // as last reported to the machine
+	agreedSeal    int64                  // latest seal of this region that a majority agrees on, or -1
+	agreedAt      map[int64]time.Time    // when the majority agreed, by number of each uncertified seal
+	links         map[string]*regionLink // by region
+	proposalSlots chan struct{}          // semaphore for proposalsMax
 }
 
 // New starts a driver, which feeds events to this voter's [attest.Machine] and carries out its outputs. Close ends it.
@@ -100,18 +105,16 @@ func New(cfg Config) (*Driver, error) {
 		cfg: cfg,
 		inbox: &inbox{
 			wake:          make(chan struct{}, 1),
-			incoming:      make(chan *incomingExchange),
+			incoming:      make(chan *heldExchange),
 			pendingEvents: pendingEvents{agreedSeal: -1},
 		},
-		machineLock:     make(chan struct{}, 1),
-		publishQueue:    make(chan attest.Publish, publishMax),
-		agreedSeal:      -1,
-		agreedAt:        map[int64]time.Time{},
-		signatureReady:  make(chan struct{}, 1),
-		activeExchanges: map[string]bool{},
-		queuedExchanges: map[string]bool{},
-		exchangeCounts:  map[string]int{},
-		proposalSlots:   make(chan struct{}, proposalsMax),
+		machineLock:    make(chan struct{}, 1),
+		publishQueue:   make(chan attest.Publish, publishMax),
+		agreedSeal:     -1,
+		agreedAt:       map[int64]time.Time{},
+		signatureReady: make(chan struct{}, 1),
+		links:          map[string]*regionLink{},
+		proposalSlots:  make(chan struct{}, proposalsMax),
 	}
 
 	driver.ctx, driver.cancel = context.WithCancel(context.Background())
@@ -189,7 +192,7 @@ func (d *Driver) run() {
 		case <-d.inbox.wake:
 			err = d.processInbox()
 		case in := <-d.inbox.incoming: // a request from another region
-			err = d.respondToExchange(in)
+			err = d.holdRequest(in)
 		}
 
 		if err == nil {
@@ -217,7 +220,7 @@ func (d *Driver) syncLeadership() error {
 	return d.stepMachine(attest.Leading{Leading: leading})
 }
 
-// processInbox passes all pending events to the machine, Raft results first and gossip last. If Raft results were
+// processInbox passes all pending events to the machine, Raft results first. If Raft results were
 // missed, it first restarts the machine, which then reads their effects from the state. Only run may call it.
 func (d *Driver) processInbox() error {
 	pending := d.inbox.drain()
@@ -236,15 +239,23 @@ func (d *Driver) processInbox() error {
 		events = append(events, attest.Agreed{Number: pending.agreedSeal})
 	}
 
-	events = slices.Concat(events, pending.mirrorEvents, pending.responses, pending.received)
+	if pending.awaitedSize > 0 {
+		events = append(events, attest.Awaited{Size: pending.awaitedSize})
+	}
+
+	events = slices.Concat(events, pending.mirrorEvents, pending.received)
 	for _, ev := range events {
 		if err := d.stepMachine(ev); err != nil {
 			return err
 		}
 	}
 
-	// An exchange is a direct call to another region for messages that gossip lost. Only one runs per region.
-	return d.finishExchanges(pending.endedExchanges)
+	for _, exchange := range pending.responded {
+		if err := d.finishExchange(exchange); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // restartMachine replaces the machine with a new one that reads the applied state. That is needed after Raft results
@@ -315,7 +326,7 @@ func (d *Driver) performOutput(output attest.Output) error {
 	// The driver is muted if its region has lost entries. Such a region has also forgotten what it has signed, so it
 	// could equivocate; see [LossDetector].
 	switch output.(type) {
-	case attest.Publish, attest.Propose, attest.RequestExchange:
+	case attest.Publish, attest.Propose, attest.StartExchange, attest.Respond:
 		if d.isMuted() {
 			return nil
 		}
@@ -330,8 +341,10 @@ func (d *Driver) performOutput(output attest.Output) error {
 		}
 	case attest.Propose:
 		d.startProposal(output)
-	case attest.RequestExchange:
-		return d.startExchange(output.Region)
+	case attest.StartExchange:
+		d.startExchange(output.Region)
+	case attest.Respond:
+		d.respond(output)
 	case attest.NewCertificate:
 		d.handleNewCertificate(output)
 	case attest.Alarm:
@@ -357,22 +370,6 @@ func (d *Driver) handleNewCertificate(o attest.NewCertificate) {
 		}
 	}
 	d.cfg.OnCertificate(o)
-}
-
-// runPublisher passes the queued messages to Config.Publish until the driver stops.
-func (d *Driver) runPublisher() {
-	for {
-		select {
-		case <-d.ctx.Done():
-			return
-		case p := <-d.publishQueue:
-			if err := d.cfg.Publish(p.Topic, p.Data); err != nil {
-				d.metrics.dropped.WithLabelValues("gossip").Inc()
-				d.cfg.Logger.Debug("can't publish a message",
-					"topic", p.Topic.Name, "region", p.Topic.Region, "error", err)
-			}
-		}
-	}
 }
 
 // startProposal proposes a command to Raft in the background. It drops the command if [proposalsMax] are already

@@ -18,23 +18,27 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// TestDriver_OpensNoExchangeWhileGossipWorks: while gossip works, no stream is opened.
-func TestDriver_OpensNoExchangeWhileGossipWorks(t *testing.T) {
+func TestDriver_StartsNoExchangeWhileGossipWorks(t *testing.T) {
 	runFederation(t, 4, true, func(t *testing.T, f *testFederation) {
-		for n := int64(1); n <= 3; n++ {
+		var before float64
+		for n := int64(1); n <= 6; n++ {
 			f.regions["a"].appendAndSeal()
-			took := f.waitUntil(time.Second, "a certificate", func() bool { return f.regions["a"].isCertified(n) })
-			t.Logf("certificate %d after %v", n, took)
-			testnet.Advance(5 * time.Second)
+			f.waitUntil(time.Second, "a certificate", func() bool { return f.regions["a"].isCertified(n) })
+			testnet.Advance(time.Second)
+
+			// Each region acknowledges one of the first certificates.
+			if n == 2 {
+				before = f.exchangeCount("asked")
+			}
 		}
 
-		if asked := f.exchangeCount("asked") + f.exchangeCount("failed"); asked != 0 {
-			t.Errorf("%v exchanges were asked for although gossip worked", asked)
+		if started := f.exchangeCount("asked") + f.exchangeCount("failed") - before; started != 0 {
+			t.Errorf("%v exchanges were started although gossip worked", started)
 		}
 
 		for _, v := range f.regions["a"].voters {
 			// A follower may learn of the majority's agreement only after the certificate. It then measures nothing.
-			if n := metricValue(t, v.registry, "bizra_attest_certificate_seconds", ""); n > 3 || n < 3 && f.regions["a"].isLeader(v) {
+			if n := metricValue(t, v.registry, "bizra_attest_certificate_seconds", ""); n > 6 || n < 6 && f.regions["a"].isLeader(v) {
 				t.Errorf("voter %d measured %v certificates", v.node.Index, n)
 			}
 			for _, of := range []string{"b", "c", "d"} {
@@ -44,8 +48,8 @@ func TestDriver_OpensNoExchangeWhileGossipWorks(t *testing.T) {
 			}
 		}
 
-		if n := metricValue(t, f.regions["b"].voters[0].registry, "bizra_attest_voted_entries", "a"); n != 4 {
-			t.Errorf("b voted for %v entries of a, want 4", n)
+		if n := metricValue(t, f.regions["b"].voters[0].registry, "bizra_attest_voted_entries", "a"); n != 7 {
+			t.Errorf("b voted for %v entries of a, want 7", n)
 		}
 	})
 }
@@ -246,7 +250,7 @@ func TestDriver_DropsAndCountsExcessOutputs(t *testing.T) {
 
 		testnet.Advance(time.Second)
 		for range publishMax + 6 {
-			if err := d.performOutput(attest.Publish{}); err != nil {
+			if err := d.performOutput(attest.Publish{Data: []byte("message")}); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()

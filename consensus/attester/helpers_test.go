@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -52,6 +53,8 @@ type voter struct {
 	driver   *Driver
 	registry *prometheus.Registry
 	wrapKey  func(*pci.PrivateKey) pci.Signer // if set, it returns a key that is outside this process
+
+	beforePropose func() // may be nil
 
 	mu             sync.Mutex // guards the fields below
 	mirrors        map[string]*fsm.Machine
@@ -142,8 +145,14 @@ func (v *voter) config() Config {
 		Host:     v.node.Host,
 		Access:   v.node.Access,
 		Leading:  func() bool { return v.region.isLeader(v) },
-		Propose:  func(_ context.Context, command []byte) error { return v.region.propose(v, command) },
-		Publish:  v.publish,
+		Leader:   v.region.leaderID,
+		Propose: func(_ context.Context, command []byte) error {
+			if v.beforePropose != nil {
+				v.beforePropose()
+			}
+			return v.region.propose(v, command)
+		},
+		Publish: v.publish,
 		OnCertificate: func(l attest.NewCertificate) {
 			v.mu.Lock()
 			defer v.mu.Unlock()
@@ -241,6 +250,15 @@ func (z *testRegion) isLeader(v *voter) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	return z.leader == v
+}
+
+func (z *testRegion) leaderID() peer.ID {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	if z.leader == nil {
+		return ""
+	}
+	return z.leader.node.Host.ID()
 }
 
 func (z *testRegion) setLeader(v *voter) {

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
@@ -16,7 +17,7 @@ import (
 // and drops events when its queues are full.
 type inbox struct {
 	wake     chan struct{}
-	incoming chan *incomingExchange
+	incoming chan *heldExchange
 
 	mu sync.Mutex // guards the fields below
 	pendingEvents
@@ -26,19 +27,12 @@ type inbox struct {
 type pendingEvents struct {
 	raftResults       []attest.Event // Raft results
 	agreedSeal        int64          // latest seal of this region that a majority agrees on, or -1
+	awaitedSize       int64          // the most entries for whose certificate a client waits, or 0
 	mirrorEvents      []attest.Event // at most one Executed and one Diverged per region
-	responses         []attest.Event // responses to this node's exchanges
-	endedExchanges    []string       // regions with which an exchange has ended
+	responded         []*ownExchange // exchanges that have their responses
 	received          []attest.Event // gossip messages
 	missedRaftResults bool           // Raft results were dropped or skipped, so the machine must restart
 	dropped           int            // number of dropped gossip messages
-}
-
-// incomingExchange is another region's exchange request, on its way to [Driver.run].
-type incomingExchange struct {
-	region   string
-	request  *attest.Exchange
-	response chan *attest.Exchange
 }
 
 // drain removes and returns all pending events.
@@ -61,14 +55,19 @@ func (in *inbox) update(change func(w *pendingEvents)) {
 
 // awaitResponse passes another region's request to [Driver.run], which owns the machine, and waits for the response or
 // until ctx ends.
-func (in *inbox) awaitResponse(ctx context.Context, exchange *incomingExchange) (*attest.Exchange, error) {
+func (in *inbox) awaitResponse(ctx context.Context, request *attest.Exchange) (*attest.Exchange, error) {
+	exchange := &heldExchange{request: request, response: make(chan *attest.Exchange, 1)}
 	select {
 	case in.incoming <- exchange:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+
 	select {
-	case response := <-exchange.response:
+	case response, ok := <-exchange.response:
+		if !ok {
+			return nil, p2p.ErrBusy
+		}
 		return response, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
@@ -111,6 +110,12 @@ func (d *Driver) Restored() {
 // computed identically, so that it may be signed. See voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
 	d.inbox.update(func(w *pendingEvents) { w.agreedSeal = max(w.agreedSeal, number) })
+}
+
+// Awaited must be called when a client waits for a certificate that covers size entries of this region. The checkpoint
+// is then delivered without waiting for gossip.
+func (d *Driver) Awaited(size int64) {
+	d.inbox.update(func(w *pendingEvents) { w.awaitedSize = max(w.awaitedSize, size) })
 }
 
 // Executed must be called when the mirror, this node's replay of another region's ledger, has computed a new
@@ -162,8 +167,8 @@ func (w *pendingEvents) removeDiverged(origin string) {
 	})
 }
 
-// Received must be called with every attestation message from gossip, or directly from another region's leader. It
-// drops the message if [receivedMax] are already waiting.
+// Received must be called with every attestation message from gossip. It drops the message if [receivedMax] are
+// already waiting.
 func (d *Driver) Received(data []byte) {
 	d.inbox.update(func(w *pendingEvents) {
 		if len(w.received) >= receivedMax {

@@ -97,8 +97,8 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 				func(r *attest.RegionStatus) int64 { return int64(r.Waiting) },
 			},
 			{
-				desc("votes_missing", "Number of this region's checkpoints that another region has not cosigned.",
-					"of"),
+				desc("votes_missing", "Number of this region's waiting checkpoints if another region has not "+
+					"cosigned the latest one, or else 0.", "of"),
 				func(r *attest.RegionStatus) int64 { return int64(r.Missing) },
 			},
 			{

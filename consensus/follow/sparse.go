@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -14,14 +15,8 @@ import (
 // seals, so it requests a sparse stream. In each frameInterval, a sparse stream carries only the latest certified seal
 // and the one in progress, with their certificates.
 
-// Both limits are in milliseconds of log time.
-const (
-	// A seal is omitted if the next one follows within supersedeMillis.
-	supersedeMillis = 100
-	// A seal's certificate is sent on the stream if the seal follows the previous one within ungossipedMillis. Gossip
-	// has no budget for so many certificates, and delivers all others.
-	ungossipedMillis = 800
-)
+// A seal is omitted if the next one follows within supersedeMillis of log time.
+const supersedeMillis = 100
 
 // sparsePosition is the part of a [streamPosition] that only a sparse stream uses.
 type sparsePosition struct {
@@ -59,7 +54,7 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 
 // recordSealSent updates the position of a sparse stream, one that omits some seals (unsigned checkpoints) and carries
 // certificates, after the seal s was sent. Followers usually get a seal's certificate by gossip, but that is rate
-// limited. So if s follows the previous seal too closely, the stream owes its certificate.
+// limited. So if s follows the previous seal within one turn of gossip, the stream owes its certificate.
 func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	if !pos.sparse.enabled {
 		return nil
@@ -79,7 +74,7 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 		return err
 	}
 
-	if s.TimeMillis-previous.TimeMillis < ungossipedMillis {
+	if s.TimeMillis-previous.TimeMillis < federation.GossipInterval.Milliseconds() {
 		pos.sparse.owesCertificate = true
 		pos.sparse.owedFromSeal = s.Number
 	}

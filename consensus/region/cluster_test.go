@@ -71,6 +71,7 @@ func (c *Config) setNoopCallbacks() {
 		RPCRefused: func(raft.ServerID, error) {},
 		Leading:    func(bool) {},
 		LogSynced:  func(time.Duration) {},
+		Awaited:    func(int64) {},
 		Snapshot:   func(time.Duration, error) {},
 	}
 }

@@ -75,6 +75,9 @@ type Config struct {
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
 	PhaseInterval time.Duration // between queries to bootstrap voters that have not responded; 500 ms
+	// ResealTimeout is how long a seal without a certificate holds back the next one; 5 s. A mirror that has missed a
+	// seal cannot vote for it, and must not block the region.
+	ResealTimeout time.Duration
 	// SealGap returns the minimum time between two seals; none. It must not block.
 	SealGap func() time.Duration
 
@@ -103,11 +106,12 @@ type Peer struct {
 	AttachmentsDamaged bool // it has found that it has lost attachments
 }
 
-// Hooks are called for events that metrics count. They must not block.
+// Hooks report events to the rest of the node. They must not block.
 type Hooks struct {
 	RPCRefused func(from raft.ServerID, err error)
 	Leading    func(leading bool)
 	LogSynced  func(took time.Duration) // after each append to the Raft log
+	Awaited    func(size int64)         // a client waits for a certificate that covers size entries
 	Snapshot   func(took time.Duration, err error)
 }
 
@@ -133,6 +137,7 @@ func (c Config) withDefaults() Config {
 	c.TransferTimeout = cmp.Or(c.TransferTimeout, 5*time.Second)
 	c.StoreTimeout = cmp.Or(c.StoreTimeout, 10*time.Second)
 	c.SealInterval = cmp.Or(c.SealInterval, time.Second)
+	c.ResealTimeout = cmp.Or(c.ResealTimeout, 5*time.Second)
 	c.PhaseInterval = cmp.Or(c.PhaseInterval, 500*time.Millisecond)
 	c.DiskFreeMin = cmp.Or(c.DiskFreeMin, diskFreeMinDefault)
 	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, 8192)

@@ -107,7 +107,7 @@ func TestLowDisk_LeaderRejectsProofs(t *testing.T) {
 		}
 
 		free[l.id].Store(1<<30 - 1)
-		<-time.After(2 * diskInterval)
+		<-time.After(2*diskInterval + l.current().cfg.ResealTimeout) // the fake state has no certificates
 		err := l.propose(time.Second, "this must not be taken")
 		if !errors.Is(err, ErrDiskLow) || !errors.Is(err, ErrNotCommitted) {
 			t.Errorf("with a low disk: %v", err)

@@ -76,7 +76,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 	// Forget that earlier seals were waiting for certificates, which delays new seals. The certificates may have come
 	// with a snapshot.
 	r.withheldSealRetryAt.Store(nil)
-	r.seals.setUncertified(0)
+	r.seals.setInFlight(nil)
 
 	if !r.awaitLeaderBarrier(ctx) {
 		return

@@ -438,14 +438,17 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	// Announce seals and certificates immediately: other regions wait until the followers have applied a seal, and the
 	// followers' clients wait for its certificate.
 	if result.Seal != nil {
-		r.seals.setUncertified(result.Seal.Size)
+		r.seals.setInFlight(result.Seal)
 		r.announceCommit()
 	}
+
+	var certifiedSize int64
 	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
+		certifiedSize = a.Size
 		r.withheldSealRetryAt.Store(nil)
-		r.seals.onCertified(a.Size)
 		r.announceCommit()
 	}
+	r.seals.settleInFlight(certifiedSize, result.Document)
 
 	// Snapshots do not depend on seals, because a region that is cut off from the others makes none, and its log must
 	// not grow forever.

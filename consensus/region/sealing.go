@@ -10,34 +10,38 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // sealSchedule decides when a leader commits a seal: once per [Config.SealInterval], and on demand while a client waits
 // for a certificate. Any two seals are at least [Config.SealGap] apart. See "Checkpoints on demand" in
 // docs/spec/protocol.md.
 //
-// An on-demand seal waits for the certificate of the previous seal. If certificates stop, only the periodic seals
-// remain. Seals and certificates are not ledger entries, so they cause no further seal.
+// A seal also waits for the certificate of the previous one, but at most for [Config.ResealTimeout]. Seals and
+// certificates are not ledger entries, so they cause no further seal.
 type sealSchedule struct {
 	wake chan struct{} // wakes the leader
 
-	mu              sync.Mutex // guards the fields below
-	isPeriodicDue   bool
-	wantedSize      int64     // ledger size for which a client waits; 0 once a seal is proposed for it
-	uncertifiedSize int64     // size of the last seal while it waits for its certificate, or 0
-	isProposing     bool      // a seal is claimed and being committed
-	proposedAt      time.Time // of the last seal
+	mu            sync.Mutex // guards the fields below
+	isPeriodicDue bool
+	wantedSize    int64       // ledger size for which a client waits; 0 once a seal is proposed for it
+	inFlight      *entry.Seal // the last seal while it waits for its certificate, or nil
+	isProposing   bool        // a seal is claimed and being committed
+	proposedAt    time.Time   // of the last seal
 }
 
 // RequestCertificate tells this leader that a client is waiting for a certificate, a checkpoint cosigned by a quorum of
 // regions, that covers size ledger entries. The leader then commits a seal, the command that creates the checkpoint,
 // without waiting for the next interval. It does not block.
 func (r *Region) RequestCertificate(size int64) {
+	size = min(size, r.replica.ledgerSize.Load())
+	r.cfg.Hooks.Awaited(size)
+
 	s := &r.seals
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if size = min(size, r.replica.ledgerSize.Load()); size > s.wantedSize {
+	if size > s.wantedSize {
 		s.wantedSize = size
 		periodic.Wake(s.wake)
 	}
@@ -51,6 +55,7 @@ func (r *Region) SealAfterProposal() {
 		return
 	}
 
+	r.cfg.Hooks.Awaited(r.replica.ledgerSize.Load() + 1) // the proof will have at least this entry
 	wait := r.submitToRaft(raft.Log{Data: fsm.EncodeSeal()})
 	go func() { // tracked by r.inFlight
 		_, _ = wait() // after a failure, the clients request another seal
@@ -58,8 +63,8 @@ func (r *Region) SealAfterProposal() {
 	}()
 }
 
-// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If only the minimum gap
-// between seals prevents that, it returns a channel that fires when the gap ends. Otherwise it returns nil.
+// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If only the previous seal
+// is too recent for that, it returns a channel that fires when the wait ends. Otherwise it returns nil.
 func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	claimed, wait := r.claimSeal(false /* forPendingProofs */)
 	if wait > 0 {
@@ -75,26 +80,24 @@ func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 
 // claimSeal reports whether a seal, the command that creates a checkpoint of the ledger, is due now: periodically, or
 // on demand for a waiting client. If so, the caller alone must commit it, and then call [sealSchedule.releaseClaim]. If
-// only the minimum gap between seals prevents it, wait is the remaining time. forPendingProofs means that a client is
+// only the previous seal is too recent for it, wait is the remaining time. forPendingProofs means that a client is
 // waiting for proofs that are proposed but not applied yet.
 func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Duration) {
 	schedule := &r.seals
 	schedule.mu.Lock()
 	defer schedule.mu.Unlock()
 
-	// An on-demand seal waits until other regions have certified the previous one. A periodic seal does not.
+	// While the state machine withholds seals, only the periodic ones are attempted.
 	demanded := forPendingProofs || schedule.wantedSize > max(r.sealedSize.Load(), 0)
-	blocked := schedule.uncertifiedSize > 0 || r.withheldSealRetryAt.Load() != nil
-	due := schedule.isPeriodicDue || (demanded && !blocked)
+	isWithheld := r.withheldSealRetryAt.Load() != nil
+	due := schedule.isPeriodicDue || (demanded && !isWithheld)
 	if !due || schedule.isProposing {
 		return false, 0
 	}
 
-	// Gossip is rate limited, and sends only the latest checkpoint at each turn. The other regions need every
-	// uncertified one to cosign, so the previous checkpoint must get its turn first.
 	gap := r.cfg.SealGap()
-	if schedule.uncertifiedSize > 0 {
-		gap = max(gap, r.cfg.SealInterval*9/10) // more than one turn, and less than the next tick
+	if schedule.inFlight != nil {
+		gap = max(gap, r.cfg.ResealTimeout)
 	}
 	if wait := gap - time.Since(schedule.proposedAt); wait > 0 {
 		return false, wait
@@ -135,25 +138,24 @@ func (r *Region) schedulePeriodicSeal() {
 	s.isPeriodicDue = r.replica.ledgerSize.Load() != r.sealedSize.Load()
 }
 
-// setUncertified records the ledger size of the seal (checkpoint) that other regions have yet to certify, or 0 if none
-// is known. On-demand seals wait for that certificate.
-func (s *sealSchedule) setUncertified(size int64) {
+// setInFlight records the seal that other regions have yet to certify, or nil if none is known.
+func (s *sealSchedule) setInFlight(seal *entry.Seal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.uncertifiedSize = size
+	s.inFlight = seal
 }
 
-// onCertified is called with the ledger size of each applied certificate, a checkpoint that a quorum of regions has
-// cosigned. Once the last seal (checkpoint) is certified, the next may be made on demand.
-func (s *sealSchedule) onCertified(size int64) {
+// settleInFlight lets the next seal begin if an applied command has certified the one in flight. It also does so if the
+// command has adopted another federation document, because a seal under the old one is never certified.
+func (s *sealSchedule) settleInFlight(certifiedSize, document int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if size >= s.uncertifiedSize {
-		s.uncertifiedSize = 0
+	if s.inFlight != nil && (certifiedSize >= s.inFlight.Size || document > s.inFlight.Document) {
+		s.inFlight = nil
+		s.wakeIfPending()
 	}
-	s.wakeIfPending()
 }
 
 // withheldSealInterval is the interval between attempts to seal while the state machine withholds seals and the ledger

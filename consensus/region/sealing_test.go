@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -63,4 +65,46 @@ func TestSeal_RetriesRarelyWhileWithheld(t *testing.T) {
 		check.Eventually(t, withheldSealInterval+10*time.Second, "the proof to be sealed", n.fakeState().isSealed)
 		c.stop()
 	})
+}
+
+func TestSeal_WaitsForSealInFlight(t *testing.T) {
+	certificateOf := func(size int64) fsm.Result {
+		return fsm.Result{Attested: &attestation.Result{Kind: attestation.KindCertificate, Size: size}}
+	}
+	const sealed = 2 // the genesis and the probe of awaitLeader
+	tests := []struct {
+		name       string
+		applied    fsm.Result
+		wantSealed bool
+	}{
+		{"nothing happens", fsm.Result{}, false},
+		{"an earlier seal is certified", certificateOf(sealed - 1), false},
+		{"it is certified", certificateOf(sealed), true},
+		{"another document is adopted", fsm.Result{Document: 2}, true},
+	}
+
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 1, nil)
+				c.start()
+				defer c.stop()
+				n := c.awaitLeader(10 * time.Second)
+				check.Eventually(t, 10*time.Second, "the genesis to be sealed", n.fakeState().isSealed)
+
+				check.NoError(t, n.propose(time.Second, "proof"))
+				n.current().RequestCertificate(sealed + 1)
+				n.current().onApplied(0, &test.applied)
+				<-time.After(n.current().cfg.ResealTimeout / 2)
+				if got := n.fakeState().isSealed(); got != test.wantSealed {
+					t.Errorf("before the timeout, sealed = %v, want %v", got, test.wantSealed)
+				}
+
+				<-time.After(n.current().cfg.ResealTimeout / 2)
+				if !n.fakeState().isSealed() {
+					t.Error("the proof is not sealed after the timeout")
+				}
+			})
+		})
+	}
 }

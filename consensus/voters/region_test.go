@@ -86,6 +86,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 			RPCRefused: func(raft.ServerID, error) {},
 			Leading:    func(bool) {},
 			LogSynced:  func(time.Duration) {},
+			Awaited:    func(int64) {},
 			Snapshot:   func(time.Duration, error) {},
 		},
 		HeartbeatTimeout: 400 * time.Millisecond,

@@ -18,7 +18,8 @@ import (
 // Locks are in the region's Raft, but not in its ledger. So no entry may depend on them, and a replica that only
 // replays entries has none.
 
-// LockVotesMax is the number of recent votes that a [Lock] keeps, so that the region can cosign them again.
+// LockVotesMax is the number of recent votes that a [Lock] keeps, as evidence if the origin contradicts one. The
+// region cosigns the last one again on request.
 const LockVotesMax = 8
 
 // Lock binds this region to one ledger of an origin, which is another region. The region votes only for checkpoints

@@ -72,7 +72,6 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 		return RefusedTime, nil
 	}
 
-	// Keep the latest votes, so that the region can cosign them again.
 	lock.Votes = append(lock.Votes, cmd.Note)
 	lock.Votes = lock.Votes[max(0, len(lock.Votes)-LockVotesMax):]
 	return "", saveLock(ex, cmd.Origin, lock)

@@ -14,6 +14,11 @@ const (
 	defaultGapMillisMax = 50
 )
 
+// GossipInterval is the minimum time between two attestation messages that a leader gossips on one topic. Gossip
+// reaches every node, and its rate limits assume one checkpoint per region and second. The interval is shorter than
+// that, so that periodic checkpoints always fit.
+const GossipInterval = 800 * time.Millisecond
+
 // CheckpointGap returns the minimum time between two checkpoints of one region. A region checkpoints at this rate while
 // clients wait for attestation, and the others limit their votes for that region to the same rate.
 //

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -108,6 +109,8 @@ type runner struct {
 	kept    federation.LedgerPrefix // the first liar's ledger in the latest backup
 	agent   *fsmtest.Sender         // of the liars
 
+	isRushing atomic.Bool // clients are requesting many certificates
+
 	delays     *rand.Rand // nil if operators approve at once
 	recoveries int        // each has a key of its own
 
@@ -189,7 +192,7 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 		Logger:       logger,
 		Change:       func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		Configure:    r.configure,
-		Tap:          r.noteDirect,
+		Tap:          r.noteExchange,
 		Prunes:       true,
 		OwnLedgers:   true,
 	})
@@ -234,6 +237,7 @@ func (r *runner) configure(n *world.Node, cfg *node.Config) {
 	if r.lies(n.Region) {
 		cfg.Keep = retention.Keep(r.setup.historyDays)
 		cfg.Hooks.Alarm = nil
+		cfg.Raft.ResealTimeout = time.Millisecond // a liar need not wait for its previous certificate
 		return
 	}
 

@@ -30,7 +30,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a region leaves", "initial:4 join leave:b", "a region left"},
 		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
 		{"a liar adds entries after the approvals", "initial:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
-		{"a liar demands certificates for two forks", "initial:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region sent messages directly"},
+		{"a liar demands certificates for two forks", "initial:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region served waiting clients"},
 		{"honest regions prune", "initial:4 keep:3 away:c days:6", "an honest region pruned"},
 	}
 
@@ -51,7 +51,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"an operator uses the keys of the parent", "initial:4 parent operate:0:parent:0", "a Byzantine operator changed its ledger"},
 		{"a liar rotates its keys while two regions are away", "initial:4 keep:0 away:b away:c rekey:a", "a Byzantine region rotated its keys"},
 		{"a liar shows its fork a day later", "initial:4 history:3 twin:0 write:0:1 write:1:1 days:1 show:1:b", "alarm: evidence"},
-		{"clients wait while a liar hides", "initial:4 voters:3 read-replicas:1 hide:all await:b:30", "an honest region sent messages directly"},
+		{"clients wait while a liar hides", "initial:4 voters:3 read-replicas:1 hide:all await:b:30", "an honest region served waiting clients"},
 	}
 
 	for _, kept := range quick {

@@ -17,6 +17,9 @@ const rushInterval = 50 * time.Millisecond
 
 // rush appends entries to a copy's ledgers, and requests a certificate for each.
 func (r *runner) rush(step scheduleStep) error {
+	r.isRushing.Store(true)
+	defer r.isRushing.Store(false)
+
 	rushed := r.copyOf(step)
 	for range step.numbers[1] {
 		r.appendTo(rushed, 1)
@@ -35,6 +38,9 @@ func (r *runner) await(step scheduleStep) error {
 		return nil
 	}
 
+	r.isRushing.Store(true)
+	defer r.isRushing.Store(false)
+
 	for i := range step.numbers[0] {
 		index, err := r.submit(step.name)
 		if err != nil {
@@ -48,15 +54,15 @@ func (r *runner) await(step scheduleStep) error {
 	return nil
 }
 
-// noteDirect records who uses the direct protocol. It is the tap of the original's network.
-func (r *runner) noteDirect(from, _ peer.ID, proto protocol.ID, _ []byte) {
-	if proto != p2p.ProtocolDirect {
+// noteExchange records who takes part in exchanges while clients wait. It is the tap of the original's network.
+func (r *runner) noteExchange(from, _ peer.ID, proto protocol.ID, _ []byte) {
+	if proto != p2p.ProtocolAttest || !r.isRushing.Load() {
 		return
 	}
 
 	if r.lies(r.world.Node(from).Region) {
-		r.reach("a Byzantine region sent messages directly")
+		r.reach("a Byzantine region served waiting clients")
 	} else {
-		r.reach("an honest region sent messages directly")
+		r.reach("an honest region served waiting clients")
 	}
 }

@@ -186,12 +186,12 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	}
 
 	c, _ := awaitCertificate(t, speaker, h.Document, 1)
-	sendOtherRoot(t, h, c, to.Ready.Address)
+	sendOtherRoot(t, h, c, to.r.Name, to.Ready.Address)
 }
 
 // sendOtherRoot signs a checkpoint that contradicts c with the keys in a data directory, and sends it to the voter of
 // another region at a multiaddr.
-func sendOtherRoot(t *testing.T, h *datadir.DataDir, c *checkpoint.Checkpoint, to string) {
+func sendOtherRoot(t *testing.T, h *datadir.DataDir, c *checkpoint.Checkpoint, region, to string) {
 	t.Helper()
 	c.Root = sha256.Sum256(c.Root[:])
 	forged, err1 := checkpoint.Sign(c, h.Keys.Log)
@@ -205,6 +205,7 @@ func sendOtherRoot(t *testing.T, h *datadir.DataDir, c *checkpoint.Checkpoint, t
 	request := &attest.Exchange{
 		Version:  1,
 		Region:   c.Region(),
+		To:       region,
 		Document: h.Document.Version,
 		Messages: [][]byte{message.Encode()},
 	}

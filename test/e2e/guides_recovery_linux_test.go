@@ -153,7 +153,7 @@ func playThief(t *testing.T, victim string) {
 	stolen, err1 := datadir.Open(serverDir)
 	note, err2 := os.ReadFile("backup/eu/checkpoint")
 	check.NoError(t, err1, err2)
-	sendOtherRoot(t, stolen, check.Must(checkpoint.ParseUnverified(note)), victim)
+	sendOtherRoot(t, stolen, check.Must(checkpoint.ParseUnverified(note)), "us", victim)
 }
 
 func (r *recoveryTour) loseAllButReadReplica() {

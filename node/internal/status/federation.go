@@ -150,7 +150,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 			attestation.Evidence = r.Evidence
 			continue
 		}
-		if r.Delays {
+		if r.Missing > 0 {
 			attestation.Missing = append(attestation.Missing, r.Region)
 		}
 

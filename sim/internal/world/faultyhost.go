@@ -39,7 +39,7 @@ func (h *faultyHost) SetStreamHandler(proto protocol.ID, handle network.StreamHa
 	switch proto {
 	case p2p.ProtocolEntries:
 		h.Host.SetStreamHandler(proto, func(s network.Stream) { handle(&entriesStream{s, h.node}) })
-	case p2p.ProtocolAttest, p2p.ProtocolDirect:
+	case p2p.ProtocolAttest:
 		h.Host.SetStreamHandler(proto, func(s network.Stream) {
 			if h.silent() {
 				_ = s.Reset()
@@ -71,45 +71,24 @@ func (h *faultyHost) silent() bool {
 }
 
 func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) (network.Stream, error) {
-	if CarriesSignatures(protos[0]) && h.silent() {
+	if protos[0] == p2p.ProtocolAttest && h.silent() {
 		return nil, errSilent
 	}
 
 	if proxy := h.node.proxy(); proxy != nil {
 		to := proxy.honestPeer(p)
-		if to != nil && (protos[0] == p2p.ProtocolEntries || CarriesSignatures(protos[0])) {
+		if to != nil && (protos[0] == p2p.ProtocolEntries || protos[0] == p2p.ProtocolAttest) {
 			return proxy.dial(ctx, h.node, to, protos[0])
 		}
 	}
 
 	s, err := h.Host.NewStream(ctx, p, protos...)
-	if err == nil && protos[0] == p2p.ProtocolDirect {
-		return &directStream{s, h}, nil
-	}
 	if err != nil || !slices.Contains(protos, p2p.ProtocolGossip) {
 		return s, err
 	}
 	g := &gossipStream{Stream: s, node: h.node}
 	h.node.gossip.add(g)
 	return g, nil
-}
-
-// CarriesSignatures reports whether regions use a protocol for checkpoints and votes, beside gossip.
-func CarriesSignatures(proto protocol.ID) bool {
-	return proto == p2p.ProtocolAttest || proto == p2p.ProtocolDirect
-}
-
-// directStream is an outgoing stream of [p2p.ProtocolDirect]. It ends when its region falls silent.
-type directStream struct {
-	network.Stream
-	host *faultyHost
-}
-
-func (s *directStream) Write(b []byte) (int, error) {
-	if s.host.silent() {
-		return 0, errSilent
-	}
-	return s.Stream.Write(b)
 }
 
 // attacker marks a node as an attacker.

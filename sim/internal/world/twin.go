@@ -143,7 +143,7 @@ func NewProxy(w *World, original *Twin) *Proxy {
 // isProxied reports whether the proxy chooses a twin for a protocol. The original serves all others.
 func isProxied(proto protocol.ID) bool {
 	switch proto {
-	case p2p.ProtocolEntries, p2p.ProtocolMirror, p2p.ProtocolAttest, p2p.ProtocolDirect, p2p.ProtocolJoin:
+	case p2p.ProtocolEntries, p2p.ProtocolMirror, p2p.ProtocolAttest, p2p.ProtocolJoin:
 		return true
 	default:
 		return false
@@ -231,7 +231,7 @@ func (p *Proxy) choose(caller *Node, liar string, proto protocol.ID, s network.S
 	switch proto {
 	case p2p.ProtocolJoin:
 		return p.greeter
-	case p2p.ProtocolAttest, p2p.ProtocolDirect:
+	case p2p.ProtocolAttest:
 		return route.signs
 	case p2p.ProtocolMirror:
 		return route.serves
@@ -256,7 +256,7 @@ func (p *Proxy) dial(ctx context.Context, voter, to *Node, proto protocol.ID) (n
 	p.mu.Lock()
 	signs := p.route(to.Region).signs
 	p.mu.Unlock()
-	if CarriesSignatures(proto) && from != signs {
+	if proto == p2p.ProtocolAttest && from != signs {
 		return nil, errSilent
 	}
 
