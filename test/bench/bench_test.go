@@ -168,10 +168,10 @@ func TestSystems(t *testing.T) {
 	b := bench{
 		options: options{etcd: true, tessera: true, bound: true},
 		setup:   setupPlain,
-		region: &region{
+		bizra: &federation{regions: []*region{{
 			agents: []client.Sender{{Key: key, AgentID: "alice"}},
 			known:  client.Context{Region: "a", PolicyHash: "p"},
-		},
+		}}},
 	}
 
 	for _, e := range b.entrants() {

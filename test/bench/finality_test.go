@@ -18,14 +18,16 @@ import (
 func TestFinality_MeasuresUntilCertificate(t *testing.T) {
 	for waits, wantRate := range map[bool]float64{false: 5, true: 2} {
 		synctest.Test(t, func(t *testing.T) {
-			r := &region{certificates: newCertificates(), lastEntries: []int64{0, 1, 2, 3}}
+			r := &region{certificates: newCertificates()}
+			f := &federation{receipts: make([]receipt, 4)}
 			submit := func(ctx context.Context, _, n int) error {
+				f.receipts[n] = receipt{region: r, lastEntry: int64(n)}
 				time.AfterFunc(500*time.Millisecond, func() { r.certificates.add(int64(n + 1)) })
 				return periodic.Sleep(ctx, 100*time.Millisecond)
 			}
 
 			work := load{Clients: 1, PerRequest: 1, Requests: 4, AwaitsFinality: waits}
-			got, err := runToFinality(t.Context(), work, submit, r)
+			got, err := runToFinality(t.Context(), work, submit, f)
 			if err != nil || got.Rate != wantRate || got.P50 != 500 || got.P99 != 500 {
 				t.Errorf("waiting %t: measured %+v, %v; want %v a second and 500 ms", waits, got, err, wantRate)
 			}

@@ -26,8 +26,11 @@ type load struct {
 	OwnSDKs bool `json:"own_sdks,omitempty"`
 	// AwaitsFinality makes a client wait for the certificate or block before its next request. Otherwise it continues
 	// after the region's commit, or after CometBFT's mempool has admitted the transaction.
-	AwaitsFinality bool  `json:"awaits_finality,omitempty"`
-	Setup          setup `json:"setup"`
+	AwaitsFinality bool `json:"awaits_finality,omitempty"`
+	// AllRegions spreads the clients evenly over the regions. Otherwise they all use the first one. CometBFT's clients
+	// are spread over its validators in either case.
+	AllRegions bool  `json:"all_regions,omitempty"`
+	Setup      setup `json:"setup"`
 }
 
 // setup says how the servers of a load run, and how clients reach them. Each setup gets new servers.
@@ -39,7 +42,7 @@ const (
 	setupFollower   setup = "follower"   // clients of a follower, over TLS
 	setupFederation setup = "federation" // four regions with free text in the envelope, for --overload
 
-	// Four regions of one or three voters. The first gets the load, as in setupDefaults.
+	// Four regions of one or three voters. Their leaders work as in setupDefaults.
 	setupFinality1 setup = "4x1"
 	setupFinality3 setup = "4x3"
 )
@@ -143,7 +146,8 @@ func loads() []load {
 	}
 }
 
-// finalityLoads returns the loads of the comparison with CometBFT.
+// finalityLoads returns the loads of the comparison with CometBFT. Those of a real federation, which has clients in
+// all regions, come first.
 func finalityLoads(of setup) []load {
 	const batch = 64
 
@@ -154,6 +158,15 @@ func finalityLoads(of setup) []load {
 	}
 
 	list := []load{
+		{Name: "all regions, 256 clients", Clients: clientsMax, PerRequest: 1, Requests: operations, AllRegions: true},
+		{
+			Name:           "all regions, 256 waiting",
+			Clients:        clientsMax,
+			PerRequest:     1,
+			Requests:       12 * clientsMax,
+			AwaitsFinality: true,
+			AllRegions:     true,
+		},
 		{Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: operations},
 		{Name: "batches of 64", Clients: 16, PerRequest: batch, Requests: operations / batch},
 		{Name: "256 waiting", Clients: clientsMax, PerRequest: 1, Requests: 12 * clientsMax, AwaitsFinality: true},

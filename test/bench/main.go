@@ -181,7 +181,7 @@ func (o options) selected(of setup) (list []*compared) {
 type bench struct {
 	options options
 	log     io.Writer
-	region  *region
+	bizra   *federation // the current build
 	systems []*entrant
 	setup   setup
 	report  *report
@@ -200,7 +200,7 @@ func (b *bench) run(ctx context.Context, dir string) (err error) {
 	}
 
 	if b.setup == setupPlain {
-		b.report.Idle, err = b.region.idle(ctx, b.options.idle)
+		b.report.Idle, err = b.bizra.regions[0].idle(ctx, b.options.idle)
 		if err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 		return fmt.Errorf("%s, round %d: %w", s.name, round, err)
 	}
 	fmt.Fprintf(b.log,
-		"round %d  %-29s %-8s %9.0f/s  p50 %8.2f ms  p99 %8.2f ms  cpu %6.1f us of servers, %5.1f of clients; behind %.1f s\n",
+		"round %d  %-30s %-8s %9.0f/s  p50 %8.2f ms  p99 %8.2f ms  cpu %6.1f us of servers, %5.1f of clients; behind %.1f s\n",
 		round, c.Name, s.name, m.Rate, m.P50, m.P99, m.ServerMicros, m.ClientMicros, m.Behind)
 	if round > 0 {
 		into := c.of(s.name)

@@ -27,7 +27,7 @@ const (
 // overload sends whole sessions to all regions of a federation. Its clients neither wait for each other nor repeat a
 // request, so refusals do not slow them down.
 type overload struct {
-	regions []*region
+	*federation
 	signing chan struct{} // limits the requests that are being signed
 
 	// The counts are of proofs, since the last line of output.
@@ -39,13 +39,13 @@ type overload struct {
 
 // runOverload measures what a federation can attest, and then offers it twice that.
 func runOverload(ctx context.Context, o options, dir string, out io.Writer) error {
-	first, err := startRegion(ctx, o, setupFederation, dir)
+	started, err := startFederation(ctx, o, setupFederation, dir)
 	if err != nil {
 		return err
 	}
-	defer first.close()
+	defer started.close()
 
-	test := &overload{regions: first.federation(), signing: make(chan struct{}, runtime.GOMAXPROCS(0))}
+	test := &overload{federation: started, signing: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	capacity, err := test.capacity(ctx)
 	if err != nil {
 		return err
@@ -206,7 +206,7 @@ func (o *overload) printLine(ctx context.Context, out io.Writer, at, period time
 
 	// Pages of mapped files are left out, because the system can take them back.
 	var memory int64
-	for _, pid := range o.regions[0].pids() {
+	for _, pid := range o.pids() {
 		memory = max(memory, proc.Bytes(fmt.Sprintf("%d/status", pid), "RssAnon"))
 	}
 

@@ -96,7 +96,7 @@ func (c idleCost) String() string {
 
 // idle waits while nothing happens. It takes the rates from the second half, when the start is over.
 func (r *region) idle(ctx context.Context, wait time.Duration) (cost idleCost, err error) {
-	leader := r.pids()[r.leader]
+	leader := r.voters[r.leader].PID()
 	if err := periodic.Sleep(ctx, wait/2); err != nil {
 		return cost, err
 	}
@@ -111,8 +111,8 @@ func (r *region) idle(ctx context.Context, wait time.Duration) (cost idleCost, e
 	seconds := time.Since(began).Seconds()
 	cost.Wakeups = float64(wakeupsOf(leader)-wakeups) / seconds
 	cost.LoopbackBytes = float64(loopbackBytes()-traffic) / seconds
-	for _, pid := range r.pids() {
-		cost.MemoryBytes = max(cost.MemoryBytes, proc.Bytes(fmt.Sprintf("%d/status", pid), "VmRSS"))
+	for _, voter := range r.voters {
+		cost.MemoryBytes = max(cost.MemoryBytes, proc.Bytes(fmt.Sprintf("%d/status", voter.PID()), "VmRSS"))
 	}
 	return cost, nil
 }

@@ -180,6 +180,8 @@ A ratio is bizra's number divided by that of the row's system.
 const finalityLegend = `4x1 and 4x3 are four regions of one or three voters, with attachments and the call index.
 Rates and latencies end at finality: three of four regions have signed a certificate, or three of four validators
 a block. On both sides, waiting clients send their next request after that, and the others after the acknowledgment.
+In the loads "all regions", each region has a quarter of the clients. In the others, one region has them all.
+CometBFT's clients are always spread evenly over its validators.
 `
 
 // row writes one system's line of the table, if it took part.

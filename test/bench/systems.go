@@ -52,7 +52,9 @@ func (b *bench) entrants() []*entrant {
 		all = append(all, &entrant{
 			name:     "tessera",
 			busyOnly: true,
-			start:    func(ctx context.Context, dir string) (system, error) { return startTessera(ctx, b.region, dir) },
+			start: func(ctx context.Context, dir string) (system, error) {
+				return startTessera(ctx, b.bizra.regions[0], dir)
+			},
 			workload: "proofs like those of bizra, signed before the clock starts.",
 			promise: "one process has added the entry to the Merkle tree and synced it to its disk. " +
 				"No other disk has it. The signed checkpoint " +
@@ -78,7 +80,7 @@ func (b *bench) entrants() []*entrant {
 		all = append(all, &entrant{
 			name: "baseline",
 			start: func(ctx context.Context, dir string) (system, error) {
-				return startRegion(ctx, opts, b.setup, dir)
+				return startFederation(ctx, opts, b.setup, dir)
 			},
 			workload: "the same as for bizra, with another build of it.",
 		})
@@ -87,7 +89,7 @@ func (b *bench) entrants() []*entrant {
 	all = append(all,
 		&entrant{
 			name:  "bizra",
-			start: func(context.Context, string) (system, error) { return b.region, nil },
+			start: func(context.Context, string) (system, error) { return b.bizra, nil },
 			workload: workload.Description + " The loads with defaults send inputs instead, as the SDK does, " +
 				"and the leader analyzes them. " +
 				"The constitution is the default one, and every receipt is checked for " +
@@ -105,16 +107,18 @@ func (b *bench) entrants() []*entrant {
 			name: "bound",
 			workload: "proofs like those of bizra, signed before the clock starts. " +
 				"The server only decodes them and verifies the signatures.",
-			start: func(ctx context.Context, dir string) (system, error) { return startBound(ctx, b.region, dir) },
+			start: func(ctx context.Context, dir string) (system, error) {
+				return startBound(ctx, b.bizra.regions[0], dir)
+			},
 		})
 	}
 
 	return all
 }
 
-// found starts all systems. The region is first because its agents sign the proofs that Tessera and the bound receive.
+// found starts all systems. bizra is first because its agents sign the proofs that Tessera and the bound receive.
 func (b *bench) found(ctx context.Context, dir string) (err error) {
-	if b.region, err = startRegion(ctx, b.options, b.setup, filepath.Join(dir, "bizra")); err != nil {
+	if b.bizra, err = startFederation(ctx, b.options, b.setup, filepath.Join(dir, "bizra")); err != nil {
 		return err
 	}
 
@@ -135,9 +139,9 @@ func (b *bench) found(ctx context.Context, dir string) (err error) {
 }
 
 func (b *bench) close() {
-	// The region starts first, but is not in the list yet if another system failed to start.
-	if b.region != nil && !slices.ContainsFunc(b.systems, func(e *entrant) bool { return e.name == "bizra" }) {
-		b.region.close()
+	// bizra starts first, but is not in the list yet if another system failed to start.
+	if b.bizra != nil && !slices.ContainsFunc(b.systems, func(e *entrant) bool { return e.name == "bizra" }) {
+		b.bizra.close()
 	}
 	for _, s := range b.systems {
 		s.close()

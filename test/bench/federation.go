@@ -1,0 +1,233 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/workload"
+)
+
+// federation is one build of bizra as a measured system. It has one region or four.
+type federation struct {
+	setup   setup
+	await   bool // see --await
+	regions []*region
+	calls   workload.Calls // nil if inputs are private
+	asked   int            // clients of all rounds so far
+
+	sdks     []*client.Client // of the current round
+	receipts []receipt        // of the current round, by request
+}
+
+// receipt is what a client knows after a request has returned.
+type receipt struct {
+	region    *region
+	lastEntry int64 // the highest ledger index of the request's proofs
+	at        time.Time
+}
+
+// startFederation creates a federation in a directory, starts its voters and waits until they can serve.
+func startFederation(ctx context.Context, opts options, kind setup, dir string) (_ *federation, err error) {
+	names := []string{"a"}
+	if kind == setupFederation || kind.measuresFinality() {
+		names = []string{"a", "b", "c", "d"}
+	}
+
+	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
+		"--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
+	if out, err := create.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
+	}
+
+	started := &federation{setup: kind, await: opts.await}
+	if kind.hasDefaults() {
+		if started.calls, err = workload.LoadCalls(opts.calls); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, name := range names {
+		started.regions = append(started.regions, &region{name: name, setup: kind})
+	}
+	defer func() {
+		if err != nil {
+			started.close()
+		}
+	}()
+
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	var join []string // the first voter of each region so far
+	for _, r := range started.regions {
+		for i := range kind.voters() {
+			if err := r.startVoter(ctx, opts, dir, join); err != nil {
+				return nil, err
+			}
+			if i == 0 {
+				join = append(join, r.ready[0].Address)
+			}
+		}
+	}
+
+	for _, r := range started.regions {
+		if err := r.findLeader(ctx); err != nil {
+			return nil, err
+		}
+		if err := r.register(ctx, filepath.Join(dir, "operators", r.name+".key")); err != nil {
+			return nil, err
+		}
+	}
+	return started, nil
+}
+
+// ask opens the sessions of each client. Its requests then continue them in turn.
+func (f *federation) ask(ctx context.Context, work load, _ int) (_ ask, err error) {
+	for _, r := range f.regions {
+		if err := r.findLeader(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	callers := make([]caller, work.Clients)
+	for c := range callers {
+		// The numbers continue across rounds, because one agent for all rounds would use up its quota for a minute.
+		if callers[c], err = f.regionOf(work, c).openSessions(ctx, work, f.calls, f.asked+c); err != nil {
+			return nil, err
+		}
+	}
+	f.asked += work.Clients
+
+	if err := f.settle(ctx); err != nil {
+		return nil, err
+	}
+	if err := f.connect(ctx, work); err != nil {
+		return nil, err
+	}
+
+	f.receipts = make([]receipt, work.Requests)
+	sent := make([]int, work.Clients)
+	return func(ctx context.Context, c, n int) error {
+		first := sent[c] % work.turns() * work.sessions()
+		sent[c]++
+
+		sdk := f.sdks[c%len(f.sdks)]
+		last, attested, err := callers[c][first:first+work.sessions()].step(ctx, sdk, work)
+		if err == nil && work.AwaitsFinality && !attested {
+			_, err = sdk.Await(ctx, fmt.Sprint(last), outcome.FinalityAttested)
+		}
+		if err != nil {
+			return err
+		}
+
+		home := f.regionOf(work, c)
+		home.entries.Add(int64(work.PerRequest))
+		f.receipts[n] = receipt{region: home, lastEntry: last, at: time.Now()}
+		return nil
+	}, nil
+}
+
+// regionsWithClients returns the regions that receive a load.
+func (f *federation) regionsWithClients(work load) []*region {
+	if work.AllRegions {
+		return f.regions
+	}
+	return f.regions[:1]
+}
+
+// regionOf returns the region of a client. Clients that share an SDK instance must share its region.
+func (f *federation) regionOf(work load, client int) *region {
+	regions := f.regionsWithClients(work)
+	sdk := client % work.sdks()
+	return regions[sdk%len(regions)]
+}
+
+// connect replaces the SDK instances and event streams of the previous round. The SDK has its default settings.
+func (f *federation) connect(ctx context.Context, work load) error {
+	f.disconnect()
+
+	for c := range work.sdks() {
+		sdk, err := client.New(client.Config{
+			URLs:         []string{f.regionOf(work, c).clientURL()},
+			WaitAttested: work.AwaitsFinality && !f.await,
+		})
+		if err != nil {
+			return err
+		}
+		f.sdks = append(f.sdks, sdk)
+	}
+
+	if f.setup.measuresFinality() && !work.AwaitsFinality {
+		for _, r := range f.regionsWithClients(work) {
+			r.watchCertificates(ctx)
+		}
+	}
+	return nil
+}
+
+func (f *federation) disconnect() {
+	for _, r := range f.regions {
+		r.stopWatching()
+	}
+	for _, sdk := range f.sdks {
+		sdk.Close()
+	}
+	f.sdks = nil
+}
+
+func (f *federation) awaitFinal(ctx context.Context, n int) (time.Time, error) {
+	got := f.receipts[n]
+
+	// No stream is open for waiting clients, whose requests return only with the certificate.
+	if got.region.certificates == nil {
+		return got.at, nil
+	}
+	return got.region.certificates.await(ctx, got.lastEntry)
+}
+
+// awaitIndex waits until each leader's call index has its whole ledger. It returns at once if the setup has no index.
+func (f *federation) awaitIndex(ctx context.Context) error {
+	if !f.setup.hasDefaults() {
+		return nil
+	}
+
+	for _, r := range f.regions {
+		if err := await(ctx, "the index of region "+r.name+" to have every entry", r.checkIndex); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settle waits until the servers have done all work for the acknowledged entries.
+func (f *federation) settle(ctx context.Context) error {
+	for _, r := range f.regions {
+		check := func(ctx context.Context) error { return r.checkVoters(ctx, f.regions) }
+		if err := await(ctx, "the voters of region "+r.name+" to have every entry", check); err != nil {
+			return err
+		}
+	}
+	return f.awaitIndex(ctx)
+}
+
+func (f *federation) pids() (pids []int) {
+	for _, r := range f.regions {
+		for _, voter := range r.voters {
+			pids = append(pids, voter.PID())
+		}
+	}
+	return pids
+}
+
+func (f *federation) close() {
+	f.disconnect()
+	for _, r := range f.regions {
+		r.close()
+	}
+}
