@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
+	"fmt"
 	"strings"
 
 	"github.com/bizra/bizra/protocol/outcome"
@@ -49,11 +51,16 @@ func sign(agent *workload.Agent, n int, step func(i int) workload.Step) ([]byte,
 	return bytes.Join(lines, []byte{'\n'}), nil
 }
 
-// sessionIDs returns n new ids. They are random, as those of agent CLIs are.
-func sessionIDs(n int) []string {
+// sessionIDs returns n IDs that look random, as those of agent CLIs do. A session's ID selects its calls, so equal
+// seeds give equal workloads.
+func sessionIDs(seed string, n int) []string {
+	const length = 26
+
 	ids := make([]string, n)
 	for i := range ids {
-		ids[i] = strings.ToLower(rand.Text()) // in upper case, it may look like an access token
+		sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", seed, i))
+		id := base32.StdEncoding.EncodeToString(sum[:])[:length]
+		ids[i] = strings.ToLower(id) // in upper case, it may look like an access token
 	}
 	return ids
 }

@@ -1,9 +1,12 @@
 package main
 
 import (
+	"io"
 	"path/filepath"
+	"slices"
 	"testing"
 
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/program"
 )
 
@@ -68,5 +71,50 @@ func TestFederation_SpreadsClientsOverRegions(t *testing.T) {
 				t.Errorf("%s: region %d received %d proofs, want %d", name, i, got, want[i])
 			}
 		}
+	}
+}
+
+// latestCalls returns the session and tool of the latest calls in the first region.
+func latestCalls(t *testing.T, f *federation, count int) (calls []string) {
+	t.Helper()
+	first := f.regions[0]
+	page, err := first.clients[first.leader].Calls("").List(t.Context(), wire.CallQuery{Limit: count})
+	if err != nil || len(page.Calls) != count {
+		t.Fatalf("list %d calls: got %+v, %v", count, page, err)
+	}
+
+	for _, call := range page.Calls {
+		calls = append(calls, call.Session+" "+call.Tool)
+	}
+	return calls
+}
+
+func TestBaseline_ReceivesSameRequests(t *testing.T) {
+	const requests = 10
+
+	bizra := buildBizra(t)
+	b := &bench{options: options{bizra: bizra, baseline: bizra, rounds: 1}, setup: setupFinality1, log: io.Discard}
+	defer b.close()
+	if err := b.found(t.Context(), t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+
+	baseline, ok := b.systems[0].system.(*federation)
+	if !ok || baseline == b.bizra {
+		t.Fatalf("the first system is %s, want the baseline", b.systems[0].name)
+	}
+	if baseline.await {
+		t.Error("the baseline's waiting clients send a second request, although --await is not set")
+	}
+
+	work := load{Setup: setupFinality1, Clients: 1, PerRequest: 1, Requests: requests, AwaitsFinality: true}
+	if err := b.measure(t.Context(), []*compared{{load: work}}); err != nil {
+		t.Fatal(err)
+	}
+
+	got := latestCalls(t, baseline, requests)
+	want := latestCalls(t, b.bizra, requests)
+	if !slices.Equal(got, want) {
+		t.Errorf("the baseline received the calls\n%q, want\n%q", got, want)
 	}
 }

@@ -71,7 +71,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
-	flags.StringVar(&opts.baseline, "baseline", "", "another bizra `program` to measure too, such as an older build")
+	flags.StringVar(&opts.baseline, "baseline", "",
+		"another bizra `program`, such as an older build, that receives the same requests")
 	flags.StringVar(&opts.calls, "calls", "",
 		"`file` with the calls of the loads with defaults, as lines of {tool, input, folders}; default: a sample")
 	flags.BoolVar(&opts.finality, "finality", false,
@@ -240,11 +241,6 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 	}
 
 	l := c.load
-
-	// An older build may need a second for each request of a waiting client.
-	if l.AwaitsFinality && s.name == "baseline" {
-		l.Requests = min(l.Requests, 4*l.Clients)
-	}
 
 	// It only warms the servers up.
 	if round == 0 {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -171,7 +172,7 @@ func (o *overload) fail(err error, proofs int64) {
 
 // signSession returns the proofs of a new session.
 func signSession(agent *workload.Agent) ([][]byte, error) {
-	id := sessionIDs(1)[0]
+	id := sessionIDs(rand.Text(), 1)[0]
 	step := workload.OpenStep(agent.Known.Region, id)
 
 	envelopes := make([][]byte, sessionProofs)

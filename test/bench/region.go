@@ -162,7 +162,10 @@ func (r *region) openSessions(ctx context.Context, work load, calls workload.Cal
 	agent := r.agent(number)
 	agent.Client = r.clients[r.leader]
 	agent.Record = &workload.Record{}
-	walks, err := agent.OpenAll(ctx, sessionIDs(work.sessions()*work.turns()))
+
+	// The IDs depend only on the client's number, so that the baseline receives the same calls.
+	ids := sessionIDs(fmt.Sprint(number), work.sessions()*work.turns())
+	walks, err := agent.OpenAll(ctx, ids)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net/http"
@@ -58,7 +59,7 @@ func (s *single) ask(_ context.Context, l load, _ int) (ask, error) {
 	signers.SetLimit(runtime.GOMAXPROCS(0))
 	for n := range bodies {
 		signers.Go(func() (err error) {
-			ids := sessionIDs(l.PerRequest)
+			ids := sessionIDs(rand.Text(), l.PerRequest)
 			bodies[n], err = sign(s.region.agent(n), len(ids), func(i int) workload.Step {
 				return workload.CallStep(ids[i], n, head)
 			})

@@ -76,7 +76,6 @@ func (b *bench) entrants() []*entrant {
 	if b.options.baseline != "" {
 		opts := b.options
 		opts.bizra = opts.baseline
-		opts.await = true // an older build may have no other way
 		all = append(all, &entrant{
 			name: "baseline",
 			start: func(ctx context.Context, dir string) (system, error) {
