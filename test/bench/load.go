@@ -61,6 +61,9 @@ func (s setup) voters() int {
 	return votersCount
 }
 
+// operations returns the number of proofs or puts in a round.
+func (l load) operations() float64 { return float64(l.Requests * l.PerRequest) }
+
 // sdks returns the number of SDK instances.
 func (l load) sdks() int {
 	if l.OwnSDKs {
@@ -190,8 +193,10 @@ type measured struct {
 	ServerMicros  float64 `json:"server_cpu_us"`
 	ClientMicros  float64 `json:"client_cpu_us"`
 	BusiestMicros float64 `json:"busiest_server_cpu_us"` // the part of ServerMicros that the busiest server needed
-	// Behind is the time from the end of Seconds until every server had applied and indexed everything. It
-	// counts in ServerMicros, but not in Rate.
+	// IndexLag is the last part of Seconds, in which the clients were done and the call index was catching up.
+	IndexLag float64 `json:"index_lag_seconds"`
+	// Behind is the time from the end of Seconds until every server had applied everything. It counts in the servers'
+	// CPU time, but not in Rate.
 	Behind float64 `json:"behind_seconds"`
 }
 
@@ -228,7 +233,7 @@ func run(ctx context.Context, l load, ask ask) (measured, error) {
 func summarize(l load, total time.Duration, took []time.Duration) measured {
 	slices.Sort(took)
 	return measured{
-		Seconds: total.Seconds(), Rate: float64(l.Requests*l.PerRequest) / total.Seconds(),
+		Seconds: total.Seconds(), Rate: l.operations() / total.Seconds(),
 		P50: millis(quantile(took, 50)), P99: millis(quantile(took, 99)),
 	}
 }

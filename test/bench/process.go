@@ -151,22 +151,17 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 		return measured{}, err
 	}
 
-	var m measured
-	if work.Setup.measuresFinality() {
-		m, err = runToFinality(ctx, work, ask, sys)
-	} else {
-		m, err = run(ctx, work, ask)
-	}
+	m, err := runRound(ctx, sys, work, ask)
 	if err != nil {
 		return m, err
 	}
 
 	clientsAfter, err1 := proc.CPUMicros(os.Getpid())
-	answered := time.Now()
+	ended := time.Now()
 	err2 = sys.settle(ctx)
-	m.Behind = time.Since(answered).Seconds()
+	m.Behind = time.Since(ended).Seconds()
 	serversAfter, err3 := cpuMicrosOfEach(servers)
-	operations := float64(work.Requests * work.PerRequest)
+	operations := work.operations()
 	m.ClientMicros = (clientsAfter - clientsBefore) / operations
 	for i := range servers {
 		used := (serversAfter[i] - serversBefore[i]) / operations
@@ -174,6 +169,29 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 		m.BusiestMicros = max(m.BusiestMicros, used)
 	}
 	return m, errors.Join(err1, err2, err3)
+}
+
+// runRound sends a load. The round ends when every operation is acknowledged, final if the setup measures that, and
+// indexed if the system has an index.
+func runRound(ctx context.Context, sys system, work load, submit ask) (m measured, err error) {
+	if work.Setup.measuresFinality() {
+		m, err = runToFinality(ctx, work, submit, sys)
+	} else {
+		m, err = run(ctx, work, submit)
+	}
+	if err != nil {
+		return m, err
+	}
+
+	// A rate at which the index falls behind cannot be sustained, so the time to catch up counts.
+	if index, ok := sys.(indexer); ok {
+		clientsDone := time.Now()
+		err = index.awaitIndex(ctx)
+		m.IndexLag = time.Since(clientsDone).Seconds()
+		m.Seconds += m.IndexLag
+		m.Rate = work.operations() / m.Seconds
+	}
+	return m, err
 }
 
 // cpuMicrosOfEach returns the CPU time of each process so far.

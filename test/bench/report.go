@@ -76,6 +76,7 @@ type series struct {
 	ServerMicros  float64 `json:"server_cpu_us"`
 	BusiestMicros float64 `json:"busiest_server_cpu_us"`
 	ClientMicros  float64 `json:"client_cpu_us"`
+	IndexLag      float64 `json:"index_lag_seconds"`
 	Behind        float64 `json:"behind_seconds"`
 }
 
@@ -93,6 +94,7 @@ func (s *series) finish() {
 	s.ServerMicros = median(s.of(func(m measured) float64 { return m.ServerMicros }))
 	s.BusiestMicros = median(s.of(func(m measured) float64 { return m.BusiestMicros }))
 	s.ClientMicros = median(s.of(func(m measured) float64 { return m.ClientMicros }))
+	s.IndexLag = median(s.of(func(m measured) float64 { return m.IndexLag }))
 	s.Behind = median(s.of(func(m measured) float64 { return m.Behind }))
 }
 

@@ -20,6 +20,12 @@ type system interface {
 	close()
 }
 
+// indexer is a system that indexes operations after it has acknowledged them.
+type indexer interface {
+	// awaitIndex waits until the index has all acknowledged operations.
+	awaitIndex(ctx context.Context) error
+}
+
 // entrant is a system that takes part in a run.
 type entrant struct {
 	system   // nil until it is started
