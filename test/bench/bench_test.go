@@ -124,6 +124,34 @@ func TestReport(t *testing.T) {
 	}
 }
 
+func TestReport_ComparesBusiestServers(t *testing.T) {
+	r := report{Loads: []*compared{{
+		load:     load{Name: "all"},
+		Bizra:    series{Rounds: []measured{{Rate: 900, BusiestMicros: 300, P50: 10, ServerMicros: 800}}},
+		Baseline: series{Rounds: []measured{{Rate: 600, BusiestMicros: 400, P50: 20, ServerMicros: 1000}}},
+		Comet:    series{Rounds: []measured{{Rate: 1200, BusiestMicros: 250, P50: 40, ServerMicros: 500}}},
+	}}}
+	r.finish()
+
+	var text strings.Builder
+	if err := r.table(&text); err != nil {
+		t.Fatal(err)
+	}
+
+	got := strings.Join(strings.Fields(text.String()), " ")
+	for _, want := range []string{
+		"all bizra 900 900 300 ",
+		"all cometbft 1200 - 250 ",
+		"all bizra/baseline 1.50 0.75 0.50 0.80 ",
+		"all bizra/cometbft 0.75 1.20 0.25 1.60 ",
+		"all baseline/cometbft 0.50 1.60 0.50 2.00 ",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the table lacks %q:\n%s", want, text.String())
+		}
+	}
+}
+
 func TestProcessorTime(t *testing.T) {
 	before, err := proc.CPUMicros(os.Getpid())
 	if err != nil {
@@ -242,7 +270,7 @@ func TestBound_VerifiesSignatures(t *testing.T) {
 }
 
 func TestPlot(t *testing.T) {
-	measuredAt := series{Rate: 1000, P50: 5}
+	measuredAt := series{Rate: 1000, P50: 5, BusiestMicros: 50}
 	r := report{Loads: []*compared{
 		{load: load{Setup: setupPlain, Clients: 64, PerRequest: 1}, Etcd: measuredAt, Bizra: measuredAt},
 		{load: load{Setup: setupPlain, Clients: 64, PerRequest: 64}, Etcd: measuredAt, Bizra: measuredAt},
@@ -253,6 +281,11 @@ func TestPlot(t *testing.T) {
 	picture := r.plot()
 	if got := strings.Count(picture, `<circle cx="700" cy="253"`); got != 2 {
 		t.Errorf("the plot has %d points at 700, 253, want those of the first load:\n%s", got, picture)
+	}
+
+	// 50 µs are at the bottom of the second chart.
+	if got := strings.Count(picture, `<circle cx="700" cy="660"`); got != 2 {
+		t.Errorf("%d points show the busiest server's CPU time, want 2:\n%s", got, picture)
 	}
 }
 

@@ -84,7 +84,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
 	flags.StringVar(&opts.only, "only", "",
 		"only loads whose name contains this `text`, or one of several that | separates")
-	flags.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency against rate, as SVG")
+	flags.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency and CPU time against rate, as SVG")
 	flags.DurationVar(&opts.overload, "overload", 0,
 		"instead of comparing, offer four regions twice what they can take for this long")
 	flags.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
@@ -252,8 +252,8 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 		return fmt.Errorf("%s, round %d: %w", s.name, round, err)
 	}
 	fmt.Fprintf(b.log,
-		"round %d  %-30s %-8s %9.0f/s  p50 %8.2f ms  p99 %8.2f ms  cpu %6.1f us of servers, %5.1f of clients; behind %.1f s\n",
-		round, c.Name, s.name, m.Rate, m.P50, m.P99, m.ServerMicros, m.ClientMicros, m.Behind)
+		"round %d  %-30s %-8s %6.0f/s  busiest %5.0f µs  p50 %8.2f ms  p99 %8.2f ms  index lag %.2f s\n",
+		round, c.Name, s.name, m.Rate, m.BusiestMicros, m.P50, m.P99, m.IndexLag)
 	if round > 0 {
 		into := c.of(s.name)
 		into.Rounds = append(into.Rounds, m)

@@ -30,6 +30,7 @@ const (
 type overload struct {
 	*federation
 	signing chan struct{} // limits the requests that are being signed
+	cpu     cpuMeter      // of all voters, since the last line of output
 
 	// The counts are of proofs, since the last line of output.
 	offered, accepted atomic.Int64
@@ -46,15 +47,21 @@ func runOverload(ctx context.Context, o options, dir string, out io.Writer) erro
 	}
 	defer started.close()
 
-	test := &overload{federation: started, signing: make(chan struct{}, runtime.GOMAXPROCS(0))}
-	capacity, err := test.capacity(ctx)
+	test := &overload{
+		federation: started,
+		signing:    make(chan struct{}, runtime.GOMAXPROCS(0)),
+		cpu:        cpuMeter{pids: started.pids()},
+	}
+	capacity, cost, err := test.capacity(ctx)
 	if err != nil {
 		return err
 	}
 
-	fmt.Fprintf(out, "%d regions attest %.0f proofs a second together. They get twice that for %v.\n",
-		len(test.regions), capacity, o.overload)
-	fmt.Fprintln(out, "seconds  offered/s  accepted/s  429 with a time/s  other/s  not attested  largest voter")
+	fmt.Fprintf(out, "%d regions attest %.0f proofs a second together, and each costs the busiest voter %.0f µs.\n",
+		len(test.regions), capacity, cost.busiest)
+	fmt.Fprintf(out, "They get twice that rate for %v. CPU time is per accepted proof.\n", o.overload)
+	fmt.Fprintln(out,
+		"seconds  offered/s  accepted/s  busiest µs  429 with a time/s  other/s  not attested  largest voter")
 	if err := test.offer(ctx, 2*capacity, o.overload, out); err != nil {
 		return err
 	}
@@ -65,8 +72,12 @@ func runOverload(ctx context.Context, o options, dir string, out io.Writer) erro
 	return nil
 }
 
-// capacity returns the proofs a second that the regions commit and attest.
-func (o *overload) capacity(ctx context.Context) (float64, error) {
+// capacity returns the proofs a second that the regions commit and attest, and their cost.
+func (o *overload) capacity(ctx context.Context) (rate float64, cost cpuCost, err error) {
+	if err := o.cpu.reset(); err != nil {
+		return 0, cost, err
+	}
+
 	began := time.Now()
 	var clients errgroup.Group
 	clients.SetLimit(2 * len(o.regions))
@@ -74,20 +85,31 @@ func (o *overload) capacity(ctx context.Context) (float64, error) {
 		clients.Go(func() error { return o.send(ctx, n) })
 	}
 	if err := clients.Wait(); err != nil {
-		return 0, err
+		return 0, cost, err
 	}
 
-	err := await(ctx, "all entries to be attested", func(ctx context.Context) error {
+	err = await(ctx, "all entries to be attested", func(ctx context.Context) error {
 		waiting, err := o.unattested(ctx)
 		if waiting > 0 {
 			return fmt.Errorf("%d are not", waiting)
 		}
 		return err
 	})
+	if err != nil {
+		return 0, cost, err
+	}
 
 	o.offered.Store(0)
 	o.throttled.Store(0)
-	return float64(o.accepted.Swap(0)) / time.Since(began).Seconds(), err
+	accepted, cost, err := o.takeAccepted()
+	return accepted / time.Since(began).Seconds(), cost, err
+}
+
+// takeAccepted returns the number of accepted proofs and their cost, and resets both.
+func (o *overload) takeAccepted() (proofs float64, cost cpuCost, err error) {
+	proofs = float64(o.accepted.Swap(0))
+	cost, err = o.cpu.read(proofs)
+	return proofs, cost, errors.Join(err, o.cpu.reset())
 }
 
 // offer sends proofs at a rate per second, and prints what becomes of them.
@@ -211,8 +233,14 @@ func (o *overload) printLine(ctx context.Context, out io.Writer, at, period time
 		memory = max(memory, proc.Bytes(fmt.Sprintf("%d/status", pid), "RssAnon"))
 	}
 
+	accepted, cost, err := o.takeAccepted()
+	if err != nil {
+		return err
+	}
+
 	rate := func(count *atomic.Int64) float64 { return float64(count.Swap(0)) / period.Seconds() }
-	_, err = fmt.Fprintf(out, "%7.0f %10.0f %11.0f %18.0f %8.0f %13d %14s\n", at.Seconds(),
-		rate(&o.offered), rate(&o.accepted), rate(&o.throttled), rate(&o.failed), waiting, mebibytes(memory))
+	_, err = fmt.Fprintf(out, "%7.0f %10.0f %11.0f %11.0f %18.0f %8.0f %13d %14s\n", at.Seconds(),
+		rate(&o.offered), accepted/period.Seconds(), cost.busiest, rate(&o.throttled), rate(&o.failed),
+		waiting, mebibytes(memory))
 	return err
 }

@@ -144,10 +144,9 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 		return measured{}, err
 	}
 
-	servers := sys.pids()
-	serversBefore, err1 := cpuMicrosOfEach(servers)
-	clientsBefore, err2 := proc.CPUMicros(os.Getpid())
-	if err := errors.Join(err1, err2); err != nil {
+	servers := &cpuMeter{pids: sys.pids()}
+	clients := &cpuMeter{pids: []int{os.Getpid()}}
+	if err := errors.Join(servers.reset(), clients.reset()); err != nil {
 		return measured{}, err
 	}
 
@@ -156,19 +155,22 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 		return m, err
 	}
 
-	clientsAfter, err1 := proc.CPUMicros(os.Getpid())
 	ended := time.Now()
-	err2 = sys.settle(ctx)
-	m.Behind = time.Since(ended).Seconds()
-	serversAfter, err3 := cpuMicrosOfEach(servers)
-	operations := work.operations()
-	m.ClientMicros = (clientsAfter - clientsBefore) / operations
-	for i := range servers {
-		used := (serversAfter[i] - serversBefore[i]) / operations
-		m.ServerMicros += used
-		m.BusiestMicros = max(m.BusiestMicros, used)
+	clientCPU, err := clients.read(work.operations())
+	if err != nil {
+		return m, err
 	}
-	return m, errors.Join(err1, err2, err3)
+
+	if err := sys.settle(ctx); err != nil {
+		return m, err
+	}
+	m.Behind = time.Since(ended).Seconds()
+
+	serverCPU, err := servers.read(work.operations())
+	m.ClientMicros = clientCPU.total
+	m.ServerMicros = serverCPU.total
+	m.BusiestMicros = serverCPU.busiest
+	return m, err
 }
 
 // runRound sends a load. The round ends when every operation is acknowledged, final if the setup measures that, and
@@ -194,12 +196,40 @@ func runRound(ctx context.Context, sys system, work load, submit ask) (m measure
 	return m, err
 }
 
-// cpuMicrosOfEach returns the CPU time of each process so far.
-func cpuMicrosOfEach(pids []int) ([]float64, error) {
-	micros := make([]float64, len(pids))
-	errs := make([]error, len(pids))
-	for i, pid := range pids {
-		micros[i], errs[i] = proc.CPUMicros(pid)
+// cpuMeter measures the CPU time of several processes.
+type cpuMeter struct {
+	pids        []int
+	startMicros []float64 // of each process, at the last reset
+}
+
+// cpuCost is the CPU time per operation, in microseconds.
+type cpuCost struct {
+	total   float64 // of all processes
+	busiest float64 // of the process that used the most
+}
+
+// reset starts a measurement.
+func (m *cpuMeter) reset() (err error) {
+	m.startMicros = make([]float64, len(m.pids))
+	for i, pid := range m.pids {
+		if m.startMicros[i], err = proc.CPUMicros(pid); err != nil {
+			return err
+		}
 	}
-	return micros, errors.Join(errs...)
+	return nil
+}
+
+// read returns the CPU time since the last reset, divided by a number of operations.
+func (m *cpuMeter) read(operations float64) (cost cpuCost, err error) {
+	for i, pid := range m.pids {
+		micros, err := proc.CPUMicros(pid)
+		if err != nil {
+			return cost, err
+		}
+
+		used := (micros - m.startMicros[i]) / operations
+		cost.total += used
+		cost.busiest = max(cost.busiest, used)
+	}
+	return cost, nil
 }

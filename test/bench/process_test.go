@@ -23,8 +23,9 @@ func (lagging) ask(context.Context, load, int) (ask, error) {
 }
 
 func (lagging) awaitFinal(context.Context, int) (time.Time, error) { return time.Now(), nil }
-func (lagging) awaitIndex(ctx context.Context) error               { return periodic.Sleep(ctx, 2*time.Second) }
-func (lagging) settle(ctx context.Context) error                   { return periodic.Sleep(ctx, 4*time.Second) }
+
+func (lagging) awaitIndex(ctx context.Context) error { return periodic.Sleep(ctx, 2*time.Second) }
+func (lagging) settle(ctx context.Context) error     { return periodic.Sleep(ctx, 4*time.Second) }
 
 func TestTimed_CountsIndexLagInRate(t *testing.T) {
 	for _, kind := range []setup{setupDefaults, setupFinality1} {

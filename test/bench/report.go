@@ -174,9 +174,9 @@ func (s *series) spread() string {
 
 const tableLegend = `Numbers are medians of rounds. An operation of bizra is a transition:
 one tool call, with the result of the previous one. So transitions/s equals tool calls/s.
-CPU time is that of servers + clients for one operation, until all servers and the index have caught up.
-The next column is the part of the busiest server.
-A ratio is bizra's number divided by that of the row's system.
+A round ends when the call index has caught up, so the rate includes "index lag".
+CPU time is per operation, and also includes "behind": the time until every other server has caught up.
+"busiest" is the CPU time of the server that used the most, and "cpu" is that of all servers + all clients.
 `
 
 const finalityLegend = `4x1 and 4x3 are four regions of one or three voters, with attachments and the call index.
@@ -186,8 +186,8 @@ In the loads "all regions", each region has a quarter of the clients. In the oth
 CometBFT's clients are always spread evenly over its validators.
 `
 
-// row writes one system's line of the table, if it took part.
-func (c *compared) row(w io.Writer, system string) {
+// writeRow writes one system's results, if it took part.
+func (c *compared) writeRow(w io.Writer, system string) {
 	s := c.of(system)
 	if len(s.Rounds) == 0 {
 		return
@@ -198,15 +198,27 @@ func (c *compared) row(w io.Writer, system string) {
 		calls = fmt.Sprintf("%.0f", s.Rate)
 	}
 
-	ratios := "-\t-\t-"
-	if system != "bizra" {
-		cpu := ratio(c.Bizra.ServerMicros+c.Bizra.ClientMicros, s.ServerMicros+s.ClientMicros)
-		ratios = fmt.Sprintf("%.2f\t%.2f\t%.2f", ratio(c.Bizra.Rate, s.Rate), ratio(c.Bizra.P50, s.P50), cpu)
-	}
+	fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%.0f\t%s\t%.2f\t%.2f\t%.0f+%.0f\t%.2f\t%.1f\t\n",
+		c.Name, system, s.Rate, calls, s.BusiestMicros, s.spread(), s.P50, s.P99,
+		s.ServerMicros, s.ClientMicros, s.IndexLag, s.Behind)
+}
 
-	fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%s\t%.2f\t%.2f\t%.0f+%.0f\t%.0f\t%.1f\t%s\t\n",
-		c.Name, system, s.Rate, calls, s.spread(), s.P50, s.P99,
-		s.ServerMicros, s.ClientMicros, s.BusiestMicros, s.Behind, ratios)
+// writeRatios compares a build of bizra with each system that follows it in [systemNames] and took part.
+func (c *compared) writeRatios(w io.Writer, build string) {
+	ours := c.of(build)
+	names := systemNames()
+	for _, other := range names[slices.Index(names, build)+1:] {
+		theirs := c.of(other)
+		if len(ours.Rounds) == 0 || len(theirs.Rounds) == 0 {
+			continue
+		}
+
+		fmt.Fprintf(w, "%s\t%s/%s\t%.2f\t%.2f\t%.2f\t%.2f\t\n", c.Name, build, other,
+			ratio(ours.Rate, theirs.Rate),
+			ratio(ours.BusiestMicros, theirs.BusiestMicros),
+			ratio(ours.P50, theirs.P50),
+			ratio(ours.ServerMicros+ours.ClientMicros, theirs.ServerMicros+theirs.ClientMicros))
+	}
 }
 
 func (r *report) table(w io.Writer) error {
@@ -221,12 +233,18 @@ func (r *report) table(w io.Writer) error {
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "\nload\tsystem\toperations/s\ttool calls/s\tspread\tp50 ms\tp99 ms\tcpu µs\t"+
-		"busiest µs\tbehind s\trate ratio\tp50 ratio\tcpu ratio\t")
+	fmt.Fprintln(t, "\nload\tsystem\toperations/s\ttool calls/s\tbusiest µs\tspread\tp50 ms\tp99 ms\tcpu µs\t"+
+		"index lag s\tbehind s\t")
 	for _, c := range r.Loads {
 		for _, name := range systemNames() {
-			c.row(t, name)
+			c.writeRow(t, name)
 		}
+	}
+
+	fmt.Fprintln(t, "\nload\tratio of medians\trate\tbusiest\tp50\tcpu\t")
+	for _, c := range r.Loads {
+		c.writeRatios(t, "bizra")
+		c.writeRatios(t, "baseline")
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 const (
@@ -99,8 +100,13 @@ func (s *service) guard(ctx context.Context, w io.Writer, o options) error {
 	return err
 }
 
-func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *child) error {
+func (s *service) sustain(ctx context.Context, w io.Writer, opts options, guard *child) error {
 	if err := guard.steady(ctx, 10, warmUp, func() {}); err != nil {
+		return err
+	}
+
+	microsBefore, err := proc.CPUMicros(s.pid)
+	if err != nil {
 		return err
 	}
 
@@ -123,8 +129,8 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *ch
 		return nil
 	})
 
-	err := guard.steady(ctx, o.rate, o.duration, func() {
-		if (guard.calls-warm)%(o.rate*int(sampleEvery.Seconds())) == 0 && len(samples) == 0 {
+	err = guard.steady(ctx, opts.rate, opts.duration, func() {
+		if (guard.calls-warm)%(opts.rate*int(sampleEvery.Seconds())) == 0 && len(samples) == 0 {
 			samples <- guard.calls
 		}
 	})
@@ -135,14 +141,21 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *ch
 		return err
 	}
 
+	microsAfter, err := proc.CPUMicros(s.pid)
+	if err != nil {
+		return err
+	}
+
 	slices.Sort(guard.begins)
 	slices.Sort(guard.finishes)
-	begin := phase{waits: guard.begins}
+	begin := phase{calls: int64(len(guard.begins)), waits: guard.begins, micros: microsAfter - microsBefore}
 	finish := phase{waits: guard.finishes}
 	_, err = fmt.Fprintf(w,
-		"\n%d calls in one session, %.0f a second\nbegin   p50 %.2f ms, p99 %.2f ms until the answer\n"+
+		"\n%d calls in one session, %.0f a second, %.2f ms of the service's CPU time each\n"+
+			"begin   p50 %.2f ms, p99 %.2f ms until the answer\n"+
 			"finish  p50 %.2f ms, p99 %.2f ms until the line is written\n",
-		len(guard.begins), float64(len(guard.begins))/took.Seconds(), begin.waitMillis(50), begin.waitMillis(99),
+		begin.calls, float64(begin.calls)/took.Seconds(), begin.cpuMillis(),
+		begin.waitMillis(50), begin.waitMillis(99),
 		finish.waitMillis(50), finish.waitMillis(99))
 	return err
 }

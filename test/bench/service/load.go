@@ -46,6 +46,9 @@ type phase struct {
 	usage                              // what the calls added
 }
 
+// cpuMillis returns the service's CPU time per call.
+func (p *phase) cpuMillis() float64 { return p.micros / 1000 / float64(p.calls) }
+
 func (p *phase) waitMillis(percent int) float64 {
 	return p.waits[(len(p.waits)*percent+99)/100-1].Seconds() * 1000
 }

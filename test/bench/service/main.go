@@ -113,7 +113,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		"bizra-hook before a call, as a process: p50 %.1f ms, p99 %.1f ms (%d calls, with pauses of %v)\n\n",
 		hook.waitMillis(50), hook.waitMillis(99), hook.calls, hookPause)
 	t := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "sessions\tanswered/s\trecorded/s\tcpu ms\tentries\tbytes\tp50 ms\tp99 ms\t")
+	fmt.Fprintln(t, "sessions\tanswered/s\tcpu ms\trecorded/s\tcpu ms\tentries\tbytes\tp50 ms\tp99 ms\t")
 	for _, sessions := range slices.Compact([]int{1, opts.sessions}) {
 		if err := withService(ctx, opts, func(s *service) error { return s.row(ctx, t, opts, sessions) }); err != nil {
 			return err
@@ -131,7 +131,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 const legend = `
 answered/s  calls in a burst of %d, sent to hook.sock; the outbox may grow
 recorded/s  calls for %v, until the last one is in the ledger; the sessions wait while %d calls are not recorded
-cpu ms      of the service with its region, for one recorded call;
+cpu ms      of the service with its region, for one call of the load on its left, until it is recorded;
             entries and bytes are what the call takes of its agent's quota
 p50, p99    the wait for the decision on hook.sock, under that load
 `
@@ -162,8 +162,9 @@ func (s *service) row(ctx context.Context, w io.Writer, o options, sessions int)
 	}
 
 	calls := float64(p.calls)
-	_, err = fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%.1f\t\n",
-		sessions, float64(burst.calls)/burst.answered.Seconds(), calls/p.recorded.Seconds(),
-		p.micros/1000/calls, float64(p.entries)/calls, float64(p.bytes)/calls, p.waitMillis(50), p.waitMillis(99))
+	_, err = fmt.Fprintf(w, "%d\t%.0f\t%.2f\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%.1f\t\n",
+		sessions, float64(burst.calls)/burst.answered.Seconds(), burst.cpuMillis(),
+		calls/p.recorded.Seconds(), p.cpuMillis(),
+		float64(p.entries)/calls, float64(p.bytes)/calls, p.waitMillis(50), p.waitMillis(99))
 	return err
 }
