@@ -238,9 +238,15 @@ func (o *overload) printLine(ctx context.Context, out io.Writer, at, period time
 		return err
 	}
 
+	// Without an accepted proof, there is no cost per proof.
+	busiest := "-"
+	if accepted > 0 {
+		busiest = fmt.Sprintf("%.0f", cost.busiest)
+	}
+
 	rate := func(count *atomic.Int64) float64 { return float64(count.Swap(0)) / period.Seconds() }
-	_, err = fmt.Fprintf(out, "%7.0f %10.0f %11.0f %11.0f %18.0f %8.0f %13d %14s\n", at.Seconds(),
-		rate(&o.offered), accepted/period.Seconds(), cost.busiest, rate(&o.throttled), rate(&o.failed),
+	_, err = fmt.Fprintf(out, "%7.0f %10.0f %11.0f %11s %18.0f %8.0f %13d %14s\n", at.Seconds(),
+		rate(&o.offered), accepted/period.Seconds(), busiest, rate(&o.throttled), rate(&o.failed),
 		waiting, mebibytes(memory))
 	return err
 }
