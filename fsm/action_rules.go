@@ -40,11 +40,7 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 // loadPolicy combines the constitution (the federation's rules) with the region's own layer of rules, and publishes the
 // result as the active policy. The layer is stored as the operator's signed proof that set it.
 func (m *Machine) loadPolicy() error {
-	policy := &activeDocument{
-		digest:     m.doc.Digest(),
-		doc:        m.doc,
-		policyHash: m.thresholds.PolicyHash,
-	}
+	policy := &activeDocument{digest: m.doc.Digest(), doc: m.doc}
 
 	var layer *constitution.Layer
 	var proof []byte

@@ -292,7 +292,6 @@ func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 type activeDocument struct {
 	digest      [32]byte
 	doc         *federation.Document
-	policyHash  string
 	regionRules *entry.RegionRules   // may be nil
 	effective   *constitution.Policy // the constitution with the region's layer
 }
@@ -309,7 +308,7 @@ func (m *Machine) useDocument(doc *federation.Document) error {
 	m.doc = doc
 	m.region = region
 	m.constitution = con
-	m.thresholds = con.PCI()
+	m.thresholds = doc.Thresholds()
 	return m.loadPolicy()
 }
 

@@ -114,7 +114,7 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 
 	con := &active.doc.Constitution
 	if out.Reason == reasonPolicy {
-		receipt.PolicyHash = active.policyHash
+		receipt.PolicyHash = active.doc.PolicyHash()
 	}
 
 	claims := &recorded.Envelope.Metadata
@@ -128,7 +128,7 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 	}
 
 	// A rule's message is known only while the constitution that the proof was evaluated under is active.
-	if out.Ruling != nil && active.policyHash == recorded.Envelope.Payload.PolicyHash {
+	if out.Ruling != nil && active.doc.PolicyHash() == recorded.Envelope.Payload.PolicyHash {
 		receipt.RuleMessage = ruleMessage(active.effective.Rules, out.Ruling)
 		if receipt.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
 			// An approver needs the ID under which this memory is approved. It depends on the salted digest of the

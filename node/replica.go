@@ -218,7 +218,7 @@ func (n *Node) activateDocument(doc *federation.Document) {
 	n.log.Info("activated a new version of the federation document",
 		"version", doc.Version,
 		"digest", fmt.Sprintf("%x", doc.Digest()),
-		"policy_hash", doc.Constitution.PolicyHash())
+		"policy_hash", doc.PolicyHash())
 }
 
 // onLedgerAdvanced wakes the readers of the ledger after its size has changed. sealed is true if there may be a new

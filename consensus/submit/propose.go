@@ -232,7 +232,7 @@ const (
 // It must be an operator's, and both current and new, because anybody who can read the ledger can replay an operator's
 // proofs. The caller must hold mu.
 func (q *Queue) mayUseReserve(e *pci.Envelope, stampMillis int64) bool {
-	if !q.isFromOperator(e) || e.CheckTime(stampMillis, q.cfg.Access.Document().Constitution.PCI()) != nil {
+	if !q.isFromOperator(e) || e.CheckTime(stampMillis, q.cfg.Access.Document().Thresholds()) != nil {
 		return false
 	}
 	if _, err := q.cfg.Recorded(e.Digest()); err == nil {

@@ -41,7 +41,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 	}
 
 	screening := Screening{Policy: view.Policy(), Accounts: make([]string, len(calls))}
-	thresholds := doc.Constitution.PCI()
+	thresholds := doc.Thresholds()
 	agents := make(map[string]*registry.Agent)
 	for i, call := range calls {
 		if recorded[i] || call.CheckTime(now.UnixMilli(), thresholds) != nil {

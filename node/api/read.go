@@ -155,12 +155,12 @@ func (v view) activePolicy() (*wire.Policy, error) {
 	}
 
 	return &wire.Policy{
-		PolicyHash:     d.Constitution.PolicyHash(),
+		PolicyHash:     d.PolicyHash(),
 		Federation:     d.Name,
 		Region:         v.Region(),
 		Document:       d.Version,
 		DocumentDigest: fmt.Sprintf("%x", d.Digest()),
-		Constitution:   d.Constitution.Canonical(),
+		Constitution:   d.CanonicalConstitution(),
 		RegionRules:    regionRules,
 	}, nil
 }
@@ -176,7 +176,7 @@ func getFederation(v view, _ args) (*wire.Federation, error) {
 		Region:     v.Region(),
 		Version:    d.Version,
 		Digest:     hexOf(d.Digest()),
-		PolicyHash: d.Constitution.PolicyHash(),
+		PolicyHash: d.PolicyHash(),
 		Document:   d.Canonical(),
 	}, nil
 }

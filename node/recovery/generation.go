@@ -390,7 +390,7 @@ func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
 		AgentID:    client.Operator(r.cfg.Operator).AgentID,
 		Action:     action,
 		Data:       v,
-		PolicyHash: doc.Constitution.PolicyHash(),
+		PolicyHash: doc.PolicyHash(),
 		IhsanScore: client.IhsanScoreDefault,
 		SNRScore:   client.SNRScoreDefault,
 	}, r.cfg.Operator)

@@ -256,11 +256,11 @@ func (v *bundleVerifier) checkResult() (string, error) {
 // findDocumentByPolicy returns a federation document whose constitution has the given hash, or nil. The hash
 // authenticates the constitution, so any document in the bundle will do, even an unverified one.
 func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Document {
-	if v.doc.Constitution.PolicyHash() == policyHash {
+	if v.doc.PolicyHash() == policyHash {
 		return v.doc
 	}
 	for i := range v.documents {
-		if document, err := v.documents[i].Parse(); err == nil && document.Constitution.PolicyHash() == policyHash {
+		if document, err := v.documents[i].Parse(); err == nil && document.PolicyHash() == policyHash {
 			return document
 		}
 	}

@@ -138,11 +138,14 @@ type Document struct {
 	cache        *canonicalCache // nil unless the document was parsed
 }
 
-// canonicalCache holds the canonical encoding and the digest of a parsed document, which are needed often.
+// canonicalCache holds the canonical encoding and the hashes of a parsed document, which are needed often.
 type canonicalCache struct {
 	owner     *Document // the cache is valid only for this document, because a copy may be changed
 	canonical []byte
 	digest    [32]byte
+
+	constitution []byte // in canonical form
+	thresholds   pci.Thresholds
 }
 
 // Quorum returns how many of n regions must sign a certificate: floor(2n/3)+1.
@@ -242,18 +245,40 @@ func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, 
 
 // Digest returns the federation document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
 func (d *Document) Digest() [32]byte {
-	// A copy of a parsed document shares its cache pointer, but may have been modified.
-	if d.cache != nil && d.cache.owner == d {
+	if d.hasOwnCache() {
 		return d.cache.digest
 	}
 	return DigestOf(d.Canonical())
 }
 
+// Thresholds is like [constitution.Constitution.PCI], but encodes and hashes the constitution of a parsed document only
+// once.
+func (d *Document) Thresholds() pci.Thresholds {
+	if d.hasOwnCache() {
+		return d.cache.thresholds
+	}
+	return d.Constitution.PCI()
+}
+
+// PolicyHash returns the hash of the constitution; see [Document.Thresholds].
+func (d *Document) PolicyHash() string { return d.Thresholds().PolicyHash }
+
+// CanonicalConstitution returns the constitution as canonical JSON. The caller must not modify the result.
+func (d *Document) CanonicalConstitution() []byte {
+	if d.hasOwnCache() {
+		return d.cache.constitution
+	}
+	return d.Constitution.Canonical()
+}
+
+// hasOwnCache reports whether the document itself was parsed. A copy of it shares the cache pointer, but may have been
+// modified.
+func (d *Document) hasOwnCache() bool { return d.cache != nil && d.cache.owner == d }
+
 // Canonical returns the federation document as canonical JSON, as defined by package pci. The caller must not modify
 // the result.
 func (d *Document) Canonical() []byte {
-	// A copy of a parsed document shares its cache pointer, but may have been modified.
-	if d.cache != nil && d.cache.owner == d {
+	if d.hasOwnCache() {
 		return d.cache.canonical
 	}
 	constitutionJSON := d.Constitution.Canonical()
@@ -305,7 +330,7 @@ func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
 
 // HasCanonicalForm reports whether d is the result of calling [Parse] on the given canonical encoding.
 func (d *Document) HasCanonicalForm(canonical []byte) bool {
-	return d.cache != nil && d.cache.owner == d && bytes.Equal(d.cache.canonical, canonical)
+	return d.hasOwnCache() && bytes.Equal(d.cache.canonical, canonical)
 }
 
 // historyFields reads or writes the optional JSON fields about a region's past: its former log keys, its generation
@@ -439,9 +464,20 @@ func Parse(data []byte) (*Document, error) {
 		return nil, err
 	}
 
-	canonical := slices.Clip(d.Canonical())
-	d.cache = &canonicalCache{owner: d, canonical: canonical, digest: DigestOf(canonical)}
+	d.fillCache(constitutionJSON)
 	return d, nil
+}
+
+// fillCache computes the encodings and hashes of a document that will not change anymore.
+func (d *Document) fillCache(constitutionJSON []byte) {
+	canonical := slices.Clip(d.Canonical())
+	d.cache = &canonicalCache{
+		owner:        d,
+		canonical:    canonical,
+		digest:       DigestOf(canonical),
+		constitution: slices.Clip(constitutionJSON),
+		thresholds:   d.Constitution.PCI(),
+	}
 }
 
 // VotersMax is the maximum number of voters in a region.

@@ -278,6 +278,28 @@ func TestCanonical_CacheIsNotUsedByCopies(t *testing.T) {
 	}
 }
 
+func TestThresholds_AreComputedOncePerDocument(t *testing.T) {
+	parsed, err := federation.Parse(fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Canonical())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	changed := *parsed
+	fsmtest.Stricter(&changed)
+	for name, d := range map[string]*federation.Document{"the parsed document": parsed, "a changed copy": &changed} {
+		if got, want := d.Thresholds(), d.Constitution.PCI(); got != want {
+			t.Errorf("%s has the thresholds %+v, want %+v", name, got, want)
+		}
+		if got, want := d.CanonicalConstitution(), d.Constitution.Canonical(); !bytes.Equal(got, want) {
+			t.Errorf("%s has the constitution %s, want %s", name, got, want)
+		}
+	}
+
+	if allocations := testing.AllocsPerRun(10, func() { parsed.PolicyHash() }); allocations != 0 {
+		t.Errorf("reading the policy hash takes %v allocations, want 0", allocations)
+	}
+}
+
 func TestParse_ExplainsInvalidHistoryAndLogins(t *testing.T) {
 	type document = federation.Document
 	type region = federation.Region

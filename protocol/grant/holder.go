@@ -134,6 +134,6 @@ func newDraft(d *federation.Document, name string, sender federation.Key, data m
 	value, err := pci.FromGo(data)
 	return pci.Draft{
 		AgentType: pci.AgentSAT, AgentID: SenderID(sender), Action: name, Data: value,
-		PolicyHash: d.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
+		PolicyHash: d.PolicyHash(), IhsanScore: 1, SNRScore: 1,
 	}, err
 }

@@ -416,9 +416,9 @@ func describeAdoption(view *fsm.View, e *entry.Entry, version int64) (string, er
 		return "", err
 	}
 
-	hash := after.Constitution.PolicyHash()
+	hash := after.PolicyHash()
 	event := fmt.Sprintf("activated version %d of the federation document with constitution %.8s", version, hash)
-	if replaced := before.Constitution.PolicyHash(); replaced != hash {
+	if replaced := before.PolicyHash(); replaced != hash {
 		event += fmt.Sprintf(" instead of %.8s", replaced)
 	}
 	return event, nil

@@ -383,7 +383,7 @@ func (s *AdmissionServer) grantOpenly(node federation.Key) (*pci.Envelope, error
 	}
 	return pci.Sign(pci.Draft{
 		AgentType: pci.AgentSAT, AgentID: outcome.OperatorID(s.cfg.Open.Public()), Timestamp: s.cfg.Wall(),
-		Action: action.AccessGrant, Data: data, PolicyHash: doc.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
+		Action: action.AccessGrant, Data: data, PolicyHash: doc.PolicyHash(), IhsanScore: 1, SNRScore: 1,
 	}, s.cfg.Open)
 }
 

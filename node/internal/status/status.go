@@ -163,7 +163,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		Document: wire.DocumentStatus{
 			Version:    doc.Version,
 			Digest:     hex.EncodeToString(digest[:]),
-			PolicyHash: doc.Constitution.PolicyHash(),
+			PolicyHash: doc.PolicyHash(),
 			EndedBy:    cmp.Or(rp.Chooser.EndedBy(), rp.ReplacedBy()),
 		},
 	}

@@ -23,8 +23,7 @@ type Reader struct {
 	view        *fsm.View
 	generations documents.Generations
 
-	document   *federation.Document // active at the current entry; nil until it is read
-	policyHash string               // of its constitution
+	document *federation.Document // active at the current entry; nil until it is read
 }
 
 // New returns a reader of a state's entries.
@@ -50,10 +49,9 @@ func (r *Reader) Next(recorded *entry.Entry) (*calls.Row, error) {
 			return nil, err
 		}
 		r.document = document
-		r.policyHash = document.Constitution.PolicyHash()
 	}
 	row.PolicyVersion = r.document.Version
-	row.Policy = r.policyHash[:policyDigits]
+	row.Policy = r.document.PolicyHash()[:policyDigits]
 	row.Generation = r.Generation(recorded)
 
 	isDryRun := recorded.Analysis != nil && recorded.Analysis.DryRun

@@ -129,7 +129,7 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", currently active"
-	if hash != now.Constitution.PolicyHash() {
+	if hash != now.PolicyHash() {
 		d.Rules = fmt.Sprintf("%s, since replaced: run `bizra constitution show %.8s` to view it",
 			constitutionName(hash), hash)
 	}
