@@ -537,11 +537,15 @@ func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 
 	// lastCommit caches two records for new views. A view that opens during the commit cannot tell whether its snapshot
 	// includes the commit, so nil makes it read them from the snapshot.
-	m.lastCommit.Store(nil)
+	var agents *registry.ViewCache
+	if previous := m.lastCommit.Swap(nil); previous != nil {
+		agents = previous.agents
+	}
+
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
-	m.lastCommit.Store(&committedRecords{meta: m.meta, head: m.savedHead})
+	m.lastCommit.Store(&committedRecords{meta: m.meta, head: m.savedHead, agents: agents.Advance(writes)})
 
 	m.indexRecentRows()
 	for i := range dirtyMarkers {

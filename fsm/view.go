@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/patterns"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -38,6 +39,7 @@ type View struct {
 	sealedStates *sealedStates
 	doc          *activeDocument     // when the view was opened; nil before genesis
 	market       *cachedMarketStatus // when the view was opened; nil if it had not been computed
+	agents       *registry.ViewCache // of the view's state; may be nil
 	onClose      func()              // called once the view is closed; may be nil
 }
 
@@ -58,14 +60,16 @@ func (m *Machine) View() (*View, error) {
 
 	v.meta = cached.meta
 	v.head = cached.head
+	v.agents = cached.agents
 	return v, nil
 }
 
 // committedRecords caches the two records that every view needs. Reading them would take most of the time of opening a
-// view.
+// view. It also has the agents that views of this state have read.
 type committedRecords struct {
-	meta replicaMeta
-	head headRecord
+	meta   replicaMeta
+	head   headRecord
+	agents *registry.ViewCache
 }
 
 // Viewer captures what a view needs from the machine's memory now, and returns a function that opens a view from that
@@ -116,6 +120,7 @@ func (v View) Reopen(st store.Store) (*View, error) {
 	}
 
 	v.snap = snap
+	v.agents = nil
 	v.onClose = nil
 	return &v, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Registry returns the agents, grants and voters for reading.
-func (v *View) Registry() registry.View { return registry.NewView(v.snap) }
+func (v *View) Registry() registry.View { return v.agents.View(v.snap) }
 
 // Voters returns the nodes that should vote in the region's Raft. Unlike the other queries of the registry, it is
 // part of the interface through which consensus reads a state.

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// cachedAgentsMax is the maximum number of agents that a [Registry] keeps decoded.
+// cachedAgentsMax is the maximum number of agents that a [Registry] or a [ViewCache] keeps decoded.
 const cachedAgentsMax = 4 << 10
 
 // Registry applies changes to the registry. Only the goroutine that applies commands may use it.

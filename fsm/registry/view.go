@@ -15,7 +15,10 @@ import (
 )
 
 // View reads the registry in one state. Any goroutine may use it.
-type View struct{ state store.Reader }
+type View struct {
+	state store.Reader
+	cache *ViewCache // may be nil
+}
 
 // NewView returns a view of the registry in a state.
 func NewView(state store.Reader) View { return View{state: state} }
@@ -39,6 +42,10 @@ func (v View) Agents(after string, countMax int) ([]Agent, error) {
 
 // Agent returns the agent with an ID, or [store.ErrNotFound].
 func (v View) Agent(id string) (*Agent, error) {
+	if cached := v.cache.get(id); cached != nil {
+		return cached, nil
+	}
+
 	agent, err := kv.Get[Agent](v.state, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
 	if err != nil {
 		return nil, err
@@ -48,6 +55,8 @@ func (v View) Agent(id string) (*Agent, error) {
 	if err := agent.applyOperatorRemovals(v.state); err != nil {
 		return nil, err
 	}
+
+	v.cache.put(agent)
 	return agent, nil
 }
 
