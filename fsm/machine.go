@@ -545,7 +545,12 @@ func (m *Machine) writeToStore(dirtyMarkers []store.Write) error {
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
-	m.lastCommit.Store(&committedRecords{meta: m.meta, head: m.savedHead, agents: agents.Advance(writes)})
+	m.lastCommit.Store(&committedRecords{
+		meta:   m.meta,
+		head:   m.savedHead,
+		size:   m.log.Size(),
+		agents: agents.Advance(writes),
+	})
 
 	m.indexRecentRows()
 	for i := range dirtyMarkers {

@@ -39,6 +39,7 @@ type View struct {
 	sealedStates *sealedStates
 	doc          *activeDocument     // when the view was opened; nil before genesis
 	market       *cachedMarketStatus // when the view was opened; nil if it had not been computed
+	size         int64               // of the ledger; 0 if it must be read from snap
 	agents       *registry.ViewCache // of the view's state; may be nil
 	onClose      func()              // called once the view is closed; may be nil
 }
@@ -60,15 +61,17 @@ func (m *Machine) View() (*View, error) {
 
 	v.meta = cached.meta
 	v.head = cached.head
+	v.size = cached.size
 	v.agents = cached.agents
 	return v, nil
 }
 
 // committedRecords caches the two records that every view needs. Reading them would take most of the time of opening a
-// view. It also has the agents that views of this state have read.
+// view. It also has the ledger's size, and the agents that views of this state have read.
 type committedRecords struct {
 	meta   replicaMeta
 	head   headRecord
+	size   int64
 	agents *registry.ViewCache
 }
 
@@ -120,6 +123,7 @@ func (v View) Reopen(st store.Store) (*View, error) {
 	}
 
 	v.snap = snap
+	v.size = 0
 	v.agents = nil
 	v.onClose = nil
 	return &v, nil
@@ -189,7 +193,9 @@ func (v *View) moduleSnapshot() module.Snapshot {
 func (v *View) Region() string { return v.region }
 
 // Ledger returns the ledger for reading.
-func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap, Archive: v.archive} }
+func (v *View) Ledger() ledger.View {
+	return ledger.View{Reader: v.snap, Archive: v.archive, KnownSize: v.size}
+}
 
 // Approvals returns the requests and approvals for reading.
 func (v *View) Approvals() approvals.View { return approvals.NewView(v.moduleSnapshot()) }

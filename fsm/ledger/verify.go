@@ -55,7 +55,7 @@ func corruptHashError(entryIndex, storedIndex int64, detail string) error {
 func (v View) Verify(
 	ctx context.Context, visit func(index int64, entry []byte) error, progress func(done, total int64),
 ) error {
-	size, err := v.Size()
+	size, err := readSize(v.Reader) // not KnownSize, because the stored record must be intact too
 	if err != nil {
 		return err
 	}

@@ -18,10 +18,19 @@ import (
 type View struct {
 	store.Reader
 	Archive Archive // may be nil
+
+	// KnownSize is the number of entries in Reader, or 0 if that must be read. Every commit rewrites that record, so it
+	// is among the slowest to find in Pebble's memtable.
+	KnownSize int64
 }
 
 // Size returns the number of entries.
-func (v View) Size() (int64, error) { return readSize(v.Reader) }
+func (v View) Size() (int64, error) {
+	if v.KnownSize > 0 {
+		return v.KnownSize, nil
+	}
+	return readSize(v.Reader)
+}
 
 // readSize returns the stored number of entries, which is 0 in a new store.
 func readSize(g store.Getter) (int64, error) {
