@@ -597,4 +597,7 @@ func (t *tool) git() {
 	t.Like(words...)
 }
 
-func isWord(word, list string) bool { return slices.Contains(strings.Fields(list), word) }
+func isWord(word, list string) bool {
+	// The first test spares most words the splitting of the list.
+	return strings.Contains(list, word) && slices.Contains(strings.Fields(list), word)
+}

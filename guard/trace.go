@@ -59,6 +59,10 @@ func (g *Guard) Trace(call Call) Trace {
 
 // sortedWithout returns the distinct texts that are not excluded.
 func sortedWithout(texts, excluded []string) []string {
+	if len(texts) == 0 {
+		return nil
+	}
+
 	excluded = slices.Sorted(slices.Values(excluded))
 	distinct := slices.Compact(slices.Sorted(slices.Values(texts)))
 	return slices.DeleteFunc(distinct, func(text string) bool {

@@ -72,22 +72,22 @@ func parseFolders(text string) (claimed folders, valid bool) {
 	return claimed, valid
 }
 
+var (
+	systemRoots = strings.Fields("/ /c /c/users /home /users /usr /usr/local /var /var/lib")
+	systemTrees = strings.Fields("/bin /boot /c/windows /dev /etc /lib /lib64 /library /private/etc /proc /sbin " +
+		"/sys /system /usr/bin /usr/lib /usr/local/bin /usr/sbin /var/log /var/spool")
+)
+
 // isSystemFolder reports whether a directory belongs to the operating system. Projects are common in /usr/src, /var/www
 // and /var/lib/jenkins, so those do not count.
 func isSystemFolder(folder string) bool {
-	const (
-		roots = "/ /c /c/users /home /users /usr /usr/local /var /var/lib"
-		trees = "/bin /boot /c/windows /dev /etc /lib /lib64 /library /private/etc /proc /sbin /sys /system " +
-			"/usr/bin /usr/lib /usr/local/bin /usr/sbin /var/log /var/spool"
-	)
-
 	folder = strings.ToLower(paths.Unix(folder))
-	for tree := range strings.FieldsSeq(trees) {
+	for _, tree := range systemTrees {
 		if rest, found := strings.CutPrefix(folder, tree); found && (rest == "" || rest[0] == '/') {
 			return true
 		}
 	}
-	return slices.Contains(strings.Fields(roots), folder)
+	return slices.Contains(systemRoots, folder)
 }
 
 // examine returns what the call does in some directories, and notes its programs.

@@ -69,7 +69,36 @@ func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
 
 // Arguments converts a tool's input to the form that the guard accepts. Null yields no arguments, and any other
 // non-object value becomes the argument "input".
-func Arguments(input pci.Value) map[string]any { return decodeArguments(input.Canonical()) }
+func Arguments(input pci.Value) map[string]any { return asArguments(decodeValue(input)) }
+
+// decodeValue returns what [json.Unmarshal] makes of a value, without parsing it again.
+func decodeValue(value pci.Value) any {
+	const usualFields = 8
+
+	switch value.Kind() {
+	case pci.BoolKind:
+		return value.Bool()
+	case pci.NumberKind:
+		number, _ := value.Float64() // the parser refuses a number that does not fit
+		return number
+	case pci.StringKind:
+		return value.String()
+	case pci.ArrayKind:
+		elements := []any{}
+		for _, element := range value.Elems() {
+			elements = append(elements, decodeValue(element))
+		}
+		return elements
+	case pci.ObjectKind:
+		fields := map[string]any{}
+		for _, field := range value.AppendFields(make([]pci.Field, 0, usualFields)) {
+			fields[field.Name] = decodeValue(field.Value)
+		}
+		return fields
+	default:
+		return nil
+	}
+}
 
 // decodeArguments is [Arguments] for any text. One that is not JSON counts as a string.
 func decodeArguments(text string) map[string]any {
@@ -78,7 +107,11 @@ func decodeArguments(text string) map[string]any {
 	if err := json.Unmarshal([]byte(text), &decoded); err != nil && decoded == nil {
 		decoded = text
 	}
+	return asArguments(decoded)
+}
 
+// asArguments converts a decoded input; see [Arguments].
+func asArguments(decoded any) map[string]any {
 	if arguments, isObject := decoded.(map[string]any); isObject || decoded == nil {
 		return arguments
 	}
@@ -97,11 +130,12 @@ func (c *call) readInput() {
 	c.budget = guard.Budget{Left: workBytesMax, PerReading: len(text)}
 
 	// A lenient reading may still show something worse than unknown code.
-	c.arguments = decodeArguments(text)
 	if err != nil {
+		c.arguments = decodeArguments(text)
 		c.unreadable = true
 		return
 	}
 
+	c.arguments = Arguments(args)
 	c.args = args
 }

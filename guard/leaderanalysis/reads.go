@@ -65,4 +65,7 @@ func isReadingCommand(command string) bool {
 	return isListed(words[1], readingGit) && !mayWrite
 }
 
-func isListed(name, list string) bool { return slices.Contains(strings.Fields(list), name) }
+func isListed(name, list string) bool {
+	// The first test spares most names the splitting of the list.
+	return strings.Contains(list, name) && slices.Contains(strings.Fields(list), name)
+}

@@ -49,17 +49,29 @@ func (m *Map) LoginDirs() (folders []string) {
 	return folders
 }
 
+// appendLowerNames appends the elements of a path, in lower case.
+func appendLowerNames(names []string, file string) []string {
+	for name := range strings.SplitSeq(strings.ToLower(file), "/") {
+		names = append(names, name)
+	}
+	return names
+}
+
 // Own reports whether an absolute path, which may have wildcards, can be in a directory of bizra. rest is the path
 // within that directory.
 func (m *Map) Own(abs string) (rest string, ok bool) {
-	names := strings.Split(strings.ToLower(abs), "/")
+	const usualNames = 12 // a constant capacity keeps the lists on the stack
+
+	names := appendLowerNames(make([]string, 0, usualNames), abs)
 	for _, dir := range m.own {
 		n := strings.Count(dir, "/") + 1
 		isAllOfParent := len(names) == n && MatchesAll(names[n-1]) // ~/.* is the whole home
 		if len(names) < n || isAllOfParent {
 			continue
 		}
-		if slices.EqualFunc(names[:n], strings.Split(strings.ToLower(dir), "/"), Expands) {
+
+		own := appendLowerNames(make([]string, 0, usualNames), dir)
+		if slices.EqualFunc(names[:n], own, Expands) {
 			return strings.Join(names[n:], "/"), true
 		}
 	}

@@ -36,7 +36,9 @@ const tokensMax = 50_000
 // scan splits a program into tokens. It serves all languages, so it knows both kinds of comments and all kinds of
 // quotes.
 func scan(source, lang string) []token {
-	var all []token
+	const usualTokenBytes = 4
+
+	all := make([]token, 0, min(len(source)/usualTokenBytes, tokensMax))
 	line := 0
 	indent := 0
 	leads := true

@@ -112,6 +112,14 @@ func escape(text string) string {
 
 // covers reports whether a glob matches a path or a directory above it.
 func covers(glob, file string) bool {
+	// Most patterns are a plain name at any depth, which the path must then contain. U+FFFD is not plain, because the
+	// matcher also reads invalid UTF-8 as that character.
+	name, isAtAnyDepth := strings.CutPrefix(glob, "**/")
+	isPlainName := isAtAnyDepth && !strings.ContainsAny(name, "*?[{\\/\ufffd")
+	if isPlainName && !strings.Contains(file, name) {
+		return false
+	}
+
 	return file != "" && (doublestar.MatchUnvalidated(glob, file) || doublestar.MatchUnvalidated(glob+"/**", file))
 }
 

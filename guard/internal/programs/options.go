@@ -85,7 +85,7 @@ func option(args []string, names ...string) string {
 			switch {
 			case arg == n && i+1 < len(args):
 				return args[i+1]
-			case strings.HasPrefix(arg, n+"=") && len(n) > 2:
+			case len(n) > 2 && strings.HasPrefix(arg, n) && strings.HasPrefix(arg[len(n):], "="):
 				return arg[len(n)+1:]
 			case len(n) == 2 && n[1] != '-' && strings.HasPrefix(arg, n) && len(arg) > 2:
 				return arg[2:]
