@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
@@ -37,6 +36,8 @@ const (
 	reanalysesMax = 2
 	// unanalyzedBytes is an upper bound on the size of an empty analysis in a Raft command.
 	unanalyzedBytes = 32
+	// analysisStackBytes is enough stack for most analyses.
+	analysisStackBytes = 48 << 10
 )
 
 var (
@@ -151,26 +152,32 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 		// response is sent without it; see parts.go.
 		slowTimer := time.AfterFunc(partWaitMax, sub.forwardedPart.markSlow)
 
-		// Run analyze on a goroutine of its own, because it may call runtime.Goexit.
-		var finished bool
-		var running sync.WaitGroup
-		running.Go(func() { finished = q.analyze(sub, item.dependencies) })
-		running.Wait()
-		slowTimer.Stop()
+		// The rest is deferred, because analyze may call runtime.Goexit.
+		finished := false
+		defer func() {
+			slowTimer.Stop()
+			q.finishAnalysis(sub, item, finished)
+		}()
 
-		q.mu.Lock()
-		defer q.mu.Unlock()
-
-		q.backlog.remove(item)
-		switch {
-		case sub.abandoned || q.closed:
-			// Its caller already has an error, or is about to get one.
-		case finished:
-			q.queueForEntry(sub)
-		default:
-			q.rejectAsOverloaded(sub, errAnalysisSlow)
-		}
+		finished = q.analyze(sub, item.dependencies)
 	})
+}
+
+// finishAnalysis removes a submission from the backlog. It queues it for a Raft entry if all its analyses have
+// finished, and otherwise rejects it.
+func (q *Queue) finishAnalysis(sub *submission, item *backlogItem, finished bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.backlog.remove(item)
+	switch {
+	case sub.abandoned || q.closed:
+		// Its caller already has an error, or is about to get one.
+	case finished:
+		q.queueForEntry(sub)
+	default:
+		q.rejectAsOverloaded(sub, errAnalysisSlow)
+	}
 }
 
 // rejectAsOverloaded finishes a verified submission with an overload error, and counts the wasted work against its
@@ -218,6 +225,7 @@ func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished 
 			continue // this proof needs no analysis
 		case current == nil:
 			current = q.scheduler.beginTurn(task.payer)
+			growStack(false) // only now, so that waiting submissions keep small stacks
 		case current.payer != task.payer:
 			current.end()
 			current = q.scheduler.beginTurn(task.payer)
@@ -235,6 +243,18 @@ func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished 
 		task.setResult(analysis)
 	}
 	return true
+}
+
+// growStack gives the calling goroutine a stack of 64 KiB in one step, by having a frame that needs it. An analysis
+// recurses deeply, so Go would otherwise double a new goroutine's stack several times, and adjust every frame each
+// time. touch is always false: the frame must exist, but clearing it would cost a third of the gain.
+//
+//go:noinline
+func growStack(touch bool) {
+	if touch {
+		var frame [analysisStackBytes]byte
+		runtime.KeepAlive(&frame)
+	}
 }
 
 // isAbandoned reports whether the submission's caller has stopped waiting, or the queue is closed.
