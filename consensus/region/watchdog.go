@@ -10,10 +10,14 @@ const watchdogSteps = 8
 // expire while a container is paused or a virtual machine is migrated, and the replica would blame its disk.
 func startWatchdog(timeout time.Duration, onExpired func()) (stop func()) {
 	stopped := make(chan struct{})
-	go func() {
+
+	// Every log write and every batch of commands is watched, and nearly all end within the first step. So that step is
+	// a timer, which needs no goroutine.
+	firstStep := time.AfterFunc(timeout/watchdogSteps, func() {
 		step := time.NewTicker(timeout / watchdogSteps)
 		defer step.Stop()
-		for range watchdogSteps {
+
+		for range watchdogSteps - 1 {
 			select {
 			case <-step.C:
 			case <-stopped:
@@ -21,7 +25,10 @@ func startWatchdog(timeout time.Duration, onExpired func()) (stop func()) {
 			}
 		}
 		onExpired()
-	}()
+	})
 
-	return func() { close(stopped) }
+	return func() {
+		firstStep.Stop()
+		close(stopped)
+	}
 }
