@@ -293,8 +293,9 @@ func TestSubmit_ProposesAttachmentsFromAnyNode(t *testing.T) {
 				if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
 					t.Fatalf("Submit = %+v, %v; want two receipts and a SCHEMA rejection", outcomes, err)
 				}
-				if !slices.Equal(leader.attachments, []attachment.Attachment{attached}) {
-					t.Errorf("the region keeps %v", leader.attachments)
+				got := string(attachment.AppendList(nil, leader.attachments))
+				if want := string(attachment.AppendList(nil, []attachment.Attachment{attached})); got != want {
+					t.Errorf("the region keeps %s, want %s", got, want)
 				}
 			})
 		})

@@ -124,10 +124,24 @@ func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), n
 type Attachment struct {
 	Salt [SaltBytes]byte
 	Text string // valid UTF-8, not empty
+
+	hashed *hashedText // set by [Open], because a leader needs the hash five times
+}
+
+// hashedText is an attachment's content at the time when it was hashed.
+type hashedText struct {
+	salt [SaltBytes]byte
+	text string
+	sum  [sha256.Size]byte
 }
 
 // Sum returns the SHA-256 hash of the salt followed by the text.
 func (a *Attachment) Sum() [sha256.Size]byte {
+	// The fields may have been changed since. Comparing a text with itself does not read it.
+	if known := a.hashed; known != nil && known.salt == a.Salt && known.text == a.Text {
+		return known.sum
+	}
+
 	salted := make([]byte, 0, 512) // most attachments fit on the stack
 	salted = append(salted, a.Salt[:]...)
 	salted = append(salted, a.Text...)

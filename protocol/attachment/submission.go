@@ -132,8 +132,15 @@ func trimLeadingSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 // Open decodes a submission: a signed envelope, and the attachments (erasable texts) that were sent with it. It decodes
 // the envelope as [pci.Decode] does and checks the attachments with [Check] and [CheckInput]. It does not verify the
 // signature. Any error is a [*pci.Reject].
+//
+// The attachments remember their hashes, so compare them by their fields, not with ==.
 func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, attachments, err := decodeParts(submission)
+	for i := range attachments {
+		attached := &attachments[i]
+		attached.hashed = &hashedText{salt: attached.Salt, text: attached.Text, sum: attached.Sum()}
+	}
+
 	if err == nil {
 		err = Check(e.Payload.Data, attachments)
 	}

@@ -56,6 +56,39 @@ func FuzzSplit(f *testing.F) {
 	})
 }
 
+func TestOpen_RemembersHashOnlyOfUnchangedAttachment(t *testing.T) {
+	// Hashing a text of this length allocates, which shows whether it is hashed again.
+	sent := newAttachment(1, strings.Repeat("a", 1000))
+	data := mustParse(t, `{"reason":`+digestJSON(t, sent)+`}`)
+	draft := pci.Draft{AgentType: pci.AgentPAT, AgentID: "a", Action: "session.open", Data: data}
+	envelope, err := pci.Sign(draft, pci.NewKeyFromSeed([32]byte{1}))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, opened, err := attachment.Open(attachment.Join(envelope.Canonical(), []attachment.Attachment{sent}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if allocations := testing.AllocsPerRun(10, func() { opened[0].Sum() }); allocations != 0 {
+		t.Errorf("the hash of an opened attachment takes %v allocations, want 0", allocations)
+	}
+
+	for name, change := range map[string]func(*attachment.Attachment){
+		"nothing":  func(*attachment.Attachment) {},
+		"the salt": func(a *attachment.Attachment) { a.Salt[0]++ },
+		"the text": func(a *attachment.Attachment) { a.Text = strings.Repeat("b", 1000) },
+	} {
+		changed := opened[0]
+		change(&changed)
+
+		fresh := attachment.Attachment{Salt: changed.Salt, Text: changed.Text}
+		if got, want := changed.Sum(), fresh.Sum(); got != want {
+			t.Errorf("after changing %s, the hash is %x, want %x", name, got, want)
+		}
+	}
+}
+
 // FuzzOpen checks that the fast paths of Open and Envelope agree with parsing the whole submission first.
 func FuzzOpen(f *testing.F) {
 	sign := func(a attachment.Attachment) string {
@@ -100,7 +133,10 @@ func FuzzOpen(f *testing.F) {
 		if err != nil || only.Digest() != want.Digest() || got.Digest() != want.Digest() {
 			t.Fatalf("got %v and %v (%v), want %v", got, only, err, want)
 		}
-		if !slices.Equal(attachments, wantAttachments) {
+		isSame := func(a, b attachment.Attachment) bool {
+			return a.Salt == b.Salt && a.Text == b.Text && a.Sum() == b.Sum()
+		}
+		if !slices.EqualFunc(attachments, wantAttachments, isSame) {
 			t.Fatalf("got the attachments %v, want %v", attachments, wantAttachments)
 		}
 
