@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,33 +20,28 @@ import (
 // gives indexes, and the caller reads those entries from the ledger.
 //
 // An entry is in up to four scopes: that of all entries, of its agent, of its session, and of both. There are few
-// classes, because only known actions make entries. So every combination of filters reads at most one page from each
-// class, however rare its entries are.
+// classes, because only known actions make entries.
 //
-// A row has a run: consecutive entries of a scope and a class, from one transaction.
+// entries is a full-text index, in which an entry has one word for each of its scopes: the scope, and then its class.
+// Every combination of filters is therefore a union of words, and reads only the entries that it returns, however rare
+// they are. With a word for each filter, it would be an intersection, which can read the whole ledger and find nothing.
 const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
-CREATE TABLE entries (
-	scope INTEGER, class INTEGER,
-	entry   INTEGER, -- the last of a run
-	earlier TEXT,    -- how far each of the others is before it, each after a space
-	PRIMARY KEY (scope, class, entry)
-) WITHOUT ROWID;
+CREATE VIRTUAL TABLE entries USING fts5 (keys, content='', contentless_delete=1, detail=none, tokenize=ascii);
 -- proofs of five minutes, and the newest entry among them
 CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, newest INTEGER NOT NULL,
 	PRIMARY KEY (slot, gate)) WITHOUT ROWID;
-CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
+-- The rows stay in the order of their creation, so those of the active sessions share few pages.
+CREATE TABLE sessions (newest INTEGER NOT NULL, id TEXT NOT NULL UNIQUE,
 	active INTEGER NOT NULL, denied INTEGER NOT NULL,
 	opening INTEGER NOT NULL); -- the entry that opened it; 0 if the index has not seen it
+CREATE INDEX sessions_newest ON sessions (newest);
 -- entries at which the region's clock went back, with its readings before and after
 CREATE TABLE setbacks (entry INTEGER PRIMARY KEY, before INTEGER NOT NULL, after INTEGER NOT NULL);
 `
 
 // cursorClock is the region's clock at the last indexed entry.
 const cursorClock = "clock"
-
-// runEntriesMax is small, because a search may read a run for each entry that it returns.
-const runEntriesMax = 32
 
 // Keys returns an entry with only the fields that the index needs.
 func Keys(entry *entry.Entry) wire.Entry { return parseEntry(entry).keys }
@@ -91,10 +85,24 @@ func keysOf(entry *parsedEntry) wire.Entry {
 // scopes of one entry always differ.
 func scopeOf(agent, session string) int64 {
 	if agent == "" && session == "" {
-		return 0 // SQLite stores it in no bytes
+		return 0
 	}
 	sum := sha256.Sum256([]byte(agent + "\x00" + session))
 	return int64(binary.BigEndian.Uint64(sum[:]))<<2 | int64(min(len(agent), 1)<<1|min(len(session), 1)) //nolint:gosec // any 62 bits
+}
+
+// appendScope appends the beginning of a word of the table entries. The number of a class completes it.
+func appendScope(text []byte, agent, session string) []byte {
+	const base = 32 // so no digit is an x
+
+	text = strconv.AppendUint(text, uint64(scopeOf(agent, session)), base) //nolint:gosec // any 64 bits
+	return append(text, 'x')
+}
+
+// entryKeys is a row of the table entries.
+type entryKeys struct {
+	index int64
+	words string
 }
 
 // entryClass is a row of the table classes.
@@ -112,7 +120,7 @@ func (w *Writer) classOf(class entryClass) (number int64) {
 
 // addEntries adds the results of [Keys].
 func (w *Writer) addEntries(list []wire.Entry) {
-	w.addRuns(list)
+	w.addKeys(list)
 	w.addGates(list)
 	w.addSessions(list)
 	w.addSetbacks(list)
@@ -131,14 +139,10 @@ func (w *Writer) addSetbacks(list []wire.Entry) {
 	_ = w.SetCursor(cursorClock, strconv.FormatInt(clock, 10)) // the writer keeps the error
 }
 
-// addRuns lists each entry in its scopes.
-func (w *Writer) addRuns(list []wire.Entry) {
-	type group struct {
-		agent, session string
-		class          int64
-	}
-	groups := map[group][]int64{}
+// addKeys lists each entry in its scopes.
+func (w *Writer) addKeys(list []wire.Entry) {
 	classes := map[entryClass]int64{}
+	var words []byte
 	for i := range list {
 		entry := &list[i]
 		key := entryClass{entry.Action, entry.Gate}
@@ -148,55 +152,16 @@ func (w *Writer) addRuns(list []wire.Entry) {
 			classes[key] = class
 		}
 
-		// An entry is listed for the whole ledger, for its agent, for its session, and for both together.
+		// A word repeats if the entry has no agent or no session, which does not change the index.
 		scopes := [][2]string{{}, {entry.AgentID, ""}, {"", entry.Session}, {entry.AgentID, entry.Session}}
-		for n, scope := range scopes {
-			// A scope repeats if the entry has no agent or no session.
-			if slices.Contains(scopes[:n], scope) {
-				continue
-			}
-			g := group{scope[0], scope[1], class}
-			groups[g] = append(groups[g], entry.Index)
+		words = words[:0]
+		for _, scope := range scopes {
+			words = appendScope(words, scope[0], scope[1])
+			words = strconv.AppendInt(words, class, 10)
+			words = append(words, ' ')
 		}
+		w.newEntries = append(w.newEntries, entryKeys{entry.Index, string(words)})
 	}
-
-	for g, indexes := range groups {
-		scope := scopeOf(g.agent, g.session)
-		for run := range slices.Chunk(indexes, runEntriesMax) {
-			last, earlier := encodeRun(run)
-			w.exec(`INSERT INTO entries VALUES (?, ?, ?, ?)`, scope, g.class, last, earlier)
-		}
-	}
-}
-
-// encodeRun returns the columns of a run.
-func encodeRun(run []int64) (last int64, earlier string) {
-	last = run[len(run)-1]
-
-	text := make([]byte, 0, runEntriesMax*len(" 1000"))
-	for _, index := range run[:len(run)-1] {
-		text = append(text, ' ')
-		text = strconv.AppendInt(text, last-index, 10)
-	}
-	return last, string(text)
-}
-
-// appendRun appends the entries of a run, given the concatenation of its columns.
-func appendRun(indexes []int64, run string) ([]int64, error) {
-	lastText, earlier, _ := strings.Cut(run, " ")
-	last, err := strconv.ParseInt(lastText, 10, 64)
-	if err != nil {
-		return nil, errUnreadableRow
-	}
-
-	for text := range strings.FieldsSeq(earlier) {
-		distance, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return nil, errUnreadableRow
-		}
-		indexes = append(indexes, last-distance)
-	}
-	return append(indexes, last), nil
 }
 
 // addGates counts the proofs among some entries.
@@ -253,80 +218,45 @@ func (w *Writer) addSessions(list []wire.Entry) {
 		sessions[entry.Session] = s
 	}
 
-	const change = `SET newest = ?1, active = ?3, denied = denied + ?4, opening = max(opening, ?5)`
+	var rows []any
 	for id, s := range sessions {
-		statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
 		if exists[id] {
-			statement = `INSERT OR FAIL INTO sessions VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (id) DO UPDATE ` + change
+			rows = append(rows, s.Latest, id, int64(s.Active), s.Denied, openings[id])
+			continue
 		}
-		w.exec(statement, s.Latest, id, int64(s.Active), s.Denied, openings[id])
+
+		// Denied proofs alone create no session.
+		w.exec(`UPDATE sessions SET newest = ?, active = ?, denied = denied + ? WHERE id = ?`,
+			s.Latest, int64(s.Active), s.Denied, id)
 	}
+	w.insertRows(upsertSessions, `(?, ?, ?, ?, ?)`, rows)
 }
 
-// newestEntries selects enough runs of each class for one page, in order and with commas between them. The first run
-// that ends after the range may begin in it. It may also add nothing, so the limit is one higher.
-const newestEntries = `SELECT low, (SELECT coalesce(group_concat(run), '') FROM (
-		SELECT entry || earlier AS run FROM entries WHERE scope = ?1 AND class = c.class AND entry >= low
-			AND entry <= coalesce((SELECT min(entry) FROM entries
-				WHERE scope = ?1 AND class = c.class AND entry >= ?3), ?3)
-			ORDER BY entry DESC LIMIT ?4 + 1))
-	FROM (SELECT max(?2, ` + firstEntry + `) AS low) CROSS JOIN classes c
-	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied'))`
+const upsertSessions = `INSERT OR FAIL INTO sessions VALUES %s ON CONFLICT (id) DO UPDATE
+	SET newest = excluded.newest, active = excluded.active, denied = denied + excluded.denied,
+		opening = max(opening, excluded.opening)`
 
-// classRuns is a row of [newestEntries].
-type classRuns struct {
-	from int64 // the first entry of the range that is not pruned
-	runs string
-}
-
-// page decodes runs until it has at least limit entries in the range. They are not sorted.
-func (c classRuns) page(before int64, limit int) (page []int64, err error) {
-	var run []int64
-	for rest := c.runs; rest != "" && len(page) < limit; {
-		var text string
-		text, rest, _ = strings.Cut(rest, ",")
-		run, err = appendRun(run[:0], text)
-		if err != nil {
-			return nil, err
-		}
-
-		for _, index := range run {
-			if index >= c.from && index < before {
-				page = append(page, index)
-			}
-		}
+// selectEntries returns the statement and the arguments of [Index.Entries].
+func selectEntries(q wire.EntryQuery) (query string, args []any) {
+	// If no class passes the filters, the scope alone is a word that no entry has.
+	query = `SELECT rowid FROM entries
+		WHERE entries MATCH (SELECT coalesce(group_concat(?1 || class, ' OR '), ?1) FROM classes
+				WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied')))
+			AND rowid >= max(?2, ` + firstEntry + `) AND rowid < ?3
+		ORDER BY rowid DESC LIMIT ?4`
+	if q.OldestFirst {
+		query = strings.ReplaceAll(query, " DESC", "")
 	}
-	return page, nil
+
+	scope := string(appendScope(nil, q.Agent, q.Session))
+	return query, []any{scope, q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}
 }
 
 // Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The
 // caller must translate Since, Until and Search into the other fields.
 func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error) {
-	query := newestEntries
-	if q.OldestFirst {
-		query = strings.ReplaceAll(query, " DESC", "")
-	}
-
-	args := []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}
-	classes, err := search(ctx, x, query, args, func(c *classRuns) []any { return []any{&c.from, &c.runs} })
-	if err != nil {
-		return nil, err
-	}
-
-	var indexes []int64
-	for _, class := range classes {
-		page, err := class.page(q.Before, q.Limit)
-		if err != nil {
-			return nil, x.explained(err)
-		}
-		indexes = append(indexes, page...)
-	}
-
-	slices.Sort(indexes)
-	if !q.OldestFirst {
-		slices.Reverse(indexes)
-	}
-	return indexes[:min(len(indexes), q.Limit)], nil
+	query, args := selectEntries(q)
+	return search(ctx, x, query, args, func(index *int64) []any { return []any{index} })
 }
 
 // Setbacks returns the indexes of the entries at which the region's clock went back to before since or until, in order.
@@ -350,6 +280,12 @@ func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step tim
 // only that one, and with a prefix and "*", the first 1,000 whose ids begin with it. Of [wire.Session], it sets only
 // the id.
 func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int) ([]wire.ActiveSession, error) {
+	return search(ctx, x, selectSessions(id), []any{id, before, limit},
+		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Latest, &s.Active, &s.Denied} })
+}
+
+// selectSessions returns the statement of [Index.Sessions].
+func selectSessions(id string) string {
 	only := "?1 = ''"
 	if strings.HasSuffix(id, "*") { // no id has this character, and all of theirs are below '~'
 		only = "newest IN (SELECT newest FROM sessions WHERE id >= rtrim(?1, '*') " +
@@ -357,11 +293,9 @@ func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int
 	} else if id != "" {
 		only = "id = ?1"
 	}
-	return search(ctx, x,
-		`SELECT id, newest, active, denied FROM sessions WHERE `+only+`
-			AND newest >= `+firstEntry+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
-		[]any{id, before, limit},
-		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Latest, &s.Active, &s.Denied} })
+
+	return `SELECT id, newest, active, denied FROM sessions WHERE ` + only + `
+		AND newest >= ` + firstEntry + ` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`
 }
 
 // Opening returns the index of the entry that opened the latest session with an id, or 0 if it is not known.

@@ -1,7 +1,6 @@
 package callindex
 
 import (
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -60,26 +59,8 @@ func TestEntries_MatchesFullScan(t *testing.T) {
 	}
 }
 
-// TestEntries_UsesPrimaryKeyRange: with a range of the primary key for each class, the work does not grow with the
-// ledger.
-func TestEntries_UsesPrimaryKeyRange(t *testing.T) {
-	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer x.Close()
-
-	steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+newestEntries, []any{0, 0, 1, 1, "", "", ""}, func(step *string) []any {
-		return []any{new(int), new(int), new(int), step}
-	})
-	plan := strings.Join(steps, "\n")
-	if err != nil || !strings.Contains(plan, "SEARCH entries USING PRIMARY KEY (scope=? AND class=? AND entry>? AND entry<?)") || strings.Contains(plan, "B-TREE") || strings.Contains(plan, "SCAN entries") {
-		t.Errorf("the plan is\n%s\n(%v), want a range of the primary key, and no sorting", plan, err)
-	}
-}
-
-// TestScopeOf_KindsNeverCollide: two equal rows would stop the index for ever, and 2³² hashes find an agent
-// and a session that collide.
+// TestScopeOf_KindsNeverCollide: 2³² hashes find an agent and a session that collide, and a search for one must not
+// list the entries of the other.
 func TestScopeOf_KindsNeverCollide(t *testing.T) {
 	for name := range strings.SplitSeq("abcdefgh", "") {
 		for kind, scope := range []int64{scopeOf("", ""), scopeOf("", name), scopeOf(name, ""), scopeOf(name, name)} {

@@ -34,7 +34,7 @@ import (
 )
 
 const (
-	formVersion   = 28                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 29                    // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -47,6 +47,9 @@ const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; 
 
 // The tables. words is a full-text index. It has the words of a call, and one token for each of its facets.
 // So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
+//
+// In a B-tree, a key that is a hash puts each new row on a page of its own, which the transaction must then write. So
+// such keys go into full-text indexes, which write sorted segments and merge them later. The exception is progress.
 const schema = `
 CREATE TABLE calls (
 	ran      INTEGER PRIMARY KEY, -- its time in milliseconds * 2048 + a counter
@@ -59,15 +62,13 @@ CREATE TABLE calls (
 	awaits   INTEGER,             -- key of its followup
 	record   TEXT,                -- id in the log of the machine
 	replicas TEXT,                -- who may repeat it; null unless it names a request, as below
-	request  TEXT,                -- short id of a call that has asked, or has used its approval
-	digest   TEXT                 -- the same number of digits of its proof's digest
+	request  TEXT                 -- short id of a call that has asked, or has used its approval
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
 CREATE INDEX calls_retry ON calls (awaits) WHERE awaits != entry;
 CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
 CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
-CREATE INDEX calls_digest ON calls (digest) WHERE digest IS NOT NULL;
 CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL); -- the latest of each call, as JSON
 -- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
 CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
@@ -94,6 +95,7 @@ type Index struct {
 	writing  sync.Mutex // held during a transaction
 	write    *sql.Conn
 	prepared map[string]*sql.Stmt // prepared statements of write, by their text
+	sums     sumsCache            // guarded by writing
 	unsent   atomic.Bool          // the index lists calls to send to a receiver
 	file     atomic.Pointer[fs.FileInfo]
 

@@ -208,17 +208,10 @@ func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next 
 		if err != nil {
 			return err
 		}
-		if err := w.entries(view, batch); err != nil {
-			return err
-		}
 
 		next += int64(len(batch))
 		more = next < size
-		sum, err := sumOf(view, next-1)
-		if err != nil {
-			return err
-		}
-		return w.SetCursor(cursorLedger, fmt.Sprintf("%d %s", next, sum))
+		return w.addBatch(view, batch, next)
 	})
 	if err != nil {
 		return last, false, err
@@ -234,6 +227,25 @@ func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next 
 	// Await may have checked before the count was stored, so it is woken again.
 	x.signal()
 	return next, more, nil
+}
+
+// addBatch adds consecutive entries, and moves the ledger's cursor to next, the entry after them.
+func (w *Writer) addBatch(view *fsm.View, batch []*entry.Entry, next int64) error {
+	w.loadCachedSums()
+	if err := w.entries(view, batch); err != nil {
+		return err
+	}
+
+	sum, err := sumOf(view, next-1)
+	if err != nil {
+		return err
+	}
+	if err := w.SetCursor(cursorLedger, fmt.Sprintf("%d %s", next, sum)); err != nil {
+		return err
+	}
+
+	w.saveCachedSums()
+	return nil
 }
 
 // next returns the first entry that the ledger has and the index lacks. If the index belongs to another ledger, next
@@ -308,6 +320,8 @@ func (w *Writer) entries(view *fsm.View, entries []*entry.Entry) error {
 	if err != nil {
 		return err
 	}
+
+	w.flushCalls()
 	w.one(&w.hasLog, hasLoggedCalls)
 
 	keys := make([]wire.Entry, len(entries))
@@ -363,8 +377,14 @@ func (w *Writer) addFollowup(e *entry.Entry) error {
 	}
 
 	text, err := json.Marshal(followup)
-	w.exec(`INSERT OR REPLACE INTO followups SELECT ?1, ?2 WHERE ?3 OR ?1 NOT IN (SELECT call FROM followups)`,
-		followup.Call, text, followup.Overrides())
+	if followup.Overrides() {
+		w.newFollowups = append(w.newFollowups, followup.Call, text)
+		return err
+	}
+
+	// An earlier followup takes precedence, even if it is not written yet.
+	w.flushCalls()
+	w.exec(`INSERT INTO followups VALUES (?, ?) ON CONFLICT DO NOTHING`, followup.Call, text)
 	return err
 }
 

@@ -42,6 +42,8 @@ func (w *Writer) findInEntry(entry int64, matches func(*Row) bool) *Row {
 
 // find returns the latest call that the condition selects, as it is stored, or nil.
 func (w *Writer) find(condition string, args ...any) *Row {
+	w.flushCalls()
+
 	var r Row
 	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
 		return nil
@@ -66,7 +68,10 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 		}
 	}
 
-	return w.save(r, replaceCall)
+	w.flushCalls()
+	w.exec(`INSERT OR REPLACE INTO calls VALUES `+callColumns, w.appendColumns(nil, r)...)
+	w.count(r, 1)
+	return w.err
 }
 
 // Join connects a call of the machine's log with its ledger entry. If the index has that entry's row, the call takes
@@ -134,6 +139,7 @@ func (r *Row) takeEntry(of *Row) {
 
 // remove deletes a call.
 func (w *Writer) remove(r *Row) {
+	w.flushCalls()
 	w.exec(`DELETE FROM calls WHERE number = ?`, r.Number)
 	if _, added := w.words[r.Ran]; !added {
 		w.exec(`DELETE FROM words WHERE rowid = ?`, r.Ran)

@@ -2,15 +2,20 @@ package callindex
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
+	"strings"
 
 	"github.com/klauspost/compress/s2"
+
+	"github.com/bizra/bizra/governance/effect"
 )
 
-// dictionary has what most calls have in common, because one call is too short to compress by itself. It affects only
-// the size, so a new field need not be added. Any change needs a new formVersion.
+// dictionary has what the JSON of many calls has in common, because one call is too short to compress by itself. It
+// affects only the size, so a new field need not be added. Any change needs a new formVersion.
 const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""},"answered":{"input_tokens":` +
 	`,"cached_tokens":,"output_tokens":,"first_token_ms":,"answer_digest":"","subagent":"general-purpose` +
 	`","generation":"","cleared":["],"amounts":{"},"trials":["],"targets":{"noise":0,"signal":1},"tool":"` +
@@ -34,24 +39,102 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 
 const rowBytesMax = 64 << 20 // of a decompressed call; far more than an entry and a line of the log can give
 
-// packer converts between a call and its column, which is JSON in a block of S2. It is safe for concurrent use.
-// zstd would copy the tables of its dictionary for each call, which takes much longer than compressing it.
+// usualRowBytes is about the size of a call's column.
+const usualRowBytes = 384
+
+// packer converts between a call and its column. It is safe for concurrent use.
+//
+// The fields that most calls have are stored in binary, which is several times faster than JSON. Before them come all
+// other fields, if any is set, as JSON in a block of S2. So a new field of [Row] needs no change here. zstd would copy
+// the tables of its dictionary for each call, which takes much longer than compressing it.
 type packer struct{ dict *s2.Dict }
 
 func newPacker() packer { return packer{s2.MakeDict([]byte(dictionary), nil)} }
 
 // packBuffers is memory that [packer.pack] reuses.
 type packBuffers struct {
+	rest   Row
 	text   bytes.Buffer
 	packed []byte
 }
 
-// pack returns the column of a call. It is valid until the buffers are used again.
+// usualTexts and usualNumbers return most of the binary fields. Any change needs a new formVersion.
+func (r *Row) usualTexts() [20]*string {
+	return [...]*string{
+		&r.ID, &r.Digest, &r.At, &r.AgentID, &r.Agent, &r.Person, &r.Host, &r.Session, &r.Conversation, &r.Dir,
+		&r.Project, &r.Tool, &r.Command, &r.ArgumentsState, &r.Policy, (*string)(&r.Verdict), &r.Result, &r.LogID,
+		&r.Record, &r.Instances,
+	}
+}
+
+func (r *Row) usualNumbers() [5]*int64 {
+	return [...]*int64{&r.Number, &r.Ran, &r.Awaits, &r.PolicyVersion, &r.TookMillis}
+}
+
+func textsOf(e *effect.Effect) [5]*string {
+	return [...]*string{
+		(*string)(&e.Does), (*string)(&e.What), (*string)(&e.Where), (*string)(&e.Origin), (*string)(&e.Labels),
+	}
+}
+
+// pack returns the column of a call.
 func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
+	rest, err := p.packRest(row, buffers)
+	if err != nil {
+		return nil, err
+	}
+
+	column := appendBytes(make([]byte, 0, usualRowBytes), rest)
+	for _, text := range row.usualTexts() {
+		// Readers rely on valid UTF-8, as they can for the fields in JSON.
+		column = appendBytes(column, strings.ToValidUTF8(*text, "\ufffd"))
+	}
+	for _, number := range row.usualNumbers() {
+		column = binary.AppendVarint(column, *number)
+	}
+	column = appendBytes(column, row.InputSum)
+
+	column = appendFlag(column, row.Entry != nil)
+	if row.Entry != nil {
+		column = binary.AppendVarint(column, *row.Entry)
+	}
+
+	column = appendFlag(column, row.Main != nil)
+	if row.Main != nil {
+		column = appendEffect(column, row.Main)
+	}
+
+	column = binary.AppendVarint(column, int64(len(row.Effects)))
+	for i := range row.Effects {
+		column = appendEffect(column, &row.Effects[i])
+	}
+	return column, nil
+}
+
+// packRest returns the fields that are not stored in binary, or nil if none is set. The result is valid until the
+// buffers are used again.
+func (p packer) packRest(row *Row, buffers *packBuffers) ([]byte, error) {
+	rest := &buffers.rest
+	*rest = *row
+	for _, text := range rest.usualTexts() {
+		*text = ""
+	}
+	for _, number := range rest.usualNumbers() {
+		*number = 0
+	}
+	rest.InputSum = nil
+	rest.Entry = nil
+	rest.Main = nil
+	rest.Effects = nil
+
+	if reflect.ValueOf(rest).Elem().IsZero() {
+		return nil, nil
+	}
+
 	buffers.text.Reset()
 	encoder := json.NewEncoder(&buffers.text)
 	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
-	if err := encoder.Encode(row); err != nil {
+	if err := encoder.Encode(rest); err != nil {
 		return nil, err
 	}
 
@@ -60,26 +143,95 @@ func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
 	return buffers.packed, nil
 }
 
-// into returns a scanner that reads the column into a struct with some of the fields of a [Row].
-func (p packer) into(call any) unpacker { return unpacker{p.dict, call} }
+// appendBytes appends what [runReader.bytes] reads.
+func appendBytes[T string | []byte](column []byte, text T) []byte {
+	column = binary.AppendVarint(column, int64(len(text)))
+	return append(column, text...)
+}
+
+func appendFlag(column []byte, flag bool) []byte {
+	if flag {
+		return binary.AppendVarint(column, 1)
+	}
+	return binary.AppendVarint(column, 0)
+}
+
+func appendEffect(column []byte, e *effect.Effect) []byte {
+	for _, text := range textsOf(e) {
+		column = appendBytes(column, *text)
+	}
+
+	column = appendFlag(column, e.Whole)
+	return appendFlag(column, e.Lost)
+}
+
+func readEffect(column *runReader) (e effect.Effect) {
+	for _, text := range textsOf(&e) {
+		*text = string(column.bytes())
+	}
+
+	e.Whole = column.integer() != 0
+	e.Lost = column.integer() != 0
+	return e
+}
+
+// into returns a scanner that reads the column into an empty row.
+func (p packer) into(row *Row) unpacker { return unpacker{p.dict, row} }
 
 // unpacker is a [sql.Scanner] for the column of a call.
 type unpacker struct {
 	dict *s2.Dict
-	into any
+	row  *Row
 }
 
 var errUnreadableRow = errors.New("failed to decode a row")
 
-func (u unpacker) Scan(column any) error {
-	packed, _ := column.([]byte) // anything else gives no valid JSON
-	if size, err := s2.DecodedLen(packed); err != nil || size > rowBytesMax {
+func (u unpacker) Scan(stored any) error {
+	// The JSON comes first, because it has empty values for some of the binary fields.
+	column := newRunReader(stored)
+	if err := u.unpackRest(column.bytes()); err != nil {
+		return fmt.Errorf("%w: %w", errUnreadableRow, err)
+	}
+
+	row := u.row
+	for _, text := range row.usualTexts() {
+		*text = string(column.bytes())
+	}
+	for _, number := range row.usualNumbers() {
+		*number = column.integer()
+	}
+	row.InputSum = append([]byte(nil), column.bytes()...)
+
+	if hasEntry := column.integer() != 0; hasEntry {
+		row.Entry = new(column.integer())
+	}
+	if hasMain := column.integer() != 0; hasMain {
+		row.Main = new(readEffect(&column))
+	}
+
+	row.Effects = []effect.Effect{}
+	for left := column.integer(); left > 0 && column.err == nil; left-- {
+		row.Effects = append(row.Effects, readEffect(&column))
+	}
+
+	if column.more() {
 		return errUnreadableRow
+	}
+	return column.err
+}
+
+// unpackRest reads the result of [packer.packRest].
+func (u unpacker) unpackRest(packed []byte) error {
+	if len(packed) == 0 {
+		return nil
+	}
+	if size, err := s2.DecodedLen(packed); err != nil || size > rowBytesMax {
+		return s2.ErrCorrupt
 	}
 
 	text, err := u.dict.Decode(nil, packed)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errUnreadableRow, err)
+		return err
 	}
-	return json.Unmarshal(text, u.into)
+	return json.Unmarshal(text, u.row)
 }

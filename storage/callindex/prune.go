@@ -13,7 +13,7 @@ import (
 
 const (
 	cursorFirst = "first" // see [Index.First]
-	cursorSwept = "swept" // the tables with scopes have no runs that end before this entry
+	cursorSwept = "swept" // progress has no runs that end before this entry
 
 	callsAtATime = 500  // that one transaction deletes
 	rowsAtATime  = 5000 // that one transaction of a sweep reads
@@ -155,10 +155,10 @@ func (x *Index) deleteBelow(ctx context.Context, table, column string, value int
 // sweep deletes the rows of the entries before first. Until then, searches leave them out. A run stays until its last
 // entry is pruned.
 func (x *Index) sweep(ctx context.Context, first int64) error {
-	if err := x.sweepTable(ctx, "entries", "scope, class, entry", first); err != nil {
+	if err := x.sweepEntries(ctx, first); err != nil {
 		return err
 	}
-	if err := x.sweepTable(ctx, "progress", "scope, time, first", first); err != nil {
+	if err := x.sweepProgress(ctx, first); err != nil {
 		return err
 	}
 	if err := x.deleteBelow(ctx, "sessions", "newest", first); err != nil {
@@ -176,6 +176,26 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		w.exec(`DELETE FROM setbacks WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)
 		return w.advance(cursorSwept, first)
+	})
+}
+
+// sweepEntries deletes the keys of the entries before first.
+func (x *Index) sweepEntries(ctx context.Context, first int64) error {
+	const query = `SELECT count(*), json_group_array(rowid) FROM (SELECT rowid FROM entries WHERE rowid < ? LIMIT ?)`
+
+	return x.inBatches(ctx, func(w *Writer) bool {
+		var count int
+		var indexes string
+		w.row([]any{&count, &indexes}, query, first, rowsAtATime)
+		if count == 0 {
+			return false
+		}
+
+		w.exec(`DELETE FROM entries WHERE rowid IN (SELECT value FROM json_each(?))`, indexes)
+
+		// FTS5 only marks a deleted row, until it rewrites the pages with its words.
+		w.exec(`INSERT INTO entries (entries, rank) VALUES ('merge', ?)`, callsAtATime)
+		return true
 	})
 }
 
@@ -208,11 +228,15 @@ func (x *Index) Shrink(ctx context.Context) error {
 	return nil
 }
 
-// sweepTable reads a table in the order of its key of three columns, and deletes the rows of the entries before first.
+// sweepProgress reads the table progress in the order of its key, and deletes the runs of the entries before first.
 // An index by entry would spare the reading, but double the table's size.
-func (x *Index) sweepTable(ctx context.Context, table, key string, first int64) error {
-	findEnd := fmt.Sprintf(`SELECT %s FROM %s WHERE (%[1]s) >= (?, ?, ?) ORDER BY %[1]s LIMIT 1 OFFSET ?`, key, table)
-	deleteOld := fmt.Sprintf(`DELETE FROM %s WHERE (%s) >= (?, ?, ?) AND (%[2]s) < (?, ?, ?) AND entry < ?`, table, key)
+func (x *Index) sweepProgress(ctx context.Context, first int64) error {
+	const (
+		findEnd = `SELECT scope, time, first FROM progress WHERE (scope, time, first) >= (?, ?, ?)
+			ORDER BY scope, time, first LIMIT 1 OFFSET ?`
+		deleteOld = `DELETE FROM progress
+			WHERE (scope, time, first) >= (?, ?, ?) AND (scope, time, first) < (?, ?, ?) AND entry < ?`
+	)
 
 	from := [3]int64{math.MinInt64, math.MinInt64, math.MinInt64}
 	return x.inBatches(ctx, func(w *Writer) bool {

@@ -37,8 +37,8 @@ func addLocalCall(t *testing.T, x *Index, id string, millis int64, entry *int64)
 func countEntriesAfterPruneIndex(t *testing.T, x *Index) (count int) {
 	t.Helper()
 	var runs [][]int64
-	for _, text := range check.Must(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
-		runs = append(runs, check.Must(appendRun(nil, text)))
+	for _, index := range check.Must(search(t.Context(), x, `SELECT rowid FROM entries`, nil, func(n *int64) []any { return []any{n} })) {
+		runs = append(runs, []int64{index})
 	}
 	for _, points := range check.Must(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
 		var run []int64

@@ -31,6 +31,7 @@ const (
 	facetSession  = 's'
 	facetAttached = 'x' // the call's arguments are in an attachment
 	facetNamed    = 'n' // so is its conversation
+	facetDigest   = 'g' // see digestFacet
 )
 
 // facetMark begins each facet, and no word of a text. It is as long as the longest prefix that the table words lists,
@@ -49,8 +50,12 @@ func appendFacet(text []byte, kind byte, value string) []byte {
 
 	text = append(text, facetMark...)
 	text = append(text, kind)
-	return strconv.AppendUint(text, h.Sum64(), 36)
+	return strconv.AppendUint(text, h.Sum64(), 32)
 }
+
+// digestFacet returns the word for the first digits of a proof's digest. They are not hashed, so that a prefix finds
+// them.
+func digestFacet(digest string) string { return facetMark + string(facetDigest) + wire.ShortID(digest) }
 
 // wordsOf returns the facets and the words of a call, with spaces between them. A stored row has only the arguments
 // that are in the ledger itself.
@@ -72,6 +77,10 @@ func wordsOf(call *Row) string {
 	add(facetRule, calls.RuleNames(&call.Call)...)
 	add(facetSession, call.Session, call.Conversation)
 	add(facetEffect, calls.EffectWords(call.Effects)...)
+	if call.Digest != "" {
+		text = append(text, digestFacet(call.Digest)...)
+		text = append(text, ' ')
+	}
 	if call.InputSum != nil {
 		add(facetAttached, attached)
 	}
@@ -368,15 +377,27 @@ func (x *Index) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls
 		return x.scanAgents(ctx, q)
 	}
 
+	type agentRow struct {
+		wire.AgentCalls
+		newest Row
+	}
 	clause, args := selection(&q)
-	return search(ctx, x, `SELECT a.agent, n, denied, held, call FROM (
+	found, err := search(ctx, x, `SELECT a.agent, n, denied, held, call FROM (
 			SELECT agent, count(*) AS n, sum(verdict = 'denied') AS denied, sum(verdict = 'held') AS held,
 				max(ran) AS newest
 			FROM (SELECT c.agent, c.verdict, c.ran `+clause+` LIMIT ?) WHERE verdict != '' GROUP BY agent
-		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
-		newest := struct{ Person, At *string }{&a.Person, &a.Last}
-		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Held, x.packer.into(&newest)}
+		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *agentRow) []any {
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Held, x.packer.into(&a.newest)}
 	})
+
+	var agents []wire.AgentCalls
+	for i := range found {
+		agent := found[i].AgentCalls
+		agent.Person = found[i].newest.Person
+		agent.Last = found[i].newest.At
+		agents = append(agents, agent)
+	}
+	return agents, err
 }
 
 // scanAgents is [Index.Agents] for a search that has to read its candidates.

@@ -92,6 +92,9 @@ func (x *Index) runOf(ctx context.Context, request *Row) (*Row, error) {
 	return latestThatRan(runs), nil
 }
 
+// byDigestPrefix is the query of [Index.rows] for a prefix of [digestFacet].
+const byDigestPrefix = `FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE words MATCH ? LIMIT ?`
+
 // withPrefix returns the row whose approval id or digest begins with some digits, or nil.
 func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 	isHex := strings.Trim(digits, "0123456789abcdef") == ""
@@ -104,9 +107,7 @@ func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 		return nil, err
 	}
 
-	// All hexadecimal digits sort before g.
-	const byDigest = `FROM calls c WHERE digest >= ?1 AND digest < ?1 || 'g' LIMIT ?2`
-	signed, err := x.rows(ctx, byDigest, wire.ShortID(digits), candidatesMax)
+	signed, err := x.rows(ctx, byDigestPrefix, digestFacet(digits)+" *", candidatesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -143,6 +144,7 @@ func (x *Index) earlierRun(ctx context.Context, notRun *Row) (*Row, error) {
 // withApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that id.
 // If a call ran, it leaves out those that only asked, because any agent can ask under any id.
 func (x *Index) withApprovalID(ctx context.Context, digits string) (found []*Row, err error) {
+	// All hexadecimal digits sort before g.
 	const query = `FROM calls c WHERE ran IN (
 		SELECT ran FROM (
 			SELECT ran, max(number) FROM calls WHERE request >= ?1 AND request < ?1 || 'g'

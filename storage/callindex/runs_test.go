@@ -52,11 +52,9 @@ func FuzzRuns(f *testing.F) {
 	for end := range run {
 		f.Add(run[:end])
 	}
-	f.Add([]byte("70 9 2"))
 
 	f.Fuzz(func(t *testing.T, column []byte) {
-		_, entriesErr := appendRun(nil, string(column))
-		for _, err := range []error{entriesErr, new(progressRun).Scan(column), new(pointRun).Scan(column)} {
+		for _, err := range []error{new(progressRun).Scan(column), new(pointRun).Scan(column)} {
 			if err != nil && !unusable(err) {
 				t.Errorf("decoding %x: %v, want an error that causes a rebuild", column, err)
 			}

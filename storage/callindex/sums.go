@@ -49,7 +49,7 @@ func countsOf(p *wire.Progress) [6]*int64 {
 type progressRun []wire.Progress
 
 func (r *progressRun) Scan(column any) error {
-	*r = make(progressRun, 0, usualRunEntries)
+	*r = nil
 
 	run := newRunReader(column)
 	for run.more() {
@@ -96,7 +96,7 @@ func (r *pointRun) Scan(column any) error {
 	return run.err
 }
 
-// runReader reads what [appendProgress] has written. Its results mean nothing once err is set.
+// runReader reads what [appendProgress] or [packer.pack] has written. Its results mean nothing once err is set.
 type runReader struct {
 	unread []byte
 	err    error

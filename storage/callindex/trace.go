@@ -34,6 +34,9 @@ const progressBefore = `SELECT sums FROM progress
 // runBytesFull ends a run. With the usual few lanes, its row then needs no overflow page.
 const runBytesFull = 400
 
+// usualSumsBytes is about the size of the sums of one entry. Most runs of a busy region have no more.
+const usualSumsBytes = 96
+
 // sessionProgress has the latest sums of a session, and the run that is not written yet.
 type sessionProgress struct {
 	scope  int64
@@ -46,6 +49,7 @@ type sessionProgress struct {
 func (w *Writer) extendRun(session *sessionProgress) {
 	if len(session.run) == 0 {
 		session.first = session.latest.TracePoint
+		session.run = make([]byte, 0, usualSumsBytes)
 	}
 
 	session.run = appendProgress(session.run, &session.latest)
@@ -54,15 +58,15 @@ func (w *Writer) extendRun(session *sessionProgress) {
 	}
 }
 
-// endRun writes the run of a session, unless it is empty.
+// endRun queues the run of a session for writing, unless it is empty.
 func (w *Writer) endRun(session *sessionProgress) {
 	if len(session.run) == 0 {
 		return
 	}
 
-	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?)`,
+	w.newRuns = append(w.newRuns,
 		session.scope, int64(session.first.Time), session.first.Index, session.latest.Index, session.run)
-	session.run = session.run[:0]
+	session.run = nil
 }
 
 // progressOf returns a session's sums before its next entry, and keeps them for the transaction.
@@ -73,7 +77,11 @@ func (w *Writer) progressOf(id string, next *entry.Entry) *sessionProgress {
 
 	scope := scopeOf("", id)
 	var stored progressRun
-	w.one(&stored, progressBefore, scope, next.TimeMillis, next.Index)
+	if cached := w.cachedSums[scope]; cached != nil {
+		w.err = cmp.Or(w.err, stored.Scan(cached))
+	} else {
+		w.one(&stored, progressBefore, scope, next.TimeMillis, next.Index)
+	}
 
 	w.progress[id] = &sessionProgress{scope: scope, latest: stored.before(next.Index)}
 	return w.progress[id]

@@ -37,13 +37,18 @@ type Writer struct {
 
 	buffers packBuffers
 
+	// The rows that are not written yet. The first three have the arguments for [Writer.insertRows].
+	newCalls, newFollowups, newRuns []any
+	newEntries                      []entryKeys
+
 	// words buffers the words of new calls; writing them one by one would be five times slower.
 	words   map[int64]string
 	replace map[int64]string // changed words of older calls
 	counts  map[count]int64  // changes of the counts
 	scores  map[scoreKey]scoreSum
 
-	progress map[string]*sessionProgress // of the sessions in this transaction
+	progress   map[string]*sessionProgress // of the sessions in this transaction
+	cachedSums map[int64][]byte            // see [sumsCache]; may be nil
 
 	lastNumber int64 // the greatest number of a call; 0 until it is read
 	lastRan    int64 // the same for [Row.Ran]
@@ -83,8 +88,30 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 	return nil
 }
 
-// flush writes the words, counts, scores and progress at the end of the transaction.
+// flushCalls writes the new calls, and then their followups. Whatever reads or changes either must call it first.
+func (w *Writer) flushCalls() {
+	// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
+	w.insertRows(`INSERT OR FAIL INTO calls VALUES %s`, callColumns, w.newCalls)
+	w.newCalls = w.newCalls[:0]
+
+	w.insertRows(`INSERT OR REPLACE INTO followups VALUES %s`, `(?, ?)`, w.newFollowups)
+	w.newFollowups = w.newFollowups[:0]
+}
+
+// flush writes all that is buffered, at the end of the transaction.
 func (w *Writer) flush() {
+	w.flushCalls()
+
+	for _, session := range w.progress {
+		w.endRun(session)
+	}
+	w.insertRows(`INSERT OR FAIL INTO progress VALUES %s`, `(?, ?, ?, ?, ?)`, w.newRuns)
+
+	// The full-text indexes come after those statements, because one with many rows makes them write a segment.
+	for _, keys := range w.newEntries {
+		w.exec(`INSERT INTO entries (rowid, keys) VALUES (?, ?)`, keys.index, keys.words)
+	}
+
 	// FTS5 writes a new segment whenever a row's id is below the previous row's id.
 	for _, ran := range slices.Sorted(maps.Keys(w.replace)) {
 		w.exec(`INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)`, ran, w.replace[ran])
@@ -92,14 +119,12 @@ func (w *Writer) flush() {
 	for _, ran := range slices.Sorted(maps.Keys(w.words)) {
 		w.exec(`INSERT INTO words (rowid, text) VALUES (?, ?)`, ran, w.words[ran])
 	}
+
 	for c, n := range w.counts {
 		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
 			c.agent, c.verdict, c.rule, c.labels, c.trials, n)
 	}
 	w.flushScores()
-	for _, session := range w.progress {
-		w.endRun(session)
-	}
 }
 
 func (w *Writer) exec(query string, args ...any) {
@@ -145,11 +170,14 @@ func (w *Writer) SetCursor(source, value string) error {
 
 // Clear empties the index, so that all sources are read again.
 func (w *Writer) Clear() error {
+	w.flushCalls()
+
 	_, err := w.index.write.ExecContext(w.ctx, `DELETE FROM calls;
 		INSERT INTO words (words) VALUES ('delete-all');
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
-		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
-			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
+		INSERT INTO entries (entries) VALUES ('delete-all');
+		DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
+		DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
 		DELETE FROM erased; DELETE FROM followups; DELETE FROM setbacks`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
@@ -167,7 +195,9 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	w.lastRan = max(w.lastRan, r.Ran)
 
 	w.words[r.Ran] = wordsOf(r)
-	return w.save(r, insertCall)
+	w.newCalls = w.appendColumns(w.newCalls, r)
+	w.count(r, 1)
+	return w.err
 }
 
 // freeKey returns an unused [Row.Ran] in the millisecond of a call. If that one is full, it takes the next.
@@ -176,6 +206,7 @@ func (w *Writer) freeKey(at time.Time) int64 {
 		end := from + numbersPerMilli
 		key := max(from, w.lastRan+1)
 		if w.lastRan >= end { // only a call that is out of order needs a query
+			w.flushCalls()
 			w.one(&key, `SELECT coalesce(max(ran) + 1, ?1) FROM calls WHERE ran >= ?1 AND ran < ?2`, from, end)
 		}
 		if key < end || w.err != nil {
@@ -184,16 +215,11 @@ func (w *Writer) freeKey(at time.Time) int64 {
 	}
 }
 
-// The statements of [Writer.save]. OR FAIL spares SQLite a journal for the statement. An error rolls back the whole
-// transaction anyway.
-const (
-	insertCall  = `INSERT OR FAIL` + intoCalls
-	replaceCall = `INSERT OR REPLACE` + intoCalls
-	intoCalls   = ` INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''),
-		nullif(?, ''), nullif(?, ''), nullif(?, ''))`
-)
+// callColumns has the placeholders of a row of the table calls.
+const callColumns = `(?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, ''))`
 
-func (w *Writer) save(row *Row, statement string) error {
+// appendColumns appends the arguments for [callColumns].
+func (w *Writer) appendColumns(args []any, row *Row) []any {
 	row.ID = row.Record
 	if row.ID == "" && row.Entry != nil {
 		row.ID = strconv.FormatInt(*row.Entry, 10)
@@ -210,11 +236,13 @@ func (w *Writer) save(row *Row, statement string) error {
 	packed, err := w.index.packer.pack(row, &w.buffers)
 	w.err = cmp.Or(w.err, err)
 
-	w.exec(statement,
-		row.Ran, row.Number, row.AgentID, string(row.Verdict), packed, row.Entry, row.Awaits, row.Record,
-		instances, wire.ShortID(row.Request), wire.ShortID(row.Digest))
-	w.count(row, 1)
-	return w.err
+	// The caller may change the row before it is written, so the arguments must not point into it.
+	var entry any
+	if row.Entry != nil {
+		entry = *row.Entry
+	}
+	return append(args, row.Ran, row.Number, row.AgentID, string(row.Verdict), packed, entry, row.Awaits, row.Record,
+		instances, wire.ShortID(row.Request))
 }
 
 // StepMin is the shortest time step for counts.
