@@ -59,12 +59,13 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 		return nil, err
 	}
 
-	oldest, err := federation.Parse(list[len(list)-1].Document)
+	oldest := list[len(list)-1]
+	previous, err := federation.PreviousOf(oldest.Document)
 	if err != nil {
 		return nil, err
 	}
 
-	predecessor, err := view.Documents().Text(oldest.Previous)
+	predecessor, err := view.Documents().Text(previous)
 	if err != nil {
 		return nil, err
 	}

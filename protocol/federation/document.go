@@ -13,6 +13,7 @@ import (
 	"bytes"
 	"encoding/base32"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -478,6 +479,20 @@ func (d *Document) fillCache(constitutionJSON []byte) {
 		constitution: slices.Clip(constitutionJSON),
 		thresholds:   d.Constitution.PCI(),
 	}
+}
+
+// PreviousOf returns [Document.Previous] of a document that was validated earlier and is not the first version. It is
+// much faster than [Parse], which also validates every rule of the constitution.
+func PreviousOf(data []byte) (previous [32]byte, err error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
+	if err != nil {
+		return previous, fmt.Errorf("federation document: %w", err)
+	}
+
+	if !pci.DecodeHex(previous[:], v.At("previous").String()) {
+		return previous, errors.New("federation document: previous is not a digest")
+	}
+	return previous, nil
 }
 
 // VotersMax is the maximum number of voters in a region.

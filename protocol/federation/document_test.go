@@ -300,6 +300,21 @@ func TestThresholds_AreComputedOncePerDocument(t *testing.T) {
 	}
 }
 
+func TestPreviousOf_ReturnsDigestOfPredecessor(t *testing.T) {
+	first := fsmtest.New(1, 1).Document
+	previous, err := federation.PreviousOf(first.Next().Canonical())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if previous != first.Digest() {
+		t.Errorf("the second version follows %x, want %x", previous, first.Digest())
+	}
+
+	if _, err := federation.PreviousOf(first.Canonical()); err == nil {
+		t.Error("the first version has a predecessor, want an error")
+	}
+}
+
 func TestParse_ExplainsInvalidHistoryAndLogins(t *testing.T) {
 	type document = federation.Document
 	type region = federation.Region
