@@ -82,6 +82,13 @@ def test_canonical_form() -> None:
         assert hash_without(b"bizra-pci-v1:", value) == case["digest"]
 
 
+@pytest.mark.parametrize("text", [b"[[[]]]", b'[1,{"a":{}}]', rb'"\ud83d"', rb'["\uDE00"]', rb'{"\ud83d":1}'])
+def test_parse_refuses_deep_nesting_and_half_a_surrogate_pair(text: bytes) -> None:
+    assert parse(rb'[{"a":"\ud83d\ude00"},[]]', 100, 2) == [{"a": "\U0001f600"}, []]
+    with pytest.raises(ValueError):
+        parse(text, 100, 2)
+
+
 def test_envelopes() -> None:
     for case in vectors("envelopes.json")["cases"]:
         envelope = parse(case["wire"].encode(), 1 << 20, 32)

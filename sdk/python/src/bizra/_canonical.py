@@ -5,6 +5,7 @@ import math
 from collections import Counter
 from collections.abc import Mapping
 from hashlib import sha256
+from json.encoder import encode_basestring_ascii
 from typing import Any
 
 from blake3 import blake3
@@ -49,22 +50,44 @@ def parse(text: bytes, bytes_max: int, depth_max: int) -> Any:
         )
     except RecursionError:
         raise ValueError("input is nested too deeply") from None
-    canonical(value, depth_max)  # checks the depth and the surrogates
+
+    # Strict UTF-8 has no surrogates, so only an escape can add one. Encoding finds it, but is much slower than parsing.
+    if b"\\ud" in text or b"\\uD" in text:
+        canonical(value, depth_max)
+    _check_depth([value], depth_max)
     return value
+
+
+def _check_depth(values: list[Any], depth_max: int) -> None:
+    """Checks parsed values, one level at a time."""
+    while containers := [value for value in values if type(value) in (dict, list)]:
+        need(depth_max > 0, "input is nested too deeply")
+        depth_max -= 1
+        values = [inner for outer in containers for inner in (outer.values() if type(outer) is dict else outer)]
 
 
 def canonical(value: Any, depth_max: int = 34) -> bytes:
     """Returns the canonical form of a value. Raises ValueError if JSON cannot hold it."""
+    return _encode(value, depth_max).encode()
+
+
+def _encode(value: Any, depth_max: int) -> str:
+    # A bundle has thousands of values, so the usual ones avoid json.dumps, which takes several times as long.
     if isinstance(value, str):
         value.encode()  # refuses half a surrogate pair
-        return json.dumps(value).encode()
+        return encode_basestring_ascii(value)
+    if type(value) is int:
+        return str(value)
     if value is None or isinstance(value, (int, float)):
-        return (value.text if isinstance(value, Number) else json.dumps(value, allow_nan=False)).encode()
+        return value.text if isinstance(value, Number) else json.dumps(value, allow_nan=False)
+
     need(depth_max > 0, "input is nested too deeply")
     if isinstance(value, (list, tuple)):
-        return b"[%s]" % b",".join(canonical(element, depth_max - 1) for element in value)
-    need(isinstance(value, Mapping) and all(isinstance(name, str) for name in value), "a value is not JSON serializable")
-    return b"{%s}" % b",".join(canonical(name) + b":" + canonical(value[name], depth_max - 1) for name in sorted(value))
+        return "[" + ",".join([_encode(element, depth_max - 1) for element in value]) + "]"
+
+    need(isinstance(value, (dict, Mapping)) and all(isinstance(name, str) for name in value), "a value is not JSON serializable")
+    members = [_encode(name, 0) + ":" + _encode(value[name], depth_max - 1) for name in sorted(value)]
+    return "{" + ",".join(members) + "}"
 
 
 def hash_without(domain: bytes, value: Object, member: str = "") -> str:

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from blake3 import blake3
+
 from . import _forms as forms
 from ._canonical import Object, canonical, envelope_digest, hash_without, need, signed_by
 
@@ -11,14 +13,15 @@ class Document:
 
     def __init__(self, value: Any) -> None:
         forms.check(value, forms.DOCUMENT, "document")
-        need(len(canonical(value, 9)) <= 1 << 20, "the federation document exceeds 1 MiB")
+        text = canonical(value, 9)
+        need(len(text) <= 1 << 20, "the federation document exceeds 1 MiB")
         self.name: str = value["name"]
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
         self.last_removal: int = value.get("last_removal", 0)
         self.last_restart: int = value.get("last_restart", 0)
         self.constitution: Object = value["constitution"]
-        self.digest = hash_without(b"bizra-federation-v1:", value)
+        self.digest = blake3(b"bizra-federation-v1:" + text).hexdigest()
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
         need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous are inconsistent")
         need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal is inconsistent with the version")
