@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -43,6 +44,36 @@ func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 		r.CertifyNextDay(1)
 	}
 	return r, oldest
+}
+
+func TestHasProofs_FindsOnlyRetainedEntries(t *testing.T) {
+	r, _ := newExpiredRegion(t)
+	agent := r.Fed.Agent("busy", r.Now)
+	retained := agent.Sign(action.SessionOpen, fsmrig.OpenData("retained"), "")
+	unsent := agent.Sign(action.SessionOpen, fsmrig.OpenData("unsent"), "")
+	r.Accept(retained)
+
+	oldest, err := r.View().Entry(1)
+	mustSucceed(t, err)
+	hasProof := func(proof *pci.Envelope) bool {
+		found, err := r.View().HasProofs([]*pci.Envelope{proof})
+		mustSucceed(t, err)
+		return found[0]
+	}
+	if !hasProof(oldest.Envelope) {
+		t.Error("before pruning, the oldest proof is not found")
+	}
+
+	mustSucceed(t, r.Machine.Prune(t.Context(), math.MaxInt64))
+	if hasProof(oldest.Envelope) {
+		t.Error("a pruned proof is found")
+	}
+	if !hasProof(retained) {
+		t.Error("a retained proof is not found")
+	}
+	if hasProof(unsent) {
+		t.Error("a proof that was never submitted is found")
+	}
 }
 
 // failAfterStore fails after a number of commits.

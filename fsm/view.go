@@ -271,15 +271,19 @@ func (v *View) EntryOf(digest [32]byte) (*entry.Entry, error) {
 	return e, nil
 }
 
-// HasProofs reports for each proof whether it has a ledger entry.
+// HasProofs reports for each proof whether it has a ledger entry. For a new proof, it usually reads only memory.
 func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
-	er, err := v.entryReader()
+	size, err := v.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 
+	// Reading where the ledger was pruned would take longer than searching for a new proof. So the first search
+	// includes the pruned entries.
+	all := entryReader{Getter: v.snap, size: size, committed: v.snap, proofIndex: v.proofIndex}
+
 	// The index does not cover the latest entries. Load their summaries once for all proofs.
-	tail, err := er.unindexedRows()
+	tail, err := all.unindexedRows()
 	if err != nil {
 		return nil, err
 	}
@@ -287,7 +291,12 @@ func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 	found := make([]bool, len(proofs))
 	for i, proof := range proofs {
 		digest := proof.Digest()
-		_, err := er.findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
+		_, err := all.findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
+
+		// Any other result may have come from a pruned entry.
+		if !errors.Is(err, ErrNotFound) {
+			_, err = v.EntryOf(digest)
+		}
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return nil, err
 		}
