@@ -59,26 +59,32 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 // document are still awaiting their certificates, and the pause after the last one has not ended.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).CertifiedSealCount()
-	surplus := m.meta.SealCount - certified - UncertifiedSealsMax
-	if err != nil || surplus < 0 {
+	if err != nil || m.meta.SealCount-certified < UncertifiedSealsMax {
 		return false, err
 	}
 
-	oldest, err1 := loadSeal(m.txn, m.meta.SealCount-UncertifiedSealsMax)
-	latest, err2 := loadSeal(m.txn, m.meta.SealCount-1)
-	if err := errors.Join(err1, err2); err != nil {
-		return false, err
-	}
+	var waiting, latestMillis int64
+	for number := m.meta.SealCount - 1; number >= certified; number-- {
+		seal, err := loadSeal(m.txn, number)
+		if err != nil {
+			return false, err
+		}
 
-	// Seals under an earlier document do not count. They will never get their own certificate, and the next certificate
-	// covers them.
-	if oldest.Document != m.head.DocumentVersion {
+		// Seals under an earlier document do not count. They will never get their own certificate, and the next
+		// certificate covers them.
+		if seal.Document != m.head.DocumentVersion {
+			break
+		}
+		waiting++
+		latestMillis = max(latestMillis, seal.TimeMillis)
+	}
+	if waiting < UncertifiedSealsMax {
 		return false, nil
 	}
 
 	// Only the latest seal gets votes. A mirror that has missed it cannot vote, and needs another one.
-	pauseMillis := int64(sealPauseMillis) << min(surplus, sealPauseDoublingsMax)
-	return m.head.TimeMillis-latest.TimeMillis < pauseMillis, nil
+	pauseMillis := int64(sealPauseMillis) << min(waiting-UncertifiedSealsMax, sealPauseDoublingsMax)
+	return m.head.TimeMillis-latestMillis < pauseMillis, nil
 }
 
 // CertifiedSize returns the size of the ledger at the latest checkpoint that a quorum of regions has signed, or 0 if

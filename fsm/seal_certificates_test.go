@@ -46,7 +46,9 @@ func TestSealBacklog_IsLimited(t *testing.T) {
 }
 
 func TestSealBacklog_AllowsOneSealAfterEachPause(t *testing.T) {
-	r := fsmrig.New(t, fsmtest.New(4, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	r.AppendAndSeal("earlier") // under another document, so it must not lengthen the pause
+	r.Adopt(r.Fed.Next(fsmtest.Stricter))
 	for i := range fsm.UncertifiedSealsMax {
 		r.AppendAndSeal(fmt.Sprint("agent", i))
 	}

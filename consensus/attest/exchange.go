@@ -22,7 +22,7 @@ const (
 type exchangeState struct {
 	ackedCertifiedSize int64    // size of the latest certificate of this region that the other has
 	ackedEvidence      []string // regions against which it has evidence
-	ackedAt            int64    // when it last said so
+	ackedAt            int64    // when it last acknowledged a newer certificate, or the latest
 
 	startedSize      int64 // of the last checkpoint for which a waiting client has started an exchange
 	certificateDueAt int64 // when a request may have a certificate again
@@ -165,9 +165,13 @@ func (m *Machine) receiveExchange(name string, x *Exchange) error {
 		return nil
 	}
 
+	// A region that keeps sending requests must not look up to date while it gets no certificates.
+	if x.Certified > other.exchange.ackedCertifiedSize || x.Certified >= m.own.certifiedSize {
+		other.exchange.ackedAt = m.now
+	}
+
 	other.exchange.ackedCertifiedSize = x.Certified
 	other.exchange.ackedEvidence = slices.Clone(x.Evidence)
-	other.exchange.ackedAt = m.now
 	for _, data := range x.Messages {
 		if err := m.receiveMessage(data); err != nil {
 			return err

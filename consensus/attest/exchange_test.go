@@ -72,6 +72,28 @@ func TestExchange_DeliversCertificatesUnderLoad(t *testing.T) {
 	w.wantEvents("b-1: learned that a is attested", 3)
 }
 
+func TestExchange_DeliversCertificatesToRegionWithWaitingClients(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	b := w.nodes["b-1"]
+	losesCertificates := func(p packet) bool { return strings.HasPrefix(w.describe(p.data), "certificate") }
+
+	for range 20 {
+		w.now += 1000
+		w.regions["a"].appendAndSeal(w, 1)
+		b.region.appendAndSeal(w, 1)
+		b.step(attest.Awaited{Size: b.state.Size()})
+		w.runExchanges()
+		w.runRounds(losesCertificates)
+
+		w.tick(0)
+		w.runExchanges()
+	}
+
+	if lag := w.nodes["a-1"].state.Size() - w.regionStatus(b, "a").Certified; lag > 10 {
+		t.Errorf("b lacks the certificates of the last %d seconds, want at most 10", lag)
+	}
+}
+
 func TestExchange_FollowerDeliversCheckpointOfIsolatedLeader(t *testing.T) {
 	w := newWorld(t, 4, 3)
 	w.sealNextCheckpoint()

@@ -496,20 +496,20 @@ func (m *Machine) retrySigning() error {
 	return nil
 }
 
-// cosignLastVote returns the encoded cosignature for this region's last vote for r. Repeated calls return the same
-// bytes. It returns nil if no cosignature is needed, or if the signature is not ready yet; the next tick then retries.
-func (m *Machine) cosignLastVote(r *regionState) ([]byte, error) {
-	if r.evidence != nil || r.lastVotedSize() <= r.certified.Size {
+// cosignLastVote returns the encoded cosignature for this region's last vote for origin. Repeated calls return the
+// same bytes. It returns nil if none is needed, or if the signature is not ready yet; the next tick then retries.
+func (m *Machine) cosignLastVote(origin *regionState) ([]byte, error) {
+	if origin.evidence != nil || origin.lastVotedSize() <= origin.certified.Size {
 		return nil, nil
 	}
 
 	// Cosign only a vote that Raft has applied, so that no two voters of this region sign conflicting checkpoints.
-	voted := &r.votes[len(r.votes)-1].Checkpoint
+	voted := &origin.votes[len(origin.votes)-1].Checkpoint
 	if !m.isUnderActiveDocument(voted) {
 		return nil, nil
 	}
-	if r.cosignedSize == voted.Size {
-		return r.cosignature, nil
+	if origin.cosignedSize == voted.Size {
+		return origin.cosignature, nil
 	}
 
 	body := voted.Body()
@@ -519,10 +519,10 @@ func (m *Machine) cosignLastVote(r *regionState) ([]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", r.name, err)
+		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", origin.name, err)
 	}
 
-	r.cosignature = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
-	r.cosignedSize = voted.Size
-	return r.cosignature, nil
+	origin.cosignature = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
+	origin.cosignedSize = voted.Size
+	return origin.cosignature, nil
 }

@@ -237,6 +237,9 @@ func (d *Driver) finishExchange(exchange *ownExchange) error {
 	isLeaderKnown := d.cfg.Access.Place(leader).IsInRegion(region)
 	if isLeaderKnown {
 		link.voter = leader
+	} else if link.voter == exchange.voter {
+		// That voter may be cut off from its own region, and would respond without a vote forever.
+		link.voter = d.chooseVoter(region, exchange.voter)
 	}
 
 	// After a late response, a newer exchange is pending. Starting one more would let a region pile them up.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/internal/periodic"
@@ -84,6 +85,26 @@ func TestExchange_ReachesLeaderDespiteStoppedVoter(t *testing.T) {
 		}
 		if f.exchangeCount("failed") == 0 {
 			t.Error("the stopped voter got no request")
+		}
+	})
+}
+
+// The former leader of b is cut off from its own region, but region a still reaches it.
+func TestExchange_LeavesVoterThatKnowsNoLeader(t *testing.T) {
+	runFederation(t, 2, false, func(t *testing.T, f *testFederation) {
+		b := f.regions["b"]
+		b.setLeader(b.sortedVoters()[1])
+
+		former := b.sortedVoters()[0]
+		former.stop()
+		cfg := former.config()
+		cfg.Metrics = prometheus.NewRegistry()
+		cfg.Leader = func() peer.ID { return "" }
+		driver := check.Must(New(cfg))
+		defer driver.Close()
+
+		if took := f.regions["a"].certifyForClient(); took > 2*time.Second {
+			t.Errorf("the client waited %v, want one retry", took)
 		}
 	})
 }
@@ -249,6 +270,7 @@ func TestExchange_RejectsInvalidAndExcessRequests(t *testing.T) {
 func TestExchange_DoesNotPileUp(t *testing.T) {
 	runFederation(t, 4, false, func(t *testing.T, f *testFederation) {
 		var open, most, served atomic.Int64
+		var servers []*p2p.Server
 		voters := f.regions["d"].voters
 		for i, v := range voters {
 			v.stop()
@@ -260,12 +282,15 @@ func TestExchange_DoesNotPileUp(t *testing.T) {
 				leader := voters[(i+1)%len(voters)].node.Host.ID()
 				return &attest.Exchange{Version: 1, Region: "d", Leader: []byte(leader)}, periodic.Sleep(ctx, delay)
 			}
-			server := p2p.Serve(v.node.Host, v.node.Access, p2p.ProtocolAttest, p2p.Limits{}, handle)
-			defer server.Close()
+			servers = append(servers, p2p.Serve(v.node.Host, v.node.Access, p2p.ProtocolAttest, p2p.Limits{}, handle))
 		}
 
 		for began := time.Now(); time.Since(began) < 30*time.Second; {
 			f.regions["a"].certifyForClient()
+		}
+
+		for _, server := range servers {
+			check.NoError(t, server.Close())
 		}
 
 		// The two followers of region a add their retries.

@@ -63,8 +63,8 @@ func (r *Region) SealAfterProposal() {
 	}()
 }
 
-// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If only the previous seal
-// is too recent for that, it returns a channel that fires when the wait ends. Otherwise it returns nil.
+// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If the previous
+// seal is too recent for that, it returns a channel that fires when the wait ends. Otherwise it returns nil.
 func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	claimed, wait := r.claimSeal(false /* forPendingProofs */)
 	if wait > 0 {

@@ -44,7 +44,7 @@ func (r *runner) await(step scheduleStep) error {
 	for i := range step.numbers[0] {
 		index, err := r.submit(step.name)
 		if err != nil {
-			return nil //nolint:nilerr // the region may be away; the final checks require its progress
+			return nil // the region may be away; the final checks require its progress
 		}
 
 		running := r.world.RunningIn(step.name)
