@@ -125,6 +125,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"d316ccf5", 1},
 		{"601773cd7", 2},
 		{"5c20fda21", 3},
+		{"4a7e5a557", 4},
 	}
 
 	for i := 1; i < len(history); i++ {
