@@ -123,11 +123,15 @@ func (m *Machine) maybeVote(origin *regionState) error {
 
 // mayVoteFor reports whether this node may propose votes for origin.
 func (m *Machine) mayVoteFor(origin *regionState) bool {
+	if !m.leading || origin.isOwn || origin.evidence != nil {
+		return false
+	}
+
 	// Once this region has prepared to readmit origin, which restarts its ledger with new keys, it casts no more votes
 	// for it under this federation document (docs/spec/safety.md, invariant 5). Nor may it vote while it needs new
 	// keys itself: it has equivocated, or may have lost its earlier votes in a recovery.
 	frozen := origin.frozenUnderVersion == m.cfg.Document.Version
-	return m.leading && !origin.isOwn && origin.evidence == nil && !frozen && !m.own.needsKeys
+	return !frozen && !m.own.needsKeys
 }
 
 // readLedger calls f with this node's copy of the ledger of r: the applied state if r is this region, and otherwise the
