@@ -167,7 +167,7 @@ func (i *impostor) collectCosignatures(t *testing.T, message []byte, c *checkpoi
 			var response attest.Exchange
 			err := p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response)
 
-			// A region that neither votes nor refuses holds the request.
+			// A timeout is expected if the region neither votes nor refuses.
 			if remote, ok := errors.AsType[*p2p.RemoteError](err); !ok || remote.Code != p2p.CodeTimeout {
 				check.NoError(t, err)
 			}

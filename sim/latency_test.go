@@ -89,7 +89,7 @@ func TestCertificate_LatencyUnderSteadyLoad(t *testing.T) {
 }
 
 // timeCertificates returns the sorted times from a proof to its certificate, while region a gets a proof every 70 ms.
-// If waits is set, they are those of one more client, which requests a certificate for each of its proofs.
+// If waits is set, it instead times an additional client that requests a certificate for each proof.
 func (w *testbed) timeCertificates(t *testing.T, waits bool) []time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

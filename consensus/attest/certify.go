@@ -37,8 +37,8 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	return nil
 }
 
-// signLatestSeal makes the latest seal that a majority of this region's voters has computed identically the checkpoint
-// in flight, unless a certificate covers it. Every voter signs it, but only the leader publishes it.
+// signLatestSeal signs the latest seal on which a majority of the voters agrees, unless it is already certified. The
+// result becomes the checkpoint in flight. Every voter signs it, but only the leader publishes it.
 func (m *Machine) signLatestSeal() error {
 	var signed *ownCheckpoint
 	err := m.readOwnState(func(v *fsm.View) (err error) {

@@ -88,8 +88,8 @@ func (m *Machine) hastenRetry(r *regionState) {
 	r.exchange.retryAt = m.now
 }
 
-// postponeRetry restarts the schedule of exchanges with r, whose new cosignature shows that gossip gets through. It
-// shows nothing about certificates and evidence, so those must not wait for a pause in the traffic.
+// postponeRetry resets the retry timer for r, because a new cosignature shows that r is reachable. On a leader, it does
+// nothing if r lacks evidence or has acknowledged no certificate recently. Steady traffic would delay those forever.
 func (m *Machine) postponeRetry(r *regionState) {
 	isAckRecent := m.now-r.exchange.ackedAt < exchangeDelayMillisMax
 	if !m.leading || (isAckRecent && len(m.listUnackedEvidence(r)) == 0) {

@@ -443,8 +443,8 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 	// this function would publish it again.
 	m.leading = false
 
-	// Forget the retry timers, so that a new leader acts immediately. Also forget what the other regions have
-	// acknowledged, because they have since talked to another leader.
+	// Forget the retry timers, so that a new leader acts immediately. Also forget the other regions'
+	// acknowledgments, which may be stale.
 	m.own.certificateProposal = proposal{}
 	for _, name := range m.regionNames {
 		r := m.regions[name]
@@ -479,7 +479,7 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 			return err
 		}
 
-		// Do not wait for gossip, which does not repeat what it brought to the previous leader.
+		// Start the exchange now. Gossip will not resend the cosignatures that the previous leader received.
 		m.hastenRetry(r)
 		m.retryExchangeIfDue(r)
 	}

@@ -118,11 +118,11 @@ func (d *Driver) handleRequest(ctx context.Context, from peer.ID, request *attes
 	return response, nil
 }
 
-// awaitSignatureBudget waits until the region that sent a request or response may have its signatures verified. One
-// goroutine verifies those of all regions, so a Byzantine region could otherwise delay the others.
+// awaitSignatureBudget applies the per-region rate limit on signature checks to a request or response. All regions
+// share the goroutine that verifies signatures, so a Byzantine region could otherwise delay the others.
 func (d *Driver) awaitSignatureBudget(ctx context.Context, x *attest.Exchange) error {
 	// In each gap, an honest region sends one checkpoint of its own and one cosignature. Each second, it may also send
-	// its certificate, and return that of this region.
+	// two certificates: its own, and this region's.
 	doc := d.cfg.Access.Document()
 	regions := len(doc.Regions)
 	limit := 2*rate.Every(doc.CheckpointGap()) + rate.Limit(2*regions)

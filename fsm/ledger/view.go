@@ -19,8 +19,8 @@ type View struct {
 	store.Reader
 	Archive Archive // may be nil
 
-	// KnownSize is the number of entries in Reader, or 0 if that must be read. Every commit rewrites that record, so it
-	// is among the slowest to find in Pebble's memtable.
+	// KnownSize caches the number of entries in Reader; 0 means unknown. The stored size is slow to read, because every
+	// commit adds a version of it to Pebble's memtable.
 	KnownSize int64
 }
 

@@ -34,7 +34,7 @@ const progressBefore = `SELECT sums FROM progress
 // runBytesFull ends a run. With the usual few lanes, its row then needs no overflow page.
 const runBytesFull = 400
 
-// usualSumsBytes is about the size of the sums of one entry. Most runs of a busy region have no more.
+// usualSumsBytes is the initial capacity of a run. It fits one entry, the usual length in a busy region.
 const usualSumsBytes = 96
 
 // sessionProgress has the latest sums of a session, and the run that is not written yet.
