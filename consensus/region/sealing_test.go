@@ -101,6 +101,7 @@ func TestSeal_WaitsForSealInFlight(t *testing.T) {
 				}
 
 				<-time.After(n.current().cfg.ResealTimeout / 2)
+				synctest.Wait() // the leader's timer fires at the same instant
 				if !n.fakeState().isSealed() {
 					t.Error("the proof is not sealed after the timeout")
 				}
