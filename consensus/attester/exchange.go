@@ -114,7 +114,7 @@ func (d *Driver) handleRequest(ctx context.Context, from peer.ID, request *attes
 	}
 
 	response.Leader = []byte(d.cfg.Leader())
-	d.metrics.exchanges.WithLabelValues("answered").Inc()
+	d.metrics.exchanges.WithLabelValues("served").Inc()
 	return response, nil
 }
 
@@ -202,7 +202,7 @@ func (d *Driver) sendInBackground(link *regionLink, exchange *ownExchange) {
 		}
 
 		exchange.response = response
-		d.metrics.exchanges.WithLabelValues("asked").Inc()
+		d.metrics.exchanges.WithLabelValues("succeeded").Inc()
 		d.inbox.update(func(w *pendingEvents) { w.responded = append(w.responded, exchange) })
 	})
 }

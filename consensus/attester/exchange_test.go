@@ -31,8 +31,8 @@ func TestExchange_CertifiesWithoutGossip(t *testing.T) {
 		took := f.waitUntil(time.Minute, "certificates of a and c", func() bool {
 			return f.regions["a"].isCertified(1) && f.regions["c"].isCertified(1)
 		})
-		t.Logf("after %v, %v exchanges", took, f.exchangeCount("asked"))
-		if f.exchangeCount("asked") == 0 || f.exchangeCount("answered") == 0 {
+		t.Logf("after %v, %v exchanges", took, f.exchangeCount("succeeded"))
+		if f.exchangeCount("succeeded") == 0 || f.exchangeCount("served") == 0 {
 			t.Error("there were no exchanges")
 		}
 	})
@@ -67,7 +67,7 @@ func TestExchange_FollowsRedirectAndRemembersLeader(t *testing.T) {
 			if took := f.regions["a"].certifyForClient(); took > 500*time.Millisecond {
 				t.Errorf("the client waited %v, want no retry", took)
 			}
-			if got := f.exchangeCount("asked"); got != want {
+			if got := f.exchangeCount("succeeded"); got != want {
 				t.Errorf("region a has sent %v requests, want %v", got, want)
 			}
 		}
@@ -216,7 +216,7 @@ func TestExchange_RotatesAmongVoters(t *testing.T) {
 			z.sortedVoters()[0].stop()
 		}
 		f.regions["a"].appendAndSeal()
-		f.waitUntil(2*time.Minute, "answers", func() bool { return f.exchangeCount("asked") >= 3 })
+		f.waitUntil(2*time.Minute, "answers", func() bool { return f.exchangeCount("succeeded") >= 3 })
 		if f.exchangeCount("failed") == 0 {
 			t.Error("nobody was asked who is down")
 		}

@@ -27,8 +27,8 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 		alarms: s.Counters("alarms_total", "Operator alarms raised for evidence, "+
 			"conflicting certificates and refusals.",
 			"kind"),
-		exchanges: s.Counters("exchanges_total", "Exchanges with voters in other regions, "+
-			"by result (asked, answered or failed).",
+		exchanges: s.Counters("exchanges_total", "Exchanges with voters in other regions: "+
+			"this node's requests that succeeded or failed, and those of other regions that it served.",
 			"outcome"),
 		dropped: s.Counters("dropped_total", "Messages and commands dropped because a "+
 			"queue was full. They are retried.",
