@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -157,9 +158,9 @@ func WhyNotAttested(ctx context.Context, region *client.Client) string {
 	case status.Attestation.Evidence:
 		return "this region signed two conflicting statements, so the other regions no longer vote for it"
 	case len(status.Attestation.Missing) > 0:
-		return fmt.Sprintf("%d checkpoints are pending and require %d signatures each; still waiting for regions %v; "+
-			"%s",
-			status.Attestation.Waiting, status.Attestation.Needed, status.Attestation.Missing, stays)
+		pending := format.Count(status.Attestation.Waiting, "checkpoint is", "checkpoints are")
+		missing := format.List(status.Attestation.Missing)
+		return fmt.Sprintf("%s pending, with no cosignature from %s; %s", pending, missing, stays)
 	}
 
 	return stays

@@ -221,7 +221,7 @@ func TestSubmit_WaitsForAttestation(t *testing.T) {
 	}{
 		outcome.FinalityAttested: {proofs, ""},
 		outcome.FinalityCommitted: {
-			1, "not attested within 1s: 2 checkpoints are pending and require 2 signatures each; still waiting for regions [b c]",
+			1, "not attested within 1s: 2 checkpoints are pending, with no cosignature from b and c",
 		},
 	} {
 		var in, out bytes.Buffer
