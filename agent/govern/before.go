@@ -39,7 +39,8 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()
 
-	call = steps.evaluator.Declare(call)
+	own := *call // newAttempt may clear its key and conversation, and the caller may share the original
+	call = steps.evaluator.Declare(&own)
 	if steps.evaluator.ReadsEarlier(call.Tool) {
 		lock, err := steps.recorder.LockConversation(ctx, call)
 		if err != nil {
