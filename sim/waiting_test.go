@@ -302,7 +302,7 @@ func TestFailover_FinishesCheckpointInProgress(t *testing.T) {
 			t.Run(fmt.Sprint(victim, " after ", after), func(t *testing.T) {
 				withTestbed(t, nil, func(t *testing.T, w *testbed) {
 					w.warmUp(t)
-					w.crashDuringCheckpoint(t, victim, after, time.Second)
+					w.crashDuringCheckpoint(t, victim, after).checkWithin(t, time.Second)
 				})
 			})
 		}
@@ -322,7 +322,11 @@ func TestFailover_FinishesCheckpointWithOnePath(t *testing.T) {
 						w.warmUp(t)
 						w.blockProtocol(blocked)
 						defer w.Impair("blocked", nil)
-						w.crashDuringCheckpoint(t, victim, after, 4*time.Second)
+						took := w.crashDuringCheckpoint(t, victim, after)
+
+						// The retries of an exchange back off during the election, which a split vote prolongs. The
+						// first one after it may go to the crashed voter, so the delay can double twice.
+						took.checkWithin(t, max(4*time.Second, 3*took.election))
 					})
 				})
 			}
@@ -330,9 +334,27 @@ func TestFailover_FinishesCheckpointWithOnePath(t *testing.T) {
 	}
 }
 
-// crashDuringCheckpoint cuts the power of a region's leader some time after a client has begun to wait. That client
-// must have its certificate within limit of the election, and the next client must not wait longer either.
-func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after, limit time.Duration) {
+// failoverTimes are the durations that follow the crash of a leader.
+type failoverTimes struct {
+	election time.Duration // from the crash to the next leader
+	finished time.Duration // from then to the certificate that a client was waiting for
+	next     time.Duration // the wait of the next client
+}
+
+func (f failoverTimes) checkWithin(t *testing.T, limit time.Duration) {
+	t.Helper()
+	t.Logf("the election took %v, the checkpoint %v more, and the next one %v", f.election, f.finished, f.next)
+
+	if f.finished > limit {
+		t.Errorf("the checkpoint took %v after the election, want %v at most", f.finished, limit)
+	}
+	if f.next > limit {
+		t.Errorf("the next checkpoint took %v, want %v at most", f.next, limit)
+	}
+}
+
+// crashDuringCheckpoint cuts the power of a region's leader some time after a client has begun to wait.
+func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after time.Duration) (took failoverTimes) {
 	w.stopRegions(t, "d")
 	w.longestWait(t, w.Leader("a"), 8) // uses up the budget of gossip
 
@@ -347,19 +369,18 @@ func (w *testbed) crashDuringCheckpoint(t *testing.T, victim string, after, limi
 	crashed := w.Leader(victim)
 	w.Partition("power", func(from, to *world.Node) bool { return from == crashed || to == crashed })
 	check.NoError(t, crashed.Crash())
+	crashedAt := time.Now()
 	w.waitFor(t, 10*time.Second, "a new leader", func() bool { return w.Leader(victim) != nil })
+	took.election = time.Since(crashedAt)
 
 	elected := time.Now()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	check.NoError(t, awaitCertificate(ctx, w.Leader("a").Running(), receipt.Index+1))
-	finished := time.Since(elected)
-	next := w.submitAndWait(t, w.Leader("a"))
+	took.finished = time.Since(elected)
 
-	t.Logf("finished %v after the election; the next client waited %v", finished, next)
-	if finished > limit || next > limit {
-		t.Errorf("the checkpoint took %v after the election, and the next one %v, want %v at most", finished, next, limit)
-	}
+	took.next = w.submitAndWait(t, w.Leader("a"))
+	return took
 }
 
 // With so many regions, a leader is connected only to the first leader of each other one.
