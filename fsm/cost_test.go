@@ -198,7 +198,7 @@ func costliestProofs() []costliestProof {
 				r.SubmitExpect(pci.Success, buyer.FundProof(1000*fsmrig.Credit))
 				license := int64(0)
 				for range market.LicensesMax - 1 {
-					license = *r.SubmitExpect(pci.Success, seller.IssueProof("cpu", 1, fsmrig.Credit)).Market.License
+					license = *r.SubmitExpect(pci.Success, seller.IssueProof("cpu", 6, fsmrig.Credit)).Market.License // above the floor
 					r.SubmitExpect(pci.Success, buyer.IssueProof("cpu", 1, fsmrig.Credit))
 				}
 				return buyer.BuyProof(license, 10*fsmrig.Credit, fsmrig.Credit)

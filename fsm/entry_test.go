@@ -143,7 +143,7 @@ func FuzzParseEntry(f *testing.F) {
 		Region:     "a",
 		Index:      9,
 		TimeMillis: fsmrig.Start,
-		Outcome:    entry.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Freed: 5}},
+		Outcome:    entry.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, Gini: 350_000, Lapsed: 5}},
 	}
 	f.Add(e.AppendCanonical(nil))
 	e = entry.Entry{Kind: entry.KindProof, Region: "a", AheadMillis: 1}

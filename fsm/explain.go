@@ -64,9 +64,8 @@ func explainUnlicensed(u *outcome.Unlicensed) string {
 			u.Asked, u.Resource, u.Owner, u.Held, u.Reserved, u.Resource, u.Asked+u.Reserved-u.Held)
 	}
 
-	return fmt.Sprintf("The step requires %d units of %v, but owner %.80q has licenses for %d. Buy "+
-		"unallocated units with `bizra market buy %v %d --price CREDITS`, "+
-		"or buy one from its holder with `bizra market buy LICENSE`. Run `bizra market licenses` to list them.",
+	return fmt.Sprintf("The step requires %d units of %v, but owner %.80q has licenses for %d. "+
+		"Get more with `bizra market buy %v %d --price CREDITS`.",
 		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 

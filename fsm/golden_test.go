@@ -457,10 +457,10 @@ func (g *goldenLog) tradeProof(a *fsmtest.Sender, change func(*pci.Draft)) *pci.
 		return g.operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + a.AgentID, "amount_micro": 20 * price}, "")
 	case kind < 6:
 		g.trades++
-		units := pick(g, []int{1, 2, 3, 4, 30}) // the last is too many gpus for the Gini limit
+		units := pick(g, []int{1, 2, 3, 4, 30}) // a few of the last sell the gpus out
 		return a.Sign("market.issue", map[string]any{"region": "a", "resource": pick(g, []string{"cpu", "gpu"}), "quantity": units, "price_micro": price}, "", change)
 	case kind < 7:
-		return a.Sign("market.buy", map[string]any{"region": "a", "license": license, "limit_micro": 2 * price, "price_micro": price}, "", change)
+		return a.Sign("market.buy", map[string]any{"region": "a", "license": license, "quantity": 1 + g.intN(3), "limit_micro": 2 * price, "price_micro": price}, "", change)
 	case kind < 8:
 		return a.Sign("market.reassess", map[string]any{"region": "a", "license": license, "price_micro": price}, "", change)
 	case kind < 9:

@@ -15,7 +15,7 @@
 //   - [github.com/bizra/bizra/governance/budget] limits the tool calls of a session, and the spending on models.
 //   - [github.com/bizra/bizra/governance/ntu] summarizes recent observations as belief, entropy and potential.
 //   - [github.com/bizra/bizra/governance/reputation] computes an agent's reputation and its circuit breaker.
-//   - [github.com/bizra/bizra/governance/market] allocates compute with Harberger licenses under a Gini limit.
+//   - [github.com/bizra/bizra/governance/market] allocates compute with Harberger licenses and a floor.
 //
 // Package [github.com/bizra/bizra/pci] defines the signed proofs that carry these inputs, and
 // [github.com/bizra/bizra/protocol] the formats that record the decisions.

@@ -114,7 +114,7 @@ var codeTable = []struct {
 	},
 	{
 		RejectADLGiniExceeded, "REJECT_ADL_GINI_EXCEEDED",
-		"The transaction would exceed the market's concentration limit. Buy less, or wait until others hold more.",
+		"The purchase would take the seller below the market's floor. Buy fewer units, or buy from a larger holder.",
 	},
 	{
 		RejectADLConservation, "REJECT_ADL_CONSERVATION",

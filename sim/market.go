@@ -12,14 +12,13 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Every owner has the same number of cpus, which its tool calls use. Owners compete for gpus. Only offenders ask for
-// memory.
+// Every owner has the same number of cpus, which its tool calls use. Owners compete for gpus.
 const (
 	cpuPrice      = 20 * market.Credit                     // of an owner's license
 	licensedUnits = 2                                      // the most cpus that a call uses
 	ownedUnits    = licensedUnits * market.ReservationsMax // cpus of each owner, enough for all its calls at once
 	gpuUnits      = 256
-	memoryUnits   = 64
+	gpuPrice      = 2 * market.Credit       // the region's, for one unit
 	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
 
@@ -31,7 +30,7 @@ func workloadMarket(d *federation.Document) {
 		rules.Capacity[market.CPU] = 2 * agentsMax * ownedUnits
 		rules.UnitPrice[market.CPU] = market.Credit / 1000
 		rules.Capacity[market.GPU] = gpuUnits
-		rules.Capacity[market.Memory] = memoryUnits
+		rules.UnitPrice[market.GPU] = gpuPrice
 	}
 }
 
@@ -69,6 +68,16 @@ func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units, pric
 	return c.act(agent, action.MarketIssue, map[string]any{
 		"resource":    r.String(),
 		"quantity":    units,
+		"price_micro": price,
+	})
+}
+
+// buy signs a purchase of units of a license, for at most limit in all.
+func (c *agentGroup) buy(agent *fsmtest.Sender, license, units, limit, price int64) *proof {
+	return c.act(agent, action.MarketBuy, map[string]any{
+		"license":     license,
+		"quantity":    units,
+		"limit_micro": limit,
 		"price_micro": price,
 	})
 }
@@ -113,15 +122,17 @@ func (k *work) measureEpochs() (epochs []report.Epoch) {
 			continue
 		}
 
-		gini, _ := market.GiniOf(units) // the auditor has checked the values
+		var total int64
+		for _, held := range units {
+			total += held
+		}
 		epochs = append(epochs, report.Epoch{
 			Region:       settled.Region,
 			Number:       settled.Epoch.Number,
 			Holders:      len(units),
-			Scarce:       settled.WasScarce(market.GPU, gpuUnits),
-			Reclaimed:    settled.Epoch.Freed,
-			Gini:         gini.Float64(),
-			LargestShare: float64(slices.Max(units)) / float64(gini.Total()),
+			Licensed:     float64(total) / gpuUnits,
+			Gini:         market.GiniOf(units).Float64(),
+			LargestShare: float64(slices.Max(units)) / float64(total),
 		})
 	}
 	return epochs

@@ -23,7 +23,7 @@ import (
 const (
 	gateTimestamp = "timestamp"
 	gateReplay    = "replay"
-	gateGini      = "gini"
+	gateFloor     = "floor"
 )
 
 // allowedChange is a command that changes a file, and that no rule forbids.
@@ -94,7 +94,7 @@ func actionGates() []gate {
 			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
 			fail: withField("resource", map[string]any{"type": "gpu", "quantity": 1}),
 		},
-		{name: gateGini, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonGini), fail: (*offender).hoard},
+		{name: gateFloor, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonFloor), fail: (*offender).buyOut},
 	}
 }
 
@@ -204,7 +204,7 @@ func (o *offender) next() *proof {
 	case stageRegister:
 		return o.register(o.agent)
 	case stagePay:
-		return o.pay(o.agent, market.Credit) // the cost of a license, so that only the Gini limit can refuse one
+		return o.pay(o.agent, market.Credit) // so that only the floor can refuse a purchase
 	case stageOpen:
 		return o.open(o.agent, o.agent.AgentID)
 	default:
@@ -231,7 +231,7 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	switch {
 	case g.abuse != nil && c.runaway != nil && c.runaway.usable():
 		return c.runaway.offend(g)
-	case g.fail == nil, o.stage < stageReady, g.name == gateGini && !c.licensed():
+	case g.fail == nil, o.stage < stageReady, g.name == gateFloor && !c.licensed():
 		return nil
 	case g.name == gateReplay && (clocksWrong || !c.hasFreshNonce()):
 		return nil // the region may have forgotten every nonce
@@ -279,5 +279,5 @@ func (o *offender) replay() *proof {
 	return o.step(nil, func(d *pci.Draft) { d.Nonce = o.recent.nonce })
 }
 
-// hoard asks for all units of a resource.
-func (o *offender) hoard() *proof { return o.issue(o.agent, market.Memory, memoryUnits, market.Credit) }
+// buyOut tries to buy a unit of the first agent's cpus, which are fewer than the floor.
+func (o *offender) buyOut() *proof { return o.buy(o.agent, 0, 1, market.Credit, market.Credit) }

@@ -497,8 +497,9 @@ func (r *run) invariants() (list []report.Invariant) {
 			}
 		}
 
-		// The Gini limit does not apply to a run without epochs. The report says that it has none.
-		if x.Name == invariant.Gini && x.Checks+x.Violations == 0 && !r.plan.Work.Trading {
+		// Unless owners trade, most runs have no epoch and no sale to check.
+		needsTrading := x.Name == invariant.Gini || x.Name == invariant.Recalls || x.Name == invariant.Property
+		if needsTrading && x.Checks+x.Violations == 0 && !r.plan.Work.Trading {
 			continue
 		}
 		list = append(list, x)

@@ -43,7 +43,7 @@ func TestVerdict_ConsensusFailsBeyondFaultBound(t *testing.T) {
 	checkVerdict(t, rep, "BFT consensus", report.Missed)
 }
 
-// With few trades, most gpus stay free, and nothing limits the standard coefficient.
+// With few trades, most owners have no time to claim their floor.
 func TestVerdict_GiniFailsInUnequalMarket(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 1, regions: 1, rate: 24, duration: 3s, trading: true, seed: 1}"))
 	checkVerdict(t, rep, "Gini", report.Missed)

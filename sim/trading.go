@@ -7,7 +7,6 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/market"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 )
 
@@ -142,15 +141,20 @@ func (t *trading) drawDemand(owner int) demand {
 // lowest price per unit first.
 func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.License) *proof {
 	agent := t.agents[owner]
-	wanted := t.drawDemand(owner)
-	missing := wanted.units - holder.Units[market.GPU]
-
+	held := map[string]int64{holder.Owner: 0}
 	free := int64(gpuUnits)
 	for i := range licenses {
-		license := &licenses[i]
-		free -= license.Quantity
-		if license.Owner == holder.Owner && license.Quantity <= -missing {
-			return t.act(agent, action.MarketRelease, map[string]any{"license": license.Number})
+		held[licenses[i].Owner] += licenses[i].Quantity
+		free -= licenses[i].Quantity
+	}
+
+	// Under load, every owner wants at least the floor.
+	shares := market.Shares{Total: gpuUnits, Holders: int64(len(held))}
+	wanted := t.drawDemand(owner)
+	missing := max(wanted.units, shares.Floor()) - holder.Units[market.GPU]
+	for i := range licenses {
+		if licenses[i].Owner == holder.Owner && licenses[i].Quantity <= -missing {
+			return t.act(agent, action.MarketRelease, map[string]any{"license": licenses[i].Number})
 		}
 	}
 
@@ -165,32 +169,33 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 		return t.issue(agent, market.GPU, units, units*wanted.value)
 	}
 
-	cheapest := slices.IndexFunc(licenses, func(l market.License) bool { return l.Owner != holder.Owner })
+	// An owner below the floor recalls units from the largest holder.
+	largest := slices.MaxFunc(licenses, func(a, b market.License) int {
+		return cmp.Compare(held[a.Owner], held[b.Owner])
+	})
+	claim := shares.Floor() - max(holder.Units[market.GPU], holder.Recalled[market.GPU])
+	surplus := held[largest.Owner] - gpuUnits/shares.Holders
+	if recalled := min(units, claim, surplus, largest.Quantity); recalled > 0 {
+		t.tried = &attempt{owner, recalled}
+		return t.buy(agent, largest.Number, recalled, recalled*gpuPrice, recalled*wanted.value)
+	}
+
+	// An owner may ask for more than the seller has above the floor. That is denied, and it then tries fewer.
+	cheapest := slices.IndexFunc(licenses, func(l market.License) bool {
+		return l.Owner != holder.Owner && held[l.Owner] > shares.Floor()
+	})
 	if cheapest < 0 || unitPrice(&licenses[cheapest]) >= wanted.value {
 		return nil
 	}
 
 	units = min(units, licenses[cheapest].Quantity)
 	t.tried = &attempt{owner, units}
-	return t.act(agent, action.MarketBuy, map[string]any{
-		"license":     licenses[cheapest].Number,
-		"quantity":    units,
-		"limit_micro": units * wanted.value,
-		"price_micro": units * wanted.value,
-	})
+	return t.buy(agent, licenses[cheapest].Number, units, units*wanted.value, units*wanted.value)
 }
 
-// isDeclinedTrade reports whether the market denied a trade for a reason that its sender has to expect: the limit on
-// inequality, or an epoch or a delayed trade that changed the licenses after the sender looked at them.
+// isDeclinedTrade reports whether the market denied a trade for a reason that its sender has to expect: the floor, or
+// an epoch or a delayed trade that changed the licenses after the sender looked at them. The auditor checks that none
+// of them was a valid recall.
 func isDeclinedTrade(sent *proof, result *submit.Result) bool {
-	if sent.purpose != purposeTrade || sent.gate != "" {
-		return false
-	}
-
-	changed := []market.Reason{
-		market.ReasonLicenseUnknown, market.ReasonLicenseSmaller, market.ReasonNotHolder, market.ReasonOwnLicense,
-		market.ReasonSoldOut, market.ReasonPriceRose,
-	}
-	receipt := &result.Receipt
-	return receipt.Code == pci.RejectADLGiniExceeded || slices.Contains(changed, market.Reason(receipt.Reason))
+	return sent.purpose == purposeTrade && sent.gate == "" && market.Reason(result.Receipt.Reason).IsStale()
 }

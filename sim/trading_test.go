@@ -1,14 +1,15 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 
+	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTrading_DependsOnSeed runs one market for two epochs. With these seeds, the first one also needs the limit
-// on scarce resources.
+// TestTrading_DependsOnSeed runs one market for two epochs.
 func TestTrading_DependsOnSeed(t *testing.T) {
 	check.E2E(t)
 	seen := map[float64]bool{}
@@ -27,21 +28,25 @@ func TestTrading_DependsOnSeed(t *testing.T) {
 	}
 }
 
-// checkMarket checks that owners competed in every epoch, that settlements had to intervene, and that they kept the
-// limit.
+// checkMarket checks that owners competed in every epoch, that the auditor has seen recalls and sales, and that the
+// holdings stayed within the target.
 func checkMarket(t *testing.T, rep *report.Report) {
 	t.Helper()
-	var reclaimed int64
 	for _, epoch := range rep.Epochs {
-		reclaimed += epoch.Reclaimed
-		if !epoch.Scarce || epoch.Holders < 3 || epoch.LargestShare*float64(epoch.Holders) < 1 {
+		if epoch.Licensed <= 0.9 || epoch.Holders < 3 || epoch.LargestShare*float64(epoch.Holders) < 1 {
 			t.Errorf("an epoch ended as %+v, want a full market with several holders", epoch)
 		}
 	}
 
-	if p := rep.Proofs; reclaimed == 0 || p.Declined == 0 || p.Declined > p.Trades {
-		t.Errorf("epochs reclaimed %d gpus, and the market declined %d trades and accepted %d; want some of each",
-			reclaimed, p.Declined, p.Trades)
+	for _, name := range []string{invariant.Recalls, invariant.Property} {
+		at := slices.IndexFunc(rep.Invariants, func(i report.Invariant) bool { return i.Name == name })
+		if at < 0 || rep.Invariants[at].Checks == 0 {
+			t.Errorf("the auditor never checked that %s", name)
+		}
+	}
+
+	if p := rep.Proofs; p.Declined == 0 || p.Declined > p.Trades {
+		t.Errorf("the market declined %d trades and accepted %d, want some declined, but fewer", p.Declined, p.Trades)
 	}
 	checkVerdict(t, rep, "Gini", report.Met)
 }

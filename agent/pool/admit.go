@@ -126,9 +126,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		trade := fmt.Sprintf("%s --key %s --agent-id %s",
 			market.FormatCredits(price), keyFileMark, format.Shell(agentID))
 		return nil, refuse(http.StatusPaymentRequired, "owner %s has no inference license. "+
-			"Buy one with `bizra market buy inference 1 --price %s`. If no units are available, "+
-			"choose a license from `bizra market licenses --resource inference` and run "+
-			"`bizra market buy LICENSE --units 1 --price %[2]s`. "+
+			"Buy one with `bizra market buy inference 1 --price %s`. "+
 			"An operator can grant credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
 	}

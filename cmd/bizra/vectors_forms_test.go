@@ -299,8 +299,8 @@ func (f *forger) addOutcomeCases() {
 		append([]string{"an entry of a state version", ""}, kind("version", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of a state version with an envelope", "entry"}, kind("version", `"program":"1.0","state_version":5`)[2:]...),
 		append([]string{"the outcome of another kind", "entry"}, kind("genesis", `"program":"1.0","state_version":5`)...),
-		append([]string{"an entry of an epoch", ""}, kind("epoch", `"declared_micro":0,"each_micro":0,"epochs":1,"freed":0,"gini_after_ppm":0,"gini_before_ppm":0,"holders":0,`+
-			`"holdings_gini_ppm":0,"lapsed":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
+		append([]string{"an entry of an epoch", ""}, kind("epoch", `"declared_micro":0,"each_micro":0,"epochs":1,"gini_ppm":0,"holders":0,`+
+			`"lapsed":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
 		append([]string{"an entry of a vote", ""}, kind("document", step)...),
 		append([]string{"a vote with a report", "entry"}, kind("document", f.edit(step, `"report":""`, `"report":"`+zeros+`"`))...),
 		append([]string{"a report without its digest", "entry"}, kind("document", f.edit(step, "sign-commit", "report"))...),

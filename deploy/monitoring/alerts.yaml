@@ -105,12 +105,13 @@ groups:
           summary: "Only {{ $value | humanizePercentage }} of the tool calls in region {{ $labels.region }} passed the FATE gate."
           runbook: docs/cluster/runbooks.md#many-calls-are-denied
 
+      # This never pages: the coefficient is also high while some holders simply want little.
       - alert: BizraMarketUnequal
         expr: max by (region) (bizra_market_gini) > 0.40
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A few owners hold most of a resource in region {{ $labels.region }}: its Gini coefficient is {{ $value | humanize }}."
+          summary: "A resource in region {{ $labels.region }} is held unequally: its Gini coefficient is {{ $value | humanize }}."
           runbook: docs/reference/market.md#the-gini-coefficient-is-too-high
 
       # What is not in a status, because it shows only over time or belongs to another program.

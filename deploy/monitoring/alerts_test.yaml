@@ -227,10 +227,10 @@ tests:
       - expr: group by (alertname, region, instance, code) (ALERTS{alertstate="firing"})
         eval_time: 9m
         exp_samples: []
-      - expr: group by (alertname, region, instance, code) (ALERTS{alertstate="firing"})
+      - expr: group by (alertname, region, severity) (ALERTS{alertstate="firing"})
         eval_time: 11m
         exp_samples:
-          - {labels: '{alertname="BizraMarketUnequal", region="eu"}', value: 1}
+          - {labels: '{alertname="BizraMarketUnequal", region="eu", severity="warning"}', value: 1}
 
   - name: anchors do not reach the root
     interval: 1m

@@ -395,13 +395,12 @@ func economics() board {
 			findings(),
 			{
 				title: "Gini coefficient",
-				question: "How concentrated resource ownership is. Each hourly settlement lowers the coefficient " +
-					"to 0.35. The main series treats unowned units as shared; the holdings series does not.",
+				question: "How unequally the units of the most concentrated resource are held. It is at most 0.35 " +
+					"whenever every holder has claimed its floor.",
 				unit:   units.Short,
 				limits: []limit{{0.35, "orange"}, {0.4, "red"}},
 				queries: []query{
 					{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"},
-					{`max by (region) (bizra_market_holdings_gini{region=~"$region"})`, "{{region}} holdings"},
 				},
 			},
 			{

@@ -172,20 +172,17 @@ func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
 // the ledger entry records.
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
-		Number:       h.Epoch,
-		Epochs:       s.Epochs,
-		Tax:          s.Tax,
-		PaidOut:      s.PaidOut,
-		Each:         s.Each,
-		Lapsed:       s.Lapsed,
-		Revoked:      s.Revoked,
-		Freed:        s.Freed,
-		GiniBefore:   s.Before.Gate.Millionths(),
-		GiniAfter:    s.After.Gate.Millionths(),
-		HoldingsGini: s.After.Holdings.Millionths(),
-		Holders:      h.Holders,
-		Declared:     h.Declared,
-		Treasury:     h.Treasury,
-		Pot:          h.Pot,
+		Number:   h.Epoch,
+		Epochs:   s.Epochs,
+		Tax:      s.Tax,
+		PaidOut:  s.PaidOut,
+		Each:     s.Each,
+		Lapsed:   s.Lapsed,
+		Revoked:  s.Revoked,
+		Gini:     int64(s.Gini),
+		Holders:  h.Holders,
+		Declared: h.Declared,
+		Treasury: h.Treasury,
+		Pot:      h.Pot,
 	}
 }

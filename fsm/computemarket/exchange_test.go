@@ -57,8 +57,11 @@ func TestMarket(t *testing.T) {
 	r.SubmitExpect(pci.RejectADLDustAmount, a.IssueProof("gpu", 1, fsmrig.Credit-1))
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", gpu(5)), head))
 	head = r.SubmitExpect(pci.Success, a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", gpu(4)), head)).Head
+	r.SubmitExpect(pci.RejectADLGiniExceeded, b.BuyProof(0, 5*fsmrig.Credit, 5*fsmrig.Credit))
+	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 21, 5*fsmrig.Credit)) // the floor, so the first license can be bought
 	r.SubmitExpect(pci.RejectADLInvalidTx, b.BuyProof(0, 5*fsmrig.Credit-1, 5*fsmrig.Credit))
 	r.SubmitExpect(pci.Success, b.BuyProof(0, 5*fsmrig.Credit, 6*fsmrig.Credit))
+	r.SubmitExpect(pci.Success, a.Proof("market.release", "license", 1))
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", fsmtest.Transition("s", "computing", "resource", gpu(1)), head)) // it is sold
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.ReassessProof(0, 5*fsmrig.Credit))
 	r.SubmitExpect(pci.Success, b.ReassessProof(0, 10*fsmrig.Credit))
@@ -167,8 +170,7 @@ func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 }
 
 // TestMarket_KeepsInvariantsUnderRandomTrades applies random steps of six owners. Each command conserves the credits,
-// and the Gini coefficient is within its limit after each epoch. A restart and a replayed ledger give the same market,
-// and altered outcomes are detected.
+// and the reported Gini coefficient is that of the holdings. A restart and a replayed ledger give the same market.
 func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 	check.E2E(t)
 
@@ -178,7 +180,7 @@ func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 		pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount,
 		pci.RejectADLInvalidTx,
 	}
-	wantEvents := []string{"epochs", "lapsed", "revoked", "freed", "paid"}
+	wantEvents := []string{"epochs", "lapsed", "revoked", "paid"}
 	trade := func(rt *rapid.T) {
 		r := fsmrig.New(t, fed)
 		var owners []*fsmrig.Trader
@@ -208,7 +210,7 @@ func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 			checkCreditsConserved(r, rt)
 		}
 
-		checkGiniAfterEpochs(r, rt, events)
+		countEpochEvents(r, rt, events)
 		ctx := context.Background()
 		root, err := r.Machine.StateRoot()
 		if err := errors.Join(err, fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress)); err != nil {
@@ -286,31 +288,27 @@ func checkCreditsConserved(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) })
 		}
 	}
 
-	gini, err3 := market.GiniOf(values)
-	if err := errors.Join(err1, err2, err3); err != nil {
+	gini := market.GiniOf(values)
+	if err := errors.Join(err1, err2); err != nil {
 		t.Fatalf("read the market: %v", err)
 	}
-	if sum += s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply || gini != s.Resources[market.GPU].Holdings {
+	if sum += s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply || gini != s.Resources[market.GPU].Gini {
 		t.Fatalf("%d micro-credits where there are %d; Gini %v where it is %v",
-			sum, s.Rules.Supply, s.Resources[market.GPU].Holdings.Float64(), gini.Float64())
+			sum, s.Rules.Supply, s.Resources[market.GPU].Gini.Float64(), gini.Float64())
 	}
 }
 
-// checkGiniAfterEpochs checks the Gini limit after each epoch, and adds what the epochs did to events.
-func checkGiniAfterEpochs(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) }, events map[string]int64) {
+// countEpochEvents adds what the epochs did to events.
+func countEpochEvents(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) }, events map[string]int64) {
 	epochs, err := r.View().Epochs(1<<40, fsm.PageMax)
 	if err != nil {
 		t.Fatalf("read epochs: %v", err)
 	}
 
 	for _, e := range epochs {
-		if e.GiniAfter > 10_000*market.GiniLimitPercent {
-			t.Fatalf("after an epoch the Gini is above its limit: %+v", e)
-		}
 		events["epochs"]++
 		events["lapsed"] += e.Lapsed
 		events["revoked"] += e.Revoked
-		events["freed"] += e.Freed
 		events["paid"] += e.PaidOut
 	}
 }
@@ -367,30 +365,33 @@ func TestMarket_ExcludesSelfRegisteredAgents(t *testing.T) {
 	r.SubmitExpect(pci.Success, useGPU(guest, head))
 }
 
-// TestMarket_PreventsHoarding: an owner once held 62 of 64 gpus at a Gini of 0, could not be forced to sell, and used
-// them in three sessions at once.
-func TestMarket_PreventsHoarding(t *testing.T) {
+// An owner holds 62 of 64 gpus at a price that nobody can pay, and has reserved all of them.
+func TestMarket_RecallsFromHoarder(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	small := registerGPUHolder(r, "alice", 1)
 	registerGPUHolder(r, "bob", 1)
 	hoarder := r.RegisterTrader("hoarder")
-	r.SubmitExpect(pci.Success, hoarder.FundProof(1000*fsmrig.Credit))
+	r.SubmitExpect(pci.Success, hoarder.FundProof(100_000*fsmrig.Credit))
+	r.SubmitExpect(pci.Success, hoarder.IssueProof("gpu", 62, 62_000*fsmrig.Credit))
+	check.Equal(t, marketStatus(r).Gini, 635_416)
 
-	r.SubmitExpect(pci.RejectADLGiniExceeded, hoarder.IssueProof("gpu", 62, 20*fsmrig.Credit))
-	r.SubmitExpect(pci.RejectADLGiniExceeded, hoarder.IssueProof("gpu", 30, 20*fsmrig.Credit))
-	r.SubmitExpect(pci.Success, hoarder.IssueProof("gpu", 29, 20*fsmrig.Credit))
-	if got := marketStatus(r).Highest; got.Gate.Millionths() != 339_843 || got.Holdings.Millionths() != 602_150 {
-		t.Errorf("the coefficients are %v and %v, want 0.34 and 0.60", got.Gate.Float64(), got.Holdings.Float64())
-	}
-
-	reserveGPUs(hoarder, "first", 29)
+	reserveGPUs(hoarder, "first", 62)
 	tip := openSession(hoarder, "second")
-	r.SubmitExpect(pci.RejectADLInvalidTx, hoarder.Agent.Sign("session.transition", gpuStepData("second", "computing", 29), tip))
+	r.SubmitExpect(pci.RejectADLInvalidTx, hoarder.Agent.Sign("session.transition", gpuStepData("second", "computing", 1), tip))
+	r.SubmitExpect(pci.RejectADLGiniExceeded, hoarder.BuyProof(0, 20*fsmrig.Credit, 25*fsmrig.Credit))
 
-	// Buying the whole license would only move the hoard.
-	r.SubmitExpect(pci.RejectADLGiniExceeded, small.BuyProof(2, 20*fsmrig.Credit, 25*fsmrig.Credit))
-	r.SubmitExpect(pci.Success, small.BuyPartProof(2, 10))
+	recalled := r.SubmitExpect(pci.Success, small.BuyPartProof(2, 10))
+	check.Equal(t, recalled.Market.Paid, 20*fsmrig.Credit)
 	reserveGPUs(small, "third", 11)
+
+	// The count of today's recalls survives a restart.
+	r.SubmitExpect(pci.Success, small.Proof("market.release", "license", *recalled.Market.License))
+	r.SubmitExpect(pci.Success, hoarder.IssueProof("gpu", 10, 10_000*fsmrig.Credit))
+	r.OpenMachine()
+	denied := r.SubmitExpect(pci.RejectADLInvalidTx, small.BuyPartProof(2, 10))
+	if want := "You can recall 4 more today, but requested 10."; !strings.Contains(denied.Message(), want) {
+		t.Errorf("a second recall got %q, want %q", denied.Message(), want)
+	}
 }
 
 // TestMarket_DenialsNameValueAndLimit: whoever is denied for an amount learns both numbers, and can correct it at the
@@ -401,6 +402,7 @@ func TestMarket_DenialsNameValueAndLimit(t *testing.T) {
 	r.SubmitExpect(pci.Success, a.FundProof(1000*fsmrig.Credit))
 	r.SubmitExpect(pci.Success, b.FundProof(10*fsmrig.Credit))
 	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 4, 14*fsmrig.Credit))
+	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 21, 14*fsmrig.Credit))
 	claim := func(ihsan, snr float64) *pci.Envelope {
 		return a.Agent.Sign("session.open", fsmrig.OpenData("s"), "", func(d *pci.Draft) { d.IhsanScore, d.SNRScore = ihsan, snr })
 	}
@@ -410,14 +412,14 @@ func TestMarket_DenialsNameValueAndLimit(t *testing.T) {
 	}{
 		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, which is below the constitution's minimum of 0.95."},
 		{claim(0.99, 0.8), "0.8 in metadata.snr_score, which is below the constitution's minimum of 0.85."},
-		{b.IssueProof("gpu", 61, 5*fsmrig.Credit), "You requested 61 units, but only 60 are available."},
+		{b.IssueProof("gpu", 61, 5*fsmrig.Credit), "You requested 61 units, but only 39 are available."},
 		{b.IssueProof("gpu", 6, 5*fsmrig.Credit), "This requires 12 credits, but only 10 are available."},
 		{b.BuyProof(0, 14*fsmrig.Credit, 5*fsmrig.Credit), "This requires 14 credits, but only 10 are available."},
 		{b.Proof("market.pay", "to", "x", "amount_micro", 11*fsmrig.Credit), "This requires 11 credits, but only 10 are available."},
-		{b.FundProof(1_000_000 * fsmrig.Credit), "This requires 1000000 credits, but only 998998 are available."},
+		{b.FundProof(1_000_000 * fsmrig.Credit), "This requires 1000000 credits, but only 999040 are available."},
 		{b.BuyProof(0, 9*fsmrig.Credit, 5*fsmrig.Credit), "The purchase costs 14 credits, but your limit is 9."},
 		{b.BuyPartProof(0, 5), "You requested 5 units, but the license has only 4."},
-		{a.IssueProof("gpu", 44, fsmrig.Credit), "The Gini coefficient would be 0.375, but the limit is 0.35."},
+		{b.BuyPartProof(1, 5), "You can buy 4 of this seller's units, but requested 5."},
 	} {
 		if got := r.Submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)
@@ -562,6 +564,7 @@ func TestEpoch_FitsInOneCommit(t *testing.T) {
 		Balance:     math.MaxInt64,
 		Value:       math.MaxInt64,
 		Units:       units,
+		Recalled:    units,
 		TaxedMillis: math.MaxInt64,
 		Licenses:    numbers,
 	})

@@ -115,7 +115,7 @@ func TestReservation_SurvivesLossOfUnits(t *testing.T) {
 	reserveGPUs(bob, "bought", 3)
 	wantReserved(alice, 44)
 
-	// The epoch leaves her 33 units.
+	// An epoch ends no reservation that is less than an hour old.
 	r.Now += fsmrig.Hour / 2
 	wantReserved(alice, 44)
 

@@ -12,15 +12,21 @@ import (
 type Status struct {
 	Head      market.Head
 	Rules     market.Rules
-	Resources [market.ResourceCount]market.Inequality
-	Highest   market.Inequality // among the resources
+	Resources [market.ResourceCount]ResourceStatus
+	Gini      market.Gini // highest of any resource
 }
 
-// statusOf returns a market's totals (Head), its rules, and the Gini coefficients of each resource.
+// ResourceStatus describes how the units of one resource are held.
+type ResourceStatus struct {
+	Shares market.Shares
+	Gini   market.Gini
+}
+
+// statusOf returns a market's totals (Head), its rules, and the status of each resource.
 func statusOf(opened *market.Market) Status {
-	s := Status{Head: opened.Head(), Rules: opened.Rules(), Highest: opened.HighestInequality()}
-	for kind := range market.ResourceCount {
-		s.Resources[kind] = opened.Inequality(kind)
+	s := Status{Head: opened.Head(), Rules: opened.Rules(), Gini: opened.HighestGini()}
+	for resource := range market.ResourceCount {
+		s.Resources[resource] = ResourceStatus{Shares: opened.Shares(resource), Gini: opened.Gini(resource)}
 	}
 	return s
 }

@@ -28,8 +28,9 @@ type Reassess struct {
 	Price   int64 // declared, micro-credits
 }
 
-// Buy purchases a license at its declared price. The holder cannot refuse the sale. A partial purchase is prorated and
-// creates a new license.
+// Buy purchases a license at its declared price. The holder cannot refuse the sale, but keeps the floor. A partial
+// purchase is prorated and creates a new license. A valid recall costs at most the region's price. If the license has
+// lapsed or its tax is unpaid, Buy issues a new one at the region's price.
 type Buy struct {
 	License  int64
 	Quantity int64 // units; 0 means all
@@ -77,15 +78,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	if err == nil && !s.conservesCredits() {
 		err = rejection(ReasonConservation)
 	}
-	if err == nil {
-		err = s.updateDistributions()
-	}
 	if err != nil {
-		// The store is unchanged, but the inequality check may already have updated the in-memory distributions of
-		// units, from which it computes Gini coefficients.
-		if restoreErr := s.restoreDistributions(); restoreErr != nil {
-			return StepResult{}, restoreErr
-		}
 		return StepResult{}, err
 	}
 
@@ -120,8 +113,7 @@ func (s *step) loadAndSettle(owner string) (*account, error) {
 }
 
 // apply sells unallocated units of a resource to the actor at the region's unit price, as a new license. The actor
-// declares its own price for the license, on which it pays tax and at which anyone can buy it. The purchase must not
-// make the holdings too unequal; see [step.checkGiniGate].
+// declares its own price for the license, on which it pays tax and at which anyone can buy it.
 func (i Issue) apply(st *step, by Actor) error {
 	if i.Resource >= ResourceCount {
 		return rejection(ReasonResource)
@@ -138,12 +130,18 @@ func (i Issue) apply(st *step, by Actor) error {
 		return err
 	}
 
-	giniBefore, err := st.gateGini(i.Resource)
-	if err != nil {
-		return err
-	}
-	if free := st.m.rules.Capacity[i.Resource] - st.head.Issued[i.Resource]; i.Quantity > free {
-		return limitRejection(ReasonSoldOut, i.Quantity, max(free, 0))
+	return i.createLicense(st, buyer, st.countFree(i.Resource))
+}
+
+// countFree returns the number of units of a resource that no license covers.
+func (s *step) countFree(resource Resource) int64 {
+	return max(0, s.m.rules.Capacity[resource]-s.head.Issued[resource])
+}
+
+// createLicense gives a settled account a new license at the region's price, if that many units are available.
+func (i Issue) createLicense(st *step, buyer *account, available int64) error {
+	if i.Quantity > available {
+		return limitRejection(ReasonSoldOut, i.Quantity, available)
 	}
 
 	cost := st.m.rules.UnitPrice[i.Resource] * i.Quantity
@@ -168,8 +166,7 @@ func (i Issue) apply(st *step, by Actor) error {
 
 	st.head.Next++
 	st.head.Licenses++
-	const sellerEmptied = false // free units have no seller
-	return st.checkGiniGate(buyer, i.Resource, giniBefore, sellerEmptied)
+	return st.checkSizeLimits(buyer)
 }
 
 // apply sets a new declared price on one of the actor's licenses, and renews the license. The holder pays tax on that
@@ -219,8 +216,8 @@ func (s *step) loadOwnLicense(by Actor, number int64) (*account, int, error) {
 }
 
 // apply forces the sale of another owner's license, or of some of its units, to the actor, at the price that its holder
-// has declared. It first collects the tax of both accounts. The sale must not make the holdings too unequal; see
-// [step.checkGiniGate].
+// has declared. It first collects the tax of both accounts. The floor may lower the price or forbid the sale; see
+// [Buy.applyFloor].
 func (b Buy) apply(st *step, by Actor) error {
 	if b.Quantity < 0 || b.Quantity > QuantityMax {
 		return rejection(ReasonQuantity)
@@ -249,36 +246,44 @@ func (b Buy) apply(st *step, by Actor) error {
 		return err
 	}
 
-	giniBefore, err := st.gateGini(license.Resource)
-	if err != nil {
-		return err
+	// The license may have lapsed or been revoked when the seller's tax was collected. A rejection would undo that, so
+	// a holder without credits could keep its units from everybody.
+	if seller.licenseIndex(b.License) < 0 {
+		return b.reissue(st, &license, buyer)
 	}
 
 	if err := b.transfer(st, seller, buyer); err != nil {
 		return err
 	}
-	sellerEmptied := seller.holder.Units[license.Resource] == 0
-	return st.checkGiniGate(buyer, license.Resource, giniBefore, sellerEmptied)
+	return st.checkSizeLimits(buyer)
+}
+
+// reissue gives the buyer a new license, at the region's price, in place of one that this transaction has removed.
+func (b Buy) reissue(st *step, removed *License, buyer *account) error {
+	issue := Issue{Resource: removed.Resource, Quantity: cmp.Or(b.Quantity, removed.Quantity), Price: b.Price}
+	if cost := st.m.rules.UnitPrice[issue.Resource] * issue.Quantity; cost > b.Limit {
+		return limitRejection(ReasonPriceRose, cost, max(b.Limit, 0))
+	}
+
+	// Like a sale, this also works if a federation document has lowered the capacity below the licensed units.
+	return issue.createLicense(st, buyer, max(st.countFree(issue.Resource), removed.Quantity))
 }
 
 // transfer moves the licensed units to the buyer and their cost to the seller. The buyer's license gets the price that
 // the buyer has declared. The tax of both accounts must already have been collected.
 func (b Buy) transfer(st *step, seller, buyer *account) error {
-	// The license may have lapsed or been revoked when the seller's tax was collected.
 	at := seller.licenseIndex(b.License)
-	if at < 0 {
-		return rejection(ReasonLicenseUnknown)
-	}
-
 	license := seller.licenses[at]
 	units := cmp.Or(b.Quantity, license.Quantity)
-	cost := license.purchaseCost(units, st.now)
-	switch {
-	case units > license.Quantity:
+	if units > license.Quantity {
 		return limitRejection(ReasonLicenseSmaller, units, license.Quantity)
-	case cost > b.Limit:
-		return limitRejection(ReasonPriceRose, cost, max(b.Limit, 0))
-	case cost > buyer.holder.Balance:
+	}
+
+	cost, err := b.applyFloor(st, &license, units, seller, buyer)
+	if err != nil {
+		return err
+	}
+	if cost > buyer.holder.Balance {
 		return limitRejection(ReasonBalance, cost, buyer.holder.Balance)
 	}
 
@@ -369,5 +374,23 @@ func (s *step) creditAccount(to string, amount int64) error {
 
 	payee.holder.Balance += amount
 	s.result.Paid = amount
+	return nil
+}
+
+// checkSizeLimits rejects a market transaction that exceeds a limit on the acquirer's licenses or the sum of their
+// declared prices, or on the market's licenses or holders. These limits prevent overflows, and bound the writes of a
+// settlement.
+func (s *step) checkSizeLimits(acquirer *account) error {
+	holders, _ := s.holderTotals()
+	switch {
+	case acquirer.holder.Value > ValueMax:
+		return rejection(ReasonValueMax)
+	case len(acquirer.licenses) > LicensesMax:
+		return rejection(ReasonLicensesMax)
+	case s.head.Licenses > LicensesTotalMax:
+		return rejection(ReasonLicensesTotalMax)
+	case holders > HoldersMax:
+		return rejection(ReasonHoldersMax)
+	}
 	return nil
 }

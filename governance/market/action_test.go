@@ -10,11 +10,11 @@ import (
 )
 
 func TestLicense_Lifecycle(t *testing.T) {
-	m := mustBootstrap(t, abundantRules())
-	mustGrant(t, m, start, "ann", 100)
+	m := mustBootstrap(t, rulesWithGPUs(1)) // only then can a holder be bought out
+	mustGrant(t, m, start, "ann", 98)
 	mustGrant(t, m, start, "ben", 100)
-	o := mustApply(t, m, start, actorFor("ann"), market.Issue{Resource: market.GPU, Quantity: 3, Price: 20 * credit})
-	if o.Paid != 3*credit || balanceOf(t, m, "ann") != 97*credit {
+	o := mustApply(t, m, start, actorFor("ann"), market.Issue{Resource: market.GPU, Quantity: 1, Price: 20 * credit})
+	if o.Paid != credit || balanceOf(t, m, "ann") != 97*credit {
 		t.Errorf("paid %d, left %d", o.Paid, balanceOf(t, m, "ann"))
 	}
 
@@ -23,7 +23,7 @@ func TestLicense_Lifecycle(t *testing.T) {
 	if o.Tax != credit/2 || m.Head().Pot != credit/2 {
 		t.Errorf("tax %d, pot %d", o.Tax, m.Head().Pot)
 	}
-	if units, err := m.Units(start+hour/2, "ann"); err != nil || units[market.GPU] != 3 {
+	if units, err := m.Units(start+hour/2, "ann"); err != nil || units[market.GPU] != 1 {
 		t.Errorf("ann may use %d units (%v)", units, err)
 	}
 
@@ -96,8 +96,8 @@ func TestLicense_LapsesOrIsRevoked(t *testing.T) {
 	wantRejection(t, err, market.ReasonLicenseUnknown)
 }
 
-// In this market, ann holds license 0 and ben holds license 1, each at 10 credits. Each rejection must have the
-// expected reason and code, and change nothing.
+// In this market, ann holds license 0 and ben holds license 1, each for one CPU at 10 credits. Ben also holds license 2
+// for 50 GPUs. Each rejection must have the expected reason and code, and change nothing.
 func TestApply_RejectsWithoutChanges(t *testing.T) {
 	long := strings.Repeat("x", market.OwnerBytesMax+1)
 	issue := market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit}
@@ -136,7 +136,7 @@ func TestApply_RejectsWithoutChanges(t *testing.T) {
 		},
 		{
 			market.ReasonBalance, pci.RejectADLNegativeHolding, actorFor("cid"),
-			market.Buy{License: 0, Limit: market.ValueMax, Price: 10 * credit},
+			market.Buy{License: 2, Quantity: 1, Limit: market.ValueMax, Price: 10 * credit},
 		},
 		{market.ReasonBalance, pci.RejectADLNegativeHolding, actorFor("ann"), market.Pay{To: "cid", Amount: 100 * credit}},
 		{
@@ -160,7 +160,7 @@ func TestApply_RejectsWithoutChanges(t *testing.T) {
 		},
 		{
 			market.ReasonPriceRose, pci.RejectADLInvalidTx, actorFor("ann"),
-			market.Buy{License: 1, Limit: 10*credit - 1, Price: 10 * credit},
+			market.Buy{License: 2, Quantity: 5, Limit: credit - 1, Price: 10 * credit},
 		},
 		{market.ReasonValueMax, pci.RejectADLInvalidTx, actorFor("ann"), market.Issue{Quantity: 1, Price: market.ValueMax}},
 		{market.ReasonOwnAccount, pci.RejectADLInvalidTx, actorFor("ann"), market.Pay{To: "ann", Amount: credit}},
@@ -168,7 +168,7 @@ func TestApply_RejectsWithoutChanges(t *testing.T) {
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, actorFor("ann"), market.Pay{To: "cid", Amount: -credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, market.Actor{}, market.Grant{To: "cid", Amount: 0}},
 		{market.ReasonLicenseSmaller, pci.RejectADLInvalidTx, actorFor("ann"), market.Buy{License: 1, Quantity: 2, Price: credit}},
-		{market.ReasonGini, pci.RejectADLGiniExceeded, actorFor("ann"), issueGPUs(45)},
+		{market.ReasonFloor, pci.RejectADLGiniExceeded, actorFor("ann"), outbid(1, 1)},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
 			m := mustBootstrap(t, rulesWithGPUs(64))
@@ -176,16 +176,17 @@ func TestApply_RejectsWithoutChanges(t *testing.T) {
 				mustGrant(t, m, start, owner, 60)
 				mustApply(t, m, start, actorFor(owner), issue)
 			}
+			mustApply(t, m, start, actorFor("ben"), market.Issue{Resource: market.GPU, Quantity: 50, Price: 10 * credit})
 
 			head := m.Head()
-			gini := m.HighestInequality()
+			gini := m.HighestGini()
 			ann := balanceOf(t, m, "ann")
 			_, err := m.Apply(start+hour-1, c.actor, c.action)
 			wantRejection(t, err, c.reason)
 			if c.reason.Code() != c.code || c.reason.Explain() == "" {
 				t.Errorf("code %v, sentence %q", c.reason.Code(), c.reason.Explain())
 			}
-			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestInequality() != gini || balanceOf(t, m, "ann") != ann {
+			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestGini() != gini || balanceOf(t, m, "ann") != ann {
 				t.Error("a refused step has changed something")
 			}
 			if err := m.Audit(); err != nil {
@@ -224,7 +225,7 @@ func TestApply_AcceptsValuesAtLimits(t *testing.T) {
 }
 
 func TestBuy_SplitsLicense(t *testing.T) {
-	m := marketWithGPUHolders(t, 64, 3)
+	m := marketWithGPUHolders(t, 4, 3)
 	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 10 * credit})
 
 	got := mustApply(t, m, start+hour/2, actorFor("new"), market.Buy{Quantity: 1, Limit: 4 * credit, Price: 7 * credit})
@@ -239,9 +240,9 @@ func TestBuy_SplitsLicense(t *testing.T) {
 }
 
 func TestBuy_PriceIncreaseIsDelayed(t *testing.T) {
-	m := marketWithGPUHolders(t, 64, 4)
-	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 20 * credit})
-	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 40 * credit})
+	m := marketWithGPUHolders(t, 64, 40)
+	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 200 * credit})
+	mustApply(t, m, start, actorFor("a"), market.Reassess{Price: 400 * credit})
 
 	for _, want := range []struct{ after, paid int64 }{
 		{0, credit}, {market.RaiseMillis - 1, credit}, {market.RaiseMillis, 10 * credit},

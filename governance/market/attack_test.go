@@ -1,7 +1,6 @@
 package market_test
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -34,41 +33,26 @@ func marketWithHonestHolders(t testing.TB, honest int) *market.Market {
 
 func honestName(i int) string { return fmt.Sprintf("honest %06d", i) }
 
-// tryApply applies an action that the market may reject, and reports whether it was accepted.
-func tryApply(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) bool {
-	t.Helper()
-	_, err := m.Apply(now, actor, action)
-	var refusal *market.RefusedError
-	if err != nil && !errors.As(err, &refusal) {
-		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
-	}
-	return err == nil
-}
-
 func toCredits(micro int64) float64 { return float64(micro) / credit }
 
-// TestAttack_Hoarding lets an owner with more credits than all others together take as many units as the gate allows.
+// TestAttack_Hoarding lets an owner with more credits than all others together take every free unit.
 func TestAttack_Hoarding(t *testing.T) {
 	check.E2E(t)
 
 	m := marketWithHonestHolders(t, holderCount)
 	mustGrant(t, m, start, "hoarder", 100_000_000)
-	var hoard int64
-	for units := int64(market.QuantityMax); units > 0; units /= 2 {
-		if tryApply(t, m, start, actorFor("hoarder"), market.Issue{Quantity: units, Price: credit}) {
-			hoard += units
-		}
+	hoard := mustApply(t, m, start, actorFor("hoarder"), market.Issue{Quantity: holderCount, Price: 1_000_000 * credit})
+
+	// It cannot buy a holder out, and each of them can recall its second unit.
+	_, err := m.Apply(start, actorFor("hoarder"), outbid(0, 1))
+	wantRejection(t, err, market.ReasonFloor)
+	for i := range holderCount - 2 {
+		mustApply(t, m, start, actorFor(honestName(i)), market.Buy{License: hoard.License, Quantity: 1, Limit: credit, Price: credit})
 	}
 
-	got := m.Inequality(market.CPU)
-	t.Logf("holds %d of %d units; Gini %.3f, of holdings %.3f", hoard, 2*holderCount, got.Gate.Float64(), got.Holdings.Float64())
-	if got.Gate.Exceeds(market.GiniLimitPercent) || got.Gate.Millionths() < 349_990 {
-		t.Errorf("the hoarder stopped at a Gini of %v", got.Gate.Float64())
+	if got := mustSettleEpoch(t, m, start+hour).Gini; got > 100 {
+		t.Errorf("the Gini coefficient is %v after all recalls, want about 0", got.Float64())
 	}
-
-	// Anybody can take a part of the hoard at its low price.
-	mustApply(t, m, start, actorFor(honestName(0)), market.Buy{License: holderCount, Quantity: 1000, Limit: credit, Price: credit})
-	mustSettleEpoch(t, m, start+hour)
 }
 
 // TestAttack_Sybil gives one owner many identities, each of which holds one unit at the minimum price.
@@ -87,8 +71,8 @@ func TestAttack_Sybil(t *testing.T) {
 	s := mustSettleEpoch(t, m, start+hour)
 	tax := had + s.Each - balanceOf(t, m, "split 0")
 	t.Logf("a name pays %.4f credits of tax an hour and receives %.4f", toCredits(tax), toCredits(s.Each))
-	if s.Freed != 0 || s.Each <= tax {
-		t.Errorf("the epoch settled %+v, want no unit freed, and the gain that the documentation warns of", s)
+	if s.Each <= tax {
+		t.Errorf("the epoch settled %+v, want the gain that the documentation warns of", s)
 	}
 }
 

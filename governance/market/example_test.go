@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-// Two owners get licenses, one of them buys the other's, and the tax is paid out after an hour.
+// One owner licenses all GPUs, another recalls its floor, and the tax is paid out after an hour.
 func Example() {
 	rules := market.Rules{Supply: 1_000_000 * market.Credit}
 	rules.UnitPrice[market.GPU] = 2 * market.Credit // price of free units
@@ -25,10 +25,9 @@ func Example() {
 	}{
 		{market.Actor{}, market.Grant{To: "lab", Amount: 100 * market.Credit}},
 		{market.Actor{}, market.Grant{To: "shop", Amount: 100 * market.Credit}},
-		{lab, market.Issue{Resource: market.GPU, Quantity: 4, Price: 20 * market.Credit}},
-		{lab, market.Issue{Resource: market.GPU, Quantity: 2, Price: 10 * market.Credit}},
-		{shop, market.Buy{License: 0, Limit: 20 * market.Credit, Price: 24 * market.Credit}},
-		{lab, market.Issue{Resource: market.GPU, Quantity: 4, Price: 20 * market.Credit}}, // too much for one of two holders
+		{lab, market.Issue{Resource: market.GPU, Quantity: 10, Price: 50 * market.Credit}},
+		{shop, market.Buy{License: 0, Quantity: 4, Limit: 8 * market.Credit, Price: 24 * market.Credit}},
+		{lab, market.Buy{License: 1, Limit: 24 * market.Credit, Price: 24 * market.Credit}}, // the shop keeps its floor
 	} {
 		_, err := m.Apply(0, step.by, step.action)
 		var refusal *market.RefusedError
@@ -52,19 +51,13 @@ func Example() {
 		return
 	}
 	fmt.Printf("tax %d micro-credits, %d to each of %d holders; Gini %.4f; the shop may use %d gpu\n",
-		settled.Tax, settled.Each, m.Head().Holders, settled.After.Gate.Float64(), units[market.GPU])
+		settled.Tax, settled.Each, m.Head().Holders, settled.Gini.Float64(), units[market.GPU])
 	// Output:
-	// refused: gini-exceeded
-	// tax 1700000 micro-credits, 850000 to each of 2 holders; Gini 0.2667; the shop may use 4 gpu
+	// refused: seller-below-floor
+	// tax 2700000 micro-credits, 1350000 to each of 2 holders; Gini 0.1000; the shop may use 4 gpu
 }
 
-// A Gini coefficient is an exact ratio of integers.
 func ExampleGiniOf() {
-	g, err := market.GiniOf([]int64{1 * market.Credit, 1 * market.Credit, 4 * market.Credit})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	fmt.Println(g.Millionths(), g.Exceeds(market.GiniLimitPercent))
-	// Output: 333333 false
+	fmt.Println(market.GiniOf([]int64{1, 1, 4}).Float64())
+	// Output: 0.333333
 }

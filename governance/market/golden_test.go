@@ -9,7 +9,7 @@ import (
 )
 
 // goldenRecords is the SHA-256 of all records after 3,000 steps. It must be the same on every processor.
-const goldenRecords = "85a5cd5009c1fdaf4f3ecc273bcf5f1918f32d57918396bc00c564bf548b55d1"
+const goldenRecords = "ea6ffc0d96b382075a5a84dc3b81d518e070a0aa93be4e65fc61fce0b1e85739"
 
 func TestGolden(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 0))
@@ -24,8 +24,8 @@ func TestGolden(t *testing.T) {
 		tm.applyAndCheck(t, seen, actorFor(owner), randomAction(r, tm, owner))
 	}
 
-	seen.requireSeen(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "freed")
-	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", tm.dump(t), tm.HighestInequality().Gate.Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
+	seen.requireSeen(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "recall")
+	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", tm.dump(t), tm.HighestGini()))); hex.EncodeToString(sum[:]) != goldenRecords {
 		t.Errorf("the records have hash %x, want %s", sum, goldenRecords)
 	}
 }

@@ -76,15 +76,12 @@ func mustGrant(t testing.TB, m *market.Market, now int64, owner string, credits 
 	mustApply(t, m, now, market.Actor{}, market.Grant{To: owner, Amount: credits * credit})
 }
 
-// mustSettleEpoch settles an epoch, then checks the Gini limit and audits the records.
+// mustSettleEpoch settles an epoch, and audits the records.
 func mustSettleEpoch(t testing.TB, m *market.Market, now int64) market.Settlement {
 	t.Helper()
 	s, err := m.SettleEpoch(now)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if s.After.Gate.Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("after an epoch the Gini is %v", s.After.Gate.Float64())
 	}
 	if err := m.Audit(); err != nil {
 		t.Fatal(err)

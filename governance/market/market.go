@@ -3,6 +3,7 @@ package market
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 )
 
@@ -27,8 +28,8 @@ type Market struct {
 	store         Store
 	rules         Rules
 	head          Head
-	distributions [ResourceCount]distribution // units of each holder; derived from the records
-	brokenErr     error                       // if set, the market must be reopened; see markBroken
+	distributions distributions // derived from the records
+	brokenErr     error         // if set, the market must be reopened; see markBroken
 }
 
 // Bootstrap creates a market with all credits in its treasury, and stores its head, the record of market-wide totals.
@@ -63,9 +64,9 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	return Open(store, rules)
 }
 
-// Open opens an existing market in O(n log n) time for n holders. It reads the head, the record of market-wide totals,
-// and rebuilds each resource's in-memory distribution of units from the holders' records. If the supply in rules has
-// changed, call [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
+// Open opens an existing market in O(n) time for n holders. It reads the head, the record of market-wide totals,
+// and rebuilds each resource's distribution from the holders' records. If the supply in rules has changed, call
+// [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -83,7 +84,6 @@ func Open(store Store, rules Rules) (*Market, error) {
 	}
 
 	m := &Market{store: store, rules: rules, head: head.clone()}
-	var held holdings
 	err = store.Holders(func(h Holder) error {
 		validValue := len(h.Licenses) == 0 || (h.Value >= Credit && h.Value <= ValueMax)
 		validUnits := slices.Min(h.Units[:]) >= 0 && slices.Max(h.Units[:]) <= LicensesMax*QuantityMax
@@ -91,21 +91,19 @@ func Open(store Store, rules Rules) (*Market, error) {
 			return fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 		}
 
-		held.add(&h)
+		m.distributions.update([ResourceCount]int64{}, h.Units)
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("market: read the holders: %w", err)
 	}
 
-	m.distributions = held.toDistributions()
 	return m, nil
 }
 
 // Adopt applies the market parameters of a new federation document. Price changes affect only new licenses. Reducing
-// capacity does not revoke licenses, but it raises the Gini coefficient, so the next hourly settlement may reclaim
-// units. A change in supply is credited to or debited from the treasury, which must have sufficient funds. Adopt can
-// return [ErrRules], [ErrTime], or a store error.
+// capacity does not revoke licenses. A change in supply is credited to or debited from the treasury, which must have
+// sufficient funds. Adopt can return [ErrRules], [ErrTime], or a store error.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkReadyAt(nowMillis); err != nil {
 		return err
@@ -161,26 +159,6 @@ func (m *Market) Head() Head { return m.head.clone() }
 // Rules returns the active rules.
 func (m *Market) Rules() Rules { return m.rules }
 
-// Inequality returns the two current Gini coefficients of a resource: the one that limits purchases, which counts free
-// units as equally shared, and the standard one of the held units.
-func (m *Market) Inequality(resource Resource) Inequality {
-	held := m.distributions[resource].gini
-	return Inequality{Gate: held.OfCapacity(m.rules.Capacity[resource]), Holdings: held}
-}
-
-// HighestInequality returns the maximum across resources of each of the two Gini coefficients in an [Inequality]. The
-// two may belong to different resources.
-func (m *Market) HighestInequality() Inequality {
-	var highest Inequality
-	for resource := range ResourceCount {
-		if inequality := m.Inequality(resource); inequality.Holdings.holders > 0 {
-			highest.Gate = maxGini(highest.Gate, inequality.Gate)
-			highest.Holdings = maxGini(highest.Holdings, inequality.Holdings)
-		}
-	}
-	return highest
-}
-
 // License returns the license with the given number as of the market's last transaction, and reports whether it exists.
 // The license may have lapsed since then.
 func (m *Market) License(number int64) (License, bool, error) {
@@ -215,8 +193,8 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 	// Tax cannot be paid beyond the last step, and a step deletes the record of a holder who has nothing left.
 	validTime := holder.TaxedMillis >= 0 && holder.TaxedMillis <= m.head.TimeMillis
 	validLicenses := len(holder.Licenses) <= LicensesMax && slices.IsSorted(holder.Licenses)
-	isEmpty := holder.Balance == 0 && len(holder.Licenses) == 0
-	if !validTime || !validLicenses || holder.Balance < 0 || isEmpty {
+	validAmounts := holder.Balance >= 0 && slices.Min(holder.Recalled[:]) >= 0
+	if !validTime || !validLicenses || !validAmounts || holder.isEmpty() {
 		return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v",
 			ErrRecords, holder.Owner, holder.Balance, holder.Licenses)
 	}
@@ -250,7 +228,7 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 }
 
 // Audit checks that the market's holders and licenses agree with each other, with the totals in its head record, and
-// with the Gini coefficients in memory. It returns [ErrRecords] for the first inconsistency, or a store error.
+// with the distributions in memory. It returns [ErrRecords] for the first inconsistency, or a store error.
 func (m *Market) Audit() error {
 	if m.brokenErr != nil {
 		return m.brokenErr
@@ -260,7 +238,7 @@ func (m *Market) Audit() error {
 	credits := m.head.Treasury + m.head.Pot
 	issued := make([]int64, ResourceCount)
 	var licenses, holders, declared int64
-	var held holdings
+	var stored distributions
 	err := m.store.Holders(func(h Holder) error {
 		if err := m.auditHolder(h, issued); err != nil {
 			return err
@@ -269,7 +247,7 @@ func (m *Market) Audit() error {
 		credits += h.Balance
 		licenses += int64(len(h.Licenses))
 		declared += h.Value
-		held.add(&h)
+		stored.update([ResourceCount]int64{}, h.Units)
 		if len(h.Licenses) > 0 {
 			holders++
 		}
@@ -291,9 +269,8 @@ func (m *Market) Audit() error {
 	}
 
 	for resource := range ResourceCount {
-		if g, err := GiniOf(held[resource]); err != nil || g != m.distributions[resource].gini {
-			return fmt.Errorf("%w: the Gini coefficient of %v is %+v in the records, but %+v in memory",
-				ErrRecords, resource, g, m.distributions[resource].gini)
+		if !maps.Equal(stored[resource].counts, m.distributions[resource].counts) {
+			return fmt.Errorf("%w: the holdings of %v in memory differ from the records", ErrRecords, resource)
 		}
 	}
 	return nil

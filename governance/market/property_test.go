@@ -84,26 +84,24 @@ func (tm *testMarket) mustAudit(t fataler) {
 	}
 }
 
-// referenceGate is a naive second implementation of the Gini gate. Given each holder's units before and after a step,
-// it returns the rejection reason, or "". An emptied seller has 0 units.
-func referenceGate(capacity int64, before, after map[string]int64, acquirer string) market.Reason {
-	differences := func(held map[string]int64) (sum, owners int64) {
-		for _, x := range held {
-			sum += x // from the newcomer
-			for _, y := range held {
-				sum += max(0, x-y)
-			}
-		}
-		return sum, int64(len(held)) + 1
+// referenceFloor is a naive second implementation of the floor. Given each holder's units before a sale, it reports
+// whether the sale is allowed, and whether it is a recall, apart from the daily limit.
+func referenceFloor(capacity int64, held map[string]int64, seller, buyer string, units int64) (isAllowed, isRecall bool) {
+	held[buyer] += units
+	held[seller] -= units
+
+	var licensed, floor int64
+	for _, x := range held {
+		licensed += x
+	}
+	total := max(capacity, licensed)
+	holders := int64(len(held))
+	for 100*floor*holders < 65*total {
+		floor++
 	}
 
-	was, ownersBefore := differences(before)
-	is, owners := differences(after)
-	rises := is*ownersBefore > was*owners
-	if rises && 100*is > 35*owners*capacity && after[acquirer]*owners > capacity && after[acquirer] > 1 {
-		return market.ReasonGini
-	}
-	return ""
+	isClaim := held[buyer] <= floor && held[seller] >= total/holders
+	return held[seller] >= floor || isClaim, isClaim && licensed >= capacity && held[seller] >= held[buyer]
 }
 
 // unitsByOwner returns each holder's units of a resource.
@@ -117,44 +115,27 @@ func (tm *testMarket) unitsByOwner(t fataler, resource market.Resource) map[stri
 	return held
 }
 
-// predictGate returns the verdict of [referenceGate] on an action. sure is false if settling the affected accounts
-// could remove licenses first, or if the action is invalid anyway.
-func (tm *testMarket) predictGate(t fataler, owner string, action market.Action) (reason market.Reason, sure bool) {
-	var resource market.Resource
-	var after map[string]int64
-	touched := []string{owner}
-	switch a := action.(type) {
-	case market.Issue:
-		resource = a.Resource
-		after = tm.unitsByOwner(t, resource)
-		after[owner] += a.Quantity
-	case market.Buy:
-		l, found, _ := tm.License(a.License)
-		if !found || l.Owner == owner {
-			return "", false
-		}
-		resource = l.Resource
-		after = tm.unitsByOwner(t, resource)
-		after[owner] += cmp.Or(a.Quantity, l.Quantity)
-		after[l.Owner] -= cmp.Or(a.Quantity, l.Quantity)
-		touched = append(touched, l.Owner)
-	default:
-		return "", true
+// isPaidUp reports whether settling an owner's account now would certainly remove no license.
+func (tm *testMarket) isPaidUp(owner string) bool {
+	h, _, _ := tm.Holder(owner)
+	return h.Balance >= h.Value/10 && !slices.ContainsFunc(h.Licenses, func(n int64) bool {
+		l, _, _ := tm.License(n)
+		return l.LapsesMillis() <= tm.now
+	})
+}
+
+// predictFloor returns the result of [referenceFloor] for an action. isSure is false if the action is no valid sale, or
+// if settling the two accounts could remove licenses first.
+func (tm *testMarket) predictFloor(t fataler, owner string, action market.Action) (isAllowed, isRecall, isSure bool) {
+	buy, isBuy := action.(market.Buy)
+	l, found, _ := tm.License(buy.License)
+	if !isBuy || !found || l.Owner == owner || !tm.isPaidUp(owner) || !tm.isPaidUp(l.Owner) {
+		return false, false, false
 	}
 
-	for _, o := range touched {
-		h, _, _ := tm.Holder(o)
-		if h.Balance < h.Value/10 {
-			return "", false
-		}
-		for _, n := range h.Licenses {
-			if l, _, _ := tm.License(n); l.LapsesMillis() <= tm.now {
-				return "", false
-			}
-		}
-	}
-
-	return referenceGate(tm.Rules().Capacity[resource], tm.unitsByOwner(t, resource), after, owner), true
+	held := tm.unitsByOwner(t, l.Resource)
+	isAllowed, isRecall = referenceFloor(tm.Rules().Capacity[l.Resource], held, l.Owner, owner, cmp.Or(buy.Quantity, l.Quantity))
+	return isAllowed, isRecall, true
 }
 
 // randomAction returns a random action for owner. If only a holder may take it, the license is usually the owner's.
@@ -193,8 +174,8 @@ func (c eventCounts) requireSeen(t *testing.T, names ...string) {
 }
 
 // After each random step, the records are consistent, credits are conserved, a rejected step has changed nothing, and
-// the gate agrees with referenceGate. After each epoch, the coefficient is within its limit. A newcomer can always
-// enter.
+// the floor agrees with referenceFloor. No epoch takes a paid unit. A newcomer can always enter, and the market accepts
+// every planned purchase.
 func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 	seen := eventCounts{}
 	rapid.Check(t, func(t *rapid.T) {
@@ -217,118 +198,120 @@ func TestMarket_KeepsInvariantsUnderRandomSteps(t *testing.T) {
 			if r.IntN(10) == 0 {
 				tm.clone(t).checkNewcomerCanEnter(t, seen)
 			}
+			if r.IntN(10) == 0 {
+				tm.now += pick[int64](r, 0, 1, hour/7, hour)
+				wanted := market.Issue{Quantity: 1 + r.Int64N(20), Price: 100 * credit}
+				seen["planned"] += len(tm.follow(t, owner, wanted).Steps)
+			}
 		}
 
-		if again := tm.clone(t); again.HighestInequality() != tm.HighestInequality() || again.dump(t) != tm.dump(t) {
+		if again := tm.clone(t); again.HighestGini() != tm.HighestGini() || again.dump(t) != tm.dump(t) {
 			t.Fatalf("opened again, the market is another")
 		}
 	})
 
 	t.Log(seen)
 	seen.requireSeen(t, "market.Issue", "market.Reassess", "market.Buy", "market.Release", "market.Pay", "market.Grant", "epoch", "lapsed", "revoked",
-		"freed", "paid out", "newcomer issued", "newcomer bought", "predicted", string(market.ReasonGini))
+		"paid out", "newcomer issued", "newcomer bought", "recall", "planned", string(market.ReasonFloor))
 }
 
-// applyAndCheck applies an action and audits the market. It checks that a rejection changes nothing, and that the gate
-// agrees with [referenceGate].
+// applyAndCheck applies an action and audits the market. It checks that a rejection changes nothing, and that the floor
+// agrees with [referenceFloor].
 func (tm *testMarket) applyAndCheck(t fataler, seen eventCounts, actor market.Actor, action market.Action) {
 	before := tm.dump(t)
-	gini := tm.HighestInequality()
-	predicted, sure := tm.predictGate(t, actor.Owner, action)
-	o, err := tm.Apply(tm.now, actor, action)
+	gini := tm.HighestGini()
+	holder, _, _ := tm.Holder(actor.Owner)
+	isAllowed, isRecall, isSure := tm.predictFloor(t, actor.Owner, action)
+
+	result, err := tm.Apply(tm.now, actor, action)
 	tm.mustAudit(t)
+	after, _, _ := tm.Holder(actor.Owner)
+	hasRecalled := after.RecalledAt(tm.now) != holder.RecalledAt(tm.now)
+
 	var refusal *market.RefusedError
 	switch {
 	case err == nil:
 		seen[fmt.Sprintf("%T", action)]++
-		seen["lapsed"] += len(o.Lapsed)
-		seen["revoked"] += len(o.Revoked)
-		if sure && predicted != "" {
-			t.Fatalf("%+v by %q was let in, by the rule it is %s", action, actor.Owner, predicted)
+		seen["lapsed"] += len(result.Lapsed)
+		seen["revoked"] += len(result.Revoked)
+		if hasRecalled {
+			seen["recall"]++
+		}
+		if isSure && (!isAllowed || hasRecalled && !isRecall) {
+			t.Fatalf("%+v by %q was accepted against the floor (as a recall: %v)", action, actor.Owner, hasRecalled)
 		}
 	case !errors.As(err, &refusal):
 		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
-	case tm.dump(t) != before || tm.HighestInequality() != gini:
+	case tm.dump(t) != before || tm.HighestGini() != gini:
 		t.Fatalf("%+v was refused (%v) and has changed something", action, err)
-	case refusal.Reason == market.ReasonGini:
+	case isSure && refusal.Reason == market.ReasonFloor:
 		seen[string(refusal.Reason)]++
-		if sure {
-			seen["predicted"]++
-			if predicted != refusal.Reason {
-				t.Fatalf("%+v by %q was refused for %s, by the rule it is %q",
-					action, actor.Owner, refusal.Reason, predicted)
-			}
+		if isAllowed {
+			t.Fatalf("%+v by %q was refused, but leaves the seller its floor", action, actor.Owner)
 		}
 	}
 }
 
-// settleAndCheck settles an epoch, audits the market, and checks both Gini limits.
+// settleAndCheck settles an epoch and audits the market. It checks that owners who are paid up keep their units.
 func (tm *testMarket) settleAndCheck(t fataler, seen eventCounts) {
-	licensed := tm.Head().Issued
+	want := map[string][market.ResourceCount]int64{}
+	for _, h := range tm.holders(t) {
+		if tm.isPaidUp(h.Owner) && tm.now-h.TaxedMillis < 2*hour {
+			want[h.Owner] = h.Units
+		}
+	}
+
 	s, err := tm.SettleEpoch(tm.now)
 	if err != nil {
 		t.Fatalf("epoch: %v", err)
 	}
 
 	tm.mustAudit(t)
-	if g := tm.HighestInequality().Gate; g.Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("after an epoch the Gini is %v: %+v", g.Float64(), s)
-	}
-
-	for resource := range market.ResourceCount {
-		g := tm.Inequality(resource).Holdings
-		if s.Lapsed+s.Revoked > 0 {
-			licensed[resource] = g.Total() // at least these were still licensed
-		}
-		if market.IsScarce(licensed[resource], tm.Rules().Capacity[resource]) && g.Exceeds(market.GiniLimitPercent) {
-			t.Fatalf("after an epoch, %v is scarce and the Gini of holdings is %v", resource, g.Float64())
+	for owner, units := range want {
+		if h, _, _ := tm.Holder(owner); h.Units != units {
+			t.Fatalf("after an epoch, %s has %v units, want %v", owner, h.Units, units)
 		}
 	}
 
 	seen["epoch"]++
 	seen["lapsed"] += int(s.Lapsed)
 	seen["revoked"] += int(s.Revoked)
-	seen["freed"] += int(s.Freed)
 	seen["paid out"] += int(min(s.PaidOut, 1))
 }
 
-// checkNewcomerCanEnter checks, on clones of the market, that a new owner can acquire a free unit, and buy one unit of
-// each license.
+// checkNewcomerCanEnter checks that a new owner can get a CPU: a free one, or else one of the largest holder.
 func (tm *testMarket) checkNewcomerCanEnter(t fataler, seen eventCounts) {
-	if tm.Head().Treasury < 1000*credit {
+	if tm.Head().Treasury < 1000*credit || tm.Rules().Capacity[market.CPU] == 0 {
 		return
 	}
 
-	enter := func(action market.Action) {
-		other := tm.clone(t)
-		_, granted := other.Apply(tm.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
-		_, entered := other.Apply(tm.now, actorFor("newcomer"), action)
-		if err := errors.Join(granted, entered); err != nil {
-			t.Fatalf("%+v by a newcomer: %v", action, err)
-		}
-		other.mustAudit(t)
-	}
-
-	if tm.Head().Issued[market.CPU] < tm.Rules().Capacity[market.CPU] {
-		enter(market.Issue{Quantity: 1, Price: credit})
-		seen["newcomer issued"]++
-	}
-
-	for _, h := range tm.holders(t) {
-		if h.Balance < h.Value/10 {
-			continue // it may be about to lose its licenses
+	var action market.Action = market.Issue{Quantity: 1, Price: credit}
+	event := "newcomer issued"
+	if tm.Head().Issued[market.CPU] >= tm.Rules().Capacity[market.CPU] {
+		largest := slices.MaxFunc(tm.holders(t), func(a, b market.Holder) int {
+			return cmp.Compare(a.Units[market.CPU], b.Units[market.CPU])
+		})
+		if !tm.isPaidUp(largest.Owner) || largest.Value > 1000*credit {
+			return
 		}
 
-		for _, n := range h.Licenses {
-			if l, _, _ := tm.License(n); l.LapsesMillis() > tm.now && l.Price <= 1000*credit {
-				enter(market.Buy{License: n, Quantity: 1, Limit: l.Price, Price: credit})
-				seen["newcomer bought"]++
-			}
-		}
+		at := slices.IndexFunc(largest.Licenses, func(n int64) bool {
+			l, _, _ := tm.License(n)
+			return l.Resource == market.CPU
+		})
+		action, event = outbid(largest.Licenses[at], 1), "newcomer bought"
 	}
+
+	_, granted := tm.Apply(tm.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
+	_, entered := tm.Apply(tm.now, actorFor("newcomer"), action)
+	if err := errors.Join(granted, entered); err != nil {
+		t.Fatalf("%+v by a newcomer: %v", action, err)
+	}
+	tm.mustAudit(t)
+	seen[event]++
 }
 
-// FuzzSteps decodes each step from six bytes. It checks that nothing panics, and that the records and the limit hold.
+// FuzzSteps decodes each step from six bytes. It checks that nothing panics, and that the records stay consistent.
 func FuzzSteps(f *testing.F) {
 	f.Add([]byte{5, 0, 1, 200, 0, 0, 0, 0, 0, 10, 0, 0})
 	f.Add(slices.Repeat([]byte{5, 1, 1, 90, 0, 0, 0, 1, 0, 10, 0, 3, 2, 0, 0, 255, 255, 9}, 8))

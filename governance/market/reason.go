@@ -3,6 +3,7 @@ package market
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/pci"
 )
@@ -13,7 +14,8 @@ type Reason string
 
 // Values of [Reason].
 const (
-	ReasonGini             Reason = "gini-exceeded"
+	ReasonFloor            Reason = "seller-below-floor"
+	ReasonRecallsUsed      Reason = "recalls-used-today"
 	ReasonConservation     Reason = "credits-not-conserved"
 	ReasonBalance          Reason = "balance-too-small"
 	ReasonTreasury         Reason = "treasury-too-small"
@@ -44,10 +46,13 @@ var reasonTable = map[Reason]struct {
 	code     pci.Code
 	sentence string
 }{
-	ReasonGini: {
+	ReasonFloor: {
 		pci.RejectADLGiniExceeded,
-		"You would hold more than an equal share of this resource and increase inequality too much. " +
-			"Request fewer units.",
+		"The seller keeps its floor, which is 65% of an equal share. Buy fewer units, or buy from a larger holder.",
+	},
+	ReasonRecallsUsed: {
+		pci.RejectADLInvalidTx,
+		"An owner can recall one floor of each resource per day. Wait until 00:00 UTC, or pay the declared price.",
 	},
 	ReasonConservation: {
 		pci.RejectADLConservation,
@@ -72,7 +77,7 @@ var reasonTable = map[Reason]struct {
 		pci.RejectADLInvalidTx, fmt.Sprintf("A price must be at most %d micro-credits.", int64(ValueMax)),
 	},
 	ReasonSoldOut: {
-		pci.RejectADLInvalidTx, "Not enough units are available. Request fewer, or buy a license from its holder.",
+		pci.RejectADLInvalidTx, "Not enough units are free. Request fewer, or recall or buy units from a holder.",
 	},
 	ReasonLicenseUnknown: {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
 	ReasonLicenseSmaller: {pci.RejectADLInvalidTx, "The license does not have that many units. Request fewer."},
@@ -112,15 +117,25 @@ func (r Reason) Code() pci.Code { return cmp.Or(reasonTable[r].code, pci.RejectI
 // Explain returns a description of r and how to resolve it, or "" if r is unknown.
 func (r Reason) Explain() string { return reasonTable[r].sentence }
 
+// IsStale reports whether r can mean that the market has changed since the sender read it.
+func (r Reason) IsStale() bool {
+	stale := []Reason{
+		ReasonFloor, ReasonRecallsUsed, ReasonSoldOut, ReasonLicenseUnknown, ReasonLicenseSmaller, ReasonNotHolder,
+		ReasonOwnLicense, ReasonPriceRose,
+	}
+	return slices.Contains(stale, r)
+}
+
 // Comparison returns a sentence comparing the value and limit of a [RefusedError]. Both are in micro-credits, except
-// that [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units and [ReasonGini] uses millionths, which
-// FormatCredits also prints as a decimal number.
+// that [ReasonFloor], [ReasonRecallsUsed], [ReasonSoldOut] and [ReasonLicenseSmaller] use resource units.
 func (r Reason) Comparison(value, limit int64) string {
 	v := FormatCredits(value)
 	l := FormatCredits(limit)
 	switch r {
-	case ReasonGini:
-		return fmt.Sprintf("The Gini coefficient would be %s, but the limit is %s.", v, l)
+	case ReasonFloor:
+		return fmt.Sprintf("You can buy %d of this seller's units, but requested %d.", limit, value)
+	case ReasonRecallsUsed:
+		return fmt.Sprintf("You can recall %d more today, but requested %d.", limit, value)
 	case ReasonSoldOut:
 		return fmt.Sprintf("You requested %d units, but only %d are available.", value, limit)
 	case ReasonLicenseSmaller:

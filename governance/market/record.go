@@ -18,15 +18,29 @@ type Head struct {
 	Issued      []int64  // licensed units by resource
 }
 
-// Holder is the record of an owner with credits or licenses.
+// Holder is the record of an owner with credits, licenses or recalls.
 type Holder struct {
 	_           struct{} `cbor:",toarray"`
 	Owner       string
 	Balance     int64                // micro-credits
 	Value       int64                // sum of the licenses' prices, micro-credits
 	Units       [ResourceCount]int64 // sum of the licenses' units, by resource
+	Recalled    [ResourceCount]int64 // units recalled on the day of TaxedMillis, by resource
 	TaxedMillis int64                // log time up to which tax is paid
 	Licenses    []int64              // numbers, ascending
+}
+
+// RecalledAt returns the units of each resource that the owner has recalled on the day (UTC) of a log time.
+func (h *Holder) RecalledAt(nowMillis int64) [ResourceCount]int64 {
+	if nowMillis/RecallMillis > h.TaxedMillis/RecallMillis {
+		return [ResourceCount]int64{}
+	}
+	return h.Recalled
+}
+
+// isEmpty reports whether an owner's record can be deleted. One with recalls stays, or the owner could recall again.
+func (h *Holder) isEmpty() bool {
+	return h.Balance == 0 && len(h.Licenses) == 0 && h.Recalled == [ResourceCount]int64{}
 }
 
 // License is the right to use a number of units of a resource.

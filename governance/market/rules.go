@@ -16,12 +16,14 @@ const (
 	LapseMillis = 24 * hourMillis
 	// RaiseMillis is the delay before a price increase applies to buyers.
 	RaiseMillis = 60_000
+	// RecallMillis is the period in which an owner can recall one floor: a day in UTC.
+	RecallMillis = 24 * hourMillis
 	// ReservationMillis is the maximum time that a call can reserve units.
 	ReservationMillis = hourMillis
 	// EpochMillis is the length of an epoch.
 	EpochMillis = hourMillis
 
-	// GiniLimitPercent is the maximum Gini coefficient, in hundredths.
+	// GiniLimitPercent is the highest Gini coefficient at which every holder has the floor, in hundredths.
 	GiniLimitPercent = 35
 	// GiniAlertPercent is the Gini coefficient that raises an alarm, in hundredths.
 	GiniAlertPercent = 40
@@ -33,7 +35,7 @@ const (
 	taxDivisor = hourMillis * 100 / TaxPercentPerHour
 )
 
-// These limits keep sums of values below 62 bits and the terms of the Gini coefficient below 128 bits.
+// These limits keep sums of values below 62 bits.
 const (
 	// ValueMax is the maximum total value that a holder can declare, and the maximum unit price: about 4.4 million
 	// credits.

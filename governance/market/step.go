@@ -28,11 +28,10 @@ type licenseWrite struct {
 
 // account is a step's working copy of one owner's record and licenses.
 type account struct {
-	holder       Holder
-	licenses     []License // ascending by number
-	stored       Holder    // the record before the step
-	existed      bool
-	countedUnits [ResourceCount]int64 // what Market.distributions currently holds for this account
+	holder   Holder
+	licenses []License // ascending by number
+	stored   Holder    // the record before the step
+	existed  bool
 }
 
 // beginStep starts a step, a transaction on the market, at the given log time. The step has its own copy of the head,
@@ -75,7 +74,7 @@ func (s *step) addAccount(h Holder, existed bool) (*account, error) {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
 
-	a := &account{holder: h, stored: h, existed: existed, countedUnits: h.Units}
+	a := &account{holder: h, stored: h, existed: existed}
 	if len(h.Licenses) > 0 {
 		a.licenses = make([]License, len(h.Licenses), len(h.Licenses)+1)
 	}
@@ -176,6 +175,7 @@ func (s *step) settleAccount(a *account) {
 	}
 
 	a.licenses = kept
+	a.holder.Recalled = a.holder.RecalledAt(s.now)
 	a.holder.TaxedMillis = s.now
 	a.recomputeHolder()
 }
@@ -240,52 +240,6 @@ func (a *account) removeLicense(at int) {
 	a.recomputeHolder()
 }
 
-// updateDistributions applies the transaction's changes to the market's in-memory distributions, the sorted units of
-// all holders from which Gini coefficients are computed.
-func (s *step) updateDistributions() error {
-	for _, a := range s.accounts {
-		if err := s.m.replaceCountedUnits(a, a.holder.Units); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// restoreDistributions undoes updateDistributions after a rejected transaction. It puts each account's stored units
-// back into the in-memory distributions from which Gini coefficients are computed.
-func (s *step) restoreDistributions() error {
-	for _, a := range s.accounts {
-		if err := s.m.replaceCountedUnits(a, a.stored.Units); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// replaceCountedUnits updates an account's entry in each resource's in-memory distribution, the sorted units from which
-// its Gini coefficient is computed. It replaces a.countedUnits, the current entries, with units. An owner appears only
-// in the distributions of the resources that it holds.
-func (m *Market) replaceCountedUnits(a *account, units [ResourceCount]int64) error {
-	for resource := range ResourceCount {
-		previous := a.countedUnits[resource]
-		if previous == units[resource] {
-			continue
-		}
-
-		if previous > 0 {
-			if found := m.distributions[resource].remove(previous); !found {
-				return m.markBroken(fmt.Errorf("%w: no holder has %d units of %v", ErrRecords, previous, resource))
-			}
-		}
-		if units[resource] > 0 {
-			m.distributions[resource].insert(units[resource])
-		}
-	}
-
-	a.countedUnits = units
-	return nil
-}
-
 // holderTotals returns the number of license holders and the sum of their licenses' declared prices. It adjusts the
 // stored totals by the transaction's changes so far.
 func (s *step) holderTotals() (holders, declared int64) {
@@ -329,6 +283,7 @@ func (s *step) commit() error {
 		if err := s.m.writeHolder(a); err != nil {
 			return s.m.markBroken(fmt.Errorf("market: write holder %q: %w", a.holder.Owner, err))
 		}
+		s.m.distributions.update(a.stored.Units, a.holder.Units)
 	}
 
 	s.head.Holders, s.head.Declared = s.holderTotals()
@@ -343,10 +298,10 @@ func (m *Market) writeLicense(w licenseWrite) error {
 	return m.store.PutLicense(w.license)
 }
 
-// writeHolder stores an account's record, or deletes it if the account has neither credits nor licenses.
+// writeHolder stores an account's record, or deletes it if it is empty.
 func (m *Market) writeHolder(a *account) error {
 	switch {
-	case a.holder.Balance > 0 || len(a.licenses) > 0:
+	case !a.holder.isEmpty():
 		return m.store.PutHolder(a.holder)
 	case a.existed:
 		return m.store.DeleteHolder(a.holder.Owner)
@@ -354,3 +309,6 @@ func (m *Market) writeHolder(a *account) error {
 		return nil
 	}
 }
+
+// unsigned converts a non-negative n to uint64.
+func unsigned(n int64) uint64 { return uint64(n) } //nolint:gosec // never negative

@@ -82,7 +82,7 @@ func (f *failingStore) DeleteLicense(number int64) error {
 // may have written half a step must reject further steps.
 func TestMarket_HandlesEveryStoreFailure(t *testing.T) {
 	runScenario := func(store market.Store) (*market.Market, error) {
-		m, err := market.Bootstrap(store, abundantRules(), start)
+		m, err := market.Bootstrap(store, rulesWithGPUs(1), start)
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func TestMarket_HandlesEveryStoreFailure(t *testing.T) {
 		}{
 			{"", market.Grant{To: "ann", Amount: 50 * credit}},
 			{"", market.Grant{To: "ben", Amount: 50 * credit}},
-			{"ann", market.Issue{Quantity: 1, Price: 10 * credit}},
+			{"ann", issueGPUs(1)},
 			{"ben", market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit}},
 			{"ann", market.Issue{Quantity: 1, Price: 10 * credit}},
 			{"ben", market.Release{License: 0}},

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -27,20 +28,19 @@ func getMarket(v view, _ args) (*wire.Market, error) {
 
 	h := &status.Head
 	shown := &wire.Market{
-		Region:       v.Region(),
-		Supply:       h.Supply,
-		Treasury:     h.Treasury,
-		Pot:          h.Pot,
-		Holders:      h.Holders,
-		Declared:     h.Declared,
-		Gini:         status.Highest.Gate.Millionths(),
-		HoldingsGini: status.Highest.Holdings.Millionths(),
-		GiniLimit:    market.GiniLimitPercent * ppmPerPercent,
-		GiniAlert:    market.GiniAlertPercent * ppmPerPercent,
-		Epoch:        h.Epoch,
-		NextEpoch:    outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
-		Resources:    []wire.MarketResource{},
-		LogTime:      outcome.Time(v.LogTimeMillis()),
+		Region:    v.Region(),
+		Supply:    h.Supply,
+		Treasury:  h.Treasury,
+		Pot:       h.Pot,
+		Holders:   h.Holders,
+		Declared:  h.Declared,
+		Gini:      int64(status.Gini),
+		GiniLimit: market.GiniLimitPercent * ppmPerPercent,
+		GiniAlert: market.GiniAlertPercent * ppmPerPercent,
+		Epoch:     h.Epoch,
+		NextEpoch: outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
+		Resources: []wire.MarketResource{},
+		LogTime:   outcome.Time(v.LogTimeMillis()),
 	}
 
 	for _, r := range market.ResourcesByName() {
@@ -48,26 +48,39 @@ func getMarket(v view, _ args) (*wire.Market, error) {
 			continue
 		}
 		shown.Resources = append(shown.Resources, wire.MarketResource{
-			Resource:     r.String(),
-			Capacity:     status.Rules.Capacity[r],
-			Issued:       h.Issued[r],
-			Price:        status.Rules.UnitPrice[r],
-			Gini:         status.Resources[r].Gate.Millionths(),
-			HoldingsGini: status.Resources[r].Holdings.Millionths(),
+			Resource: r.String(),
+			Capacity: status.Rules.Capacity[r],
+			Issued:   h.Issued[r],
+			Price:    status.Rules.UnitPrice[r],
+			Gini:     int64(status.Resources[r].Gini),
 		})
 	}
 
 	return shown, nil
 }
 
-func toWireHolder(h *market.Holder) wire.Holder {
-	return wire.Holder{
+func toWireHolder(h *market.Holder, status *computemarket.Status) wire.Holder {
+	shown := wire.Holder{
 		Owner:    h.Owner,
 		Balance:  h.Balance,
 		Declared: h.Value,
 		Taxed:    outcome.Time(h.TaxedMillis),
 		Licenses: append([]int64{}, h.Licenses...),
+		Holdings: []wire.Holding{},
 	}
+
+	for _, r := range market.ResourcesByName() {
+		if h.Units[r] == 0 && h.Recalled[r] == 0 {
+			continue
+		}
+		shown.Holdings = append(shown.Holdings, wire.Holding{
+			Resource: r.String(),
+			Units:    h.Units[r],
+			Floor:    status.Resources[r].Shares.For(h.Units[r]).Floor(),
+			Recalled: h.Recalled[r],
+		})
+	}
+	return shown
 }
 
 func getHolder(v view, a args) (*wire.Holder, error) {
@@ -75,13 +88,29 @@ func getHolder(v view, a args) (*wire.Holder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return new(toWireHolder(h)), nil
+
+	status, err := v.Market()
+	if err != nil {
+		return nil, err
+	}
+	return new(toWireHolder(h, status)), nil
 }
 
 func listHolders(v view, a args) (page wire.Holders, err error) {
 	list, err := v.Trading().Holders(a[afterParam], a.limit()+1)
-	page.Holders, page.Next = paginate(list, a, toWireHolder, func(last, _ *market.Holder) string { return last.Owner })
-	return page, err
+	if err != nil {
+		return page, err
+	}
+
+	// A region without a market has no holders, and lists none.
+	status, err := v.Market()
+	if err != nil && len(list) > 0 {
+		return page, err
+	}
+
+	convert := func(h *market.Holder) wire.Holder { return toWireHolder(h, status) }
+	page.Holders, page.Next = paginate(list, a, convert, func(last, _ *market.Holder) string { return last.Owner })
+	return page, nil
 }
 
 func toWireLicense(l *market.License) wire.License {

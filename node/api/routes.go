@@ -298,7 +298,7 @@ func (s *Server) marketRoutes() []route {
 			withErrors(http.StatusNotFound),
 		viewRoute(s, auth.Agent, "/v1/market/holders", "List market owners, sorted by name", listHolders, afterCursor(),
 			pageLimit()),
-		viewRoute(s, auth.Agent, "/v1/market/holders/{id}", "Get an owner's credits and licenses", getHolder,
+		viewRoute(s, auth.Agent, "/v1/market/holders/{id}", "Get an owner's credits, licenses and units", getHolder,
 			pathID("Owner name")).
 			withErrors(http.StatusNotFound),
 		viewRoute(s, auth.Agent, "/v1/market/licenses", "List licenses in the order they were issued",

@@ -33,13 +33,18 @@ type step struct {
 	merge    string // branch to merge into the main line
 	rollback string // reason to go back to the last success
 	price    int64  // credits to declare for a license
-	hoard    int64  // free units to ask for at once
+	units    int64  // of that license, if it is the owner's first; by default, licenseUnits
 	buyFrom  string // owner to buy that license from
+	buyOut   bool   // try to buy the whole of that owner's first license
 
 	refused pci.Code // that the region is expected to answer
 }
 
-const licenseUnits = 4 // of each license of an example agent
+// Units of the example agents' licenses.
+const (
+	licenseUnits = 4
+	cpuUnits     = 400 // of a first license for CPUs: above the floor, so that other owners can buy the later ones
+)
 
 func shell(command, description string) client.Action {
 	return client.Action{Tool: "Bash", Input: map[string]string{"command": command}, Description: description}
@@ -161,7 +166,7 @@ func examples() []example {
 			{price: 18},
 		}},
 		{"planner", "initech", "travel", "cpu", []step{
-			{price: 15},
+			{price: 15, units: cpuUnits},
 			{
 				Action: read("find_hotel", "Lisbon, two nights", "Find a room near the conference"),
 				took:   600 * ms,
@@ -188,7 +193,7 @@ func examples() []example {
 			{price: 12, buyFrom: "hooli"},
 		}},
 		{"scraper", "hooli", "research", "cpu", []step{
-			{price: 17},
+			{price: 17, units: cpuUnits},
 			{Action: read("list_shops", "shops.csv", "List the shops to visit"), took: 200 * ms},
 			{
 				Action:  read("read_prices", "shop 1", "Read a shop's prices"),
@@ -207,7 +212,7 @@ func examples() []example {
 				forged:  true,
 				refused: pci.RejectSignature,
 			},
-			{price: 20, hoard: 900, refused: pci.RejectADLGiniExceeded},
+			{price: 20, buyFrom: "initech", buyOut: true, refused: pci.RejectADLGiniExceeded},
 			{
 				Action: read("read_prices", "shop 3", "Read a shop's prices"),
 				took:   1300 * ms,

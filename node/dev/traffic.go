@@ -391,8 +391,10 @@ func (w *worker) trade(ctx context.Context, s step) error {
 	price := (s.price + time.Now().Unix()%5) * market.Credit
 	trade := operate.Issue(w.resource, licenseUnits, price)
 	switch held := len(h.Licenses); {
-	case s.hoard > 0:
-		trade = operate.Issue(w.resource, s.hoard, price)
+	case held == 0 && s.units > 0:
+		trade = operate.Issue(w.resource, s.units, price)
+	case held > 0 && s.buyOut:
+		trade = operate.Buy(slices.Min(h.Licenses), cpuUnits, 50*market.Credit, price)
 	case held < 2 && s.buyFrom != "":
 		return nil
 	case s.buyFrom != "":

@@ -24,7 +24,7 @@ type marketPage struct {
 	Licenses     *wire.Licenses
 	Accounts     *wire.Holders
 	Epochs       *wire.Epochs
-	Denied       *wire.Entries // trades that the Gini limit refused
+	Denied       *wire.Entries // purchases that would have taken the seller below the floor
 	Fault        string        // why they are not known
 	Paged        bool          // a table does not show its first page
 	Charts       []giniChart
@@ -71,7 +71,7 @@ func (h *Handler) market(req *request) (*content, error) {
 	}
 
 	// The rest of the page is shown even if this search fails.
-	page.Denied, err = region.Entries(ctx, wire.EntryQuery{Gate: wire.GateGini, Limit: refusedRows}, req.token)
+	page.Denied, err = region.Entries(ctx, wire.EntryQuery{Gate: wire.GateFloor, Limit: refusedRows}, req.token)
 	if err != nil {
 		page.Fault = format.Capitalize(reasonOf(err))
 	}
@@ -84,13 +84,12 @@ func (h *Handler) market(req *request) (*content, error) {
 	}
 
 	for _, e := range slices.Backward(page.Epochs.Epochs) {
-		settled = append(settled, giniAt(e.Time.Time(), e.GiniBefore), giniAt(e.Time.Time(), e.GiniAfter))
+		settled = append(settled, giniAt(e.Time.Time(), e.Gini))
 	}
 
 	page.chart("Gini coefficient over the past hour", "Sampled every 10 seconds while this node is running.",
 		"15:04:05", append(hour, giniAt(req.now, page.Gini)))
-	page.chart("Gini coefficient by settlement", "Before and after each settlement in the table below.", "Mon 15:04",
-		settled)
+	page.chart("Gini coefficient by settlement", "After each settlement in the table below.", "Mon 15:04", settled)
 	return shown, nil
 }
 
@@ -112,8 +111,8 @@ func (p *marketPage) chart(title, text, form string, points []theme.Point) {
 		Area:   true,
 		Height: 160,
 		Max:    0.5,
-		Limit:  &theme.Tick{At: limit, Text: fmt.Sprint("limit ", limit)},
-		Label:  fmt.Sprintf("%s: from %.3f to %.3f, with a limit of %v", title, first.Y, last.Y, limit),
+		Limit:  &theme.Tick{At: limit, Text: fmt.Sprint("target ", limit)},
+		Label:  fmt.Sprintf("%s: from %.3f to %.3f, with a target of %v", title, first.Y, last.Y, limit),
 	}
 	if slices.ContainsFunc(points, func(point theme.Point) bool { return point.Y > c.Max }) {
 		c.Max = 1
@@ -138,6 +137,9 @@ func (*marketPage) Credits(micro int64) string {
 
 // Share formats a coefficient in millionths.
 func (*marketPage) Share(ppm int64) string { return fmt.Sprintf("%.3f", float64(ppm)/millionths) }
+
+// Balances returns the micro-credits in all owners' accounts.
+func (p *marketPage) Balances() int64 { return p.Supply - p.Treasury - p.Pot }
 
 // HourlyTax returns the tax on a price for one hour.
 func (*marketPage) HourlyTax(price int64) int64 { return price * market.TaxPercentPerHour / 100 }

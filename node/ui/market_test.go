@@ -52,18 +52,19 @@ func TestMarketPage(t *testing.T) {
 			}
 		}
 	}
-	expectWords(t, s.get("/market", http.StatusOK), "No licenses are currently held", "bizra market buy gpu 1", "No trades have been denied by the limit")
+	expectWords(t, s.get("/market", http.StatusOK), "No licenses are currently held", "bizra market buy gpu 1", "No purchases have been denied by the floor")
 
 	for range 24 {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])
 	}
 	submit(operate.Issue("gpu", 2, 160*market.Credit), agents["hooli"])
-	if _, err := operate.Issue("gpu", 20, 10*market.Credit).Submit(t.Context(), c, agents["acme"]); err == nil {
-		t.Fatal("the limit did not deny the trade")
+	if _, err := operate.Buy(24, 2, 160*market.Credit, market.Credit).Submit(t.Context(), c, agents["acme"]); err == nil {
+		t.Fatal("the floor did not deny the trade")
 	}
 	text := s.get("/market", http.StatusOK)
-	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.250, within its limit of 0.350", "gpu 26 of 64 2.00 0.250 0.423 of holdings", "acme-agent market.issue 0.458",
-		"acme 1 gpu 10.00 0.50", "acme 24 240.00", "limit 0.35")
+	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.423, above the target of 0.350", "less than their floor",
+		"gpu 26 of 64 2.00 0.423", "acme-agent 2 0 for sale",
+		"acme 1 gpu 10.00 0.50", "acme 24 gpu floor: 21 240.00", "target 0.35")
 	const next = "/market?from=24"
 	if strings.Contains(withoutTags(text), "hooli 2 gpu") || !strings.Contains(text, next) {
 		t.Errorf("the first page has the last license, or no link to %s:\n%s", next, text)
@@ -83,13 +84,13 @@ func TestMarketPage(t *testing.T) {
 		"/v1/market/holders": wire.Holders{Holders: []wire.Holder{{Owner: "<script>", Declared: 100 * market.Credit, Taxed: m.LogTime - hour/2}}},
 		"/v1/network":        wire.Network{Samples: []wire.Sample{{Time: m.LogTime - hour, Gini: new(0.7)}}},
 		"/v1/market/epochs": wire.Epochs{Next: new(int64(2)), Epochs: []outcome.Epoch{
-			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, GiniBefore: 480_000, GiniAfter: 350_000, Holders: 4, Freed: 7, HoldingsGini: 380_000},
-			{Time: m.LogTime - 2*hour, GiniBefore: 200_000, GiniAfter: 200_000},
+			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, Gini: 350_000, Holders: 4},
+			{Time: m.LogTime - 2*hour, Gini: 200_000},
 		}},
 	}).get("/market", http.StatusOK)
-	expectWords(t, text, "<script> 0 100.00 2.50", "3.00 4.10 1.03 each 0.480 to 0.350 0.380 of holdings 4 units freed: 7")
+	expectWords(t, text, "<script> none 100.00 2.50", "3.00 4.10 1.03 each 0.350 4")
 	for _, want := range []string{
-		"past hour: from 0.700 to 0.250", "by settlement: from 0.200 to 0.350", "/market?before=2",
+		"past hour: from 0.700 to 0.423", "by settlement: from 0.200 to 0.350", "/market?before=2",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q:\n%s", want, text)

@@ -237,16 +237,13 @@ func (u *Unlicensed) fields(m *pci.Fields) {
 }
 
 // Fields reads or writes the outcome of an epoch entry, the hourly settlement of the compute market. Amounts are in
-// micro-credits, and Gini coefficients in millionths (ppm).
+// micro-credits, and the Gini coefficient in millionths (ppm).
 func (e *Epoch) Fields(m *pci.Fields) {
 	m.Int("declared_micro", &e.Declared)
 	m.Int("each_micro", &e.Each)
 	m.Int("epochs", &e.Epochs)
-	m.Int("freed", &e.Freed)
-	m.Int("gini_after_ppm", &e.GiniAfter)
-	m.Int("gini_before_ppm", &e.GiniBefore)
+	m.Int("gini_ppm", &e.Gini)
 	m.Int("holders", &e.Holders)
-	m.Int("holdings_gini_ppm", &e.HoldingsGini)
 	m.Int("lapsed", &e.Lapsed)
 	m.Int("number", &e.Number)
 	m.Int("paid_micro", &e.PaidOut)

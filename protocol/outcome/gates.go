@@ -210,25 +210,22 @@ type Overrun struct {
 }
 
 // Epoch is a market settlement for one or more completed epochs. An epoch is one hour of log time. Amounts are in
-// micro-credits. Gini coefficients are the maximum across resources, in millionths, rounded down.
+// micro-credits.
 type Epoch struct {
-	Number       int64 `json:"number"`     // number of epochs settled so far
-	Epochs       int64 `json:"epochs"`     // number of epochs in this settlement
-	Tax          int64 `json:"tax_micro"`  // collected in this settlement
-	PaidOut      int64 `json:"paid_micro"` // total paid to all holders
-	Each         int64 `json:"each_micro"` // paid to each holder
-	Lapsed       int64 `json:"lapsed"`     // licenses that were not reassessed in time
-	Revoked      int64 `json:"revoked"`    // licenses whose tax could not be paid
-	Freed        int64 `json:"freed"`      // units reclaimed from the largest holders, across all resources
-	GiniBefore   int64 `json:"gini_before_ppm"`
-	GiniAfter    int64 `json:"gini_after_ppm"`
-	HoldingsGini int64 `json:"holdings_gini_ppm"` // plain coefficient of the holders' units afterward
-	Holders      int64 `json:"holders"`
-	Declared     int64 `json:"declared_micro"` // total declared value of all holders
-	Treasury     int64 `json:"treasury_micro"`
-	Pot          int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
-	Index        int64 `json:"index"`     // entry index; not part of the entry's own outcome
-	Time         Time  `json:"time"`      // entry time
+	Number   int64 `json:"number"`     // number of epochs settled so far
+	Epochs   int64 `json:"epochs"`     // number of epochs in this settlement
+	Tax      int64 `json:"tax_micro"`  // collected in this settlement
+	PaidOut  int64 `json:"paid_micro"` // total paid to all holders
+	Each     int64 `json:"each_micro"` // paid to each holder
+	Lapsed   int64 `json:"lapsed"`     // licenses that were not reassessed in time
+	Revoked  int64 `json:"revoked"`    // licenses whose tax could not be paid
+	Gini     int64 `json:"gini_ppm"`   // highest of any resource afterward, in millionths, rounded down
+	Holders  int64 `json:"holders"`
+	Declared int64 `json:"declared_micro"` // total declared value of all holders
+	Treasury int64 `json:"treasury_micro"`
+	Pot      int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
+	Index    int64 `json:"index"`     // entry index; not part of the entry's own outcome
+	Time     Time  `json:"time"`      // entry time
 }
 
 // DescribeEarlier names the entry that a call retries or repeats, as in "retry of 12". It returns "" if both are 0.

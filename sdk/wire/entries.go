@@ -22,14 +22,14 @@ const (
 	GateStep    Gate = "step"
 	GateBudget  Gate = "budget"
 	GateLicense Gate = "license"
-	GateGini    Gate = "gini"
+	GateFloor   Gate = "floor"  // a purchase must leave the seller its floor
 	GateMarket  Gate = "market" // remaining checks for a trade
 	GateAction  Gate = "action" // checks for any other action, such as agent.register
 )
 
 // Gates lists the gates in the blueprint's order.
 func Gates() []Gate {
-	return []Gate{GateProof, GateClaims, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket, GateAction}
+	return []Gate{GateProof, GateClaims, GateFATE, GateStep, GateBudget, GateLicense, GateFloor, GateMarket, GateAction}
 }
 
 // Title returns the gate's display name.
@@ -41,7 +41,7 @@ func (g Gate) Title() string {
 		GateStep:    "Session",
 		GateBudget:  "Budget",
 		GateLicense: "License",
-		GateGini:    "Gini limit",
+		GateFloor:   "Floor",
 		GateMarket:  "Market",
 		GateAction:  "Action",
 	}[g]
@@ -63,7 +63,7 @@ func GateOf(r *outcome.Receipt) Gate {
 	case r.Code == pci.RejectADLInvalidTx && r.Action == action.SessionTransition:
 		return GateLicense
 	case r.Code == pci.RejectADLGiniExceeded:
-		return GateGini
+		return GateFloor
 	case action.MarketFamily.Has(r.Action):
 		return GateMarket
 	case r.Action != "" && !action.SessionFamily.Has(r.Action):

@@ -7,18 +7,17 @@ type Market struct {
 	Region string `json:"region"`
 	Supply int64  `json:"supply_micro"`
 	// Treasury holds the credits that have not been granted or were paid for unowned licenses.
-	Treasury     int64            `json:"treasury_micro"`
-	Pot          int64            `json:"pot_micro"`         // tax to be distributed at the next epoch
-	Holders      int64            `json:"holders"`           // number of owners with a license
-	Declared     int64            `json:"declared_micro"`    // sum of the prices of all licenses
-	Gini         int64            `json:"gini_ppm"`          // highest across all resources
-	HoldingsGini int64            `json:"holdings_gini_ppm"` // highest across all resources
-	GiniLimit    int64            `json:"gini_limit_ppm"`
-	GiniAlert    int64            `json:"gini_alert_ppm"`
-	Epoch        int64            `json:"epoch"`      // number of epochs settled so far
-	NextEpoch    outcome.Time     `json:"next_epoch"` // the first proof after this time settles it
-	Resources    []MarketResource `json:"resources"`
-	LogTime      outcome.Time     `json:"log_time"` // time of this state
+	Treasury  int64            `json:"treasury_micro"`
+	Pot       int64            `json:"pot_micro"`      // tax to be distributed at the next epoch
+	Holders   int64            `json:"holders"`        // number of owners with a license
+	Declared  int64            `json:"declared_micro"` // sum of the prices of all licenses
+	Gini      int64            `json:"gini_ppm"`       // highest across all resources
+	GiniLimit int64            `json:"gini_limit_ppm"` // applies whenever every holder has the floor
+	GiniAlert int64            `json:"gini_alert_ppm"`
+	Epoch     int64            `json:"epoch"`      // number of epochs settled so far
+	NextEpoch outcome.Time     `json:"next_epoch"` // the first proof after this time settles it
+	Resources []MarketResource `json:"resources"`
+	LogTime   outcome.Time     `json:"log_time"` // time of this state
 }
 
 // MarketResource describes a resource's supply and the market price of an unowned unit.
@@ -27,10 +26,7 @@ type MarketResource struct {
 	Capacity int64  `json:"capacity"` // units
 	Issued   int64  `json:"issued"`   // licensed units
 	Price    int64  `json:"price_micro"`
-	// Gini is the coefficient that the market limits. It treats free units as shared equally and includes one
-	// additional holder with no units.
-	Gini         int64 `json:"gini_ppm"`
-	HoldingsGini int64 `json:"holdings_gini_ppm"` // unadjusted coefficient of the holders' units
+	Gini     int64  `json:"gini_ppm"` // standard coefficient of the holders' units
 }
 
 // Holder is an owner's account as of its last transaction. Tax accrued since then is not deducted.
@@ -40,6 +36,15 @@ type Holder struct {
 	Declared int64        `json:"declared_micro"` // sum of the prices of its licenses
 	Taxed    outcome.Time `json:"taxed"`          // tax is paid until this time
 	Licenses []int64      `json:"licenses"`       // license numbers, ascending
+	Holdings []Holding    `json:"holdings"`       // of each resource that it holds or has recalled, sorted by name
+}
+
+// Holding is what an owner has of one resource, in units.
+type Holding struct {
+	Resource string `json:"resource"`
+	Units    int64  `json:"units"`
+	Floor    int64  `json:"floor"`    // what the owner can claim, and nobody can buy from it
+	Recalled int64  `json:"recalled"` // on the day (UTC) up to which its tax is paid
 }
 
 // Holders is one page of the market's accounts, sorted by owner.

@@ -37,7 +37,7 @@ func fullReport() *Report {
 		},
 		DeniedByGate:   map[string]int{"budget": 1, "fate": 0},
 		FatePassRate:   new(0.995),
-		Epochs:         []Epoch{{Region: "r001", Number: 1, Holders: 9, Scarce: true, Gini: 0.312, LargestShare: 0.25}},
+		Epochs:         []Epoch{{Region: "r001", Number: 1, Holders: 9, Licensed: 1, Gini: 0.312, LargestShare: 0.25}},
 		Rate:           400,
 		WorkSeconds:    5,
 		Working:        Working{Regions: 20, AtOnce: 1, Share: 0.01},
@@ -58,7 +58,7 @@ func fullReport() *Report {
 		Invariants: []Invariant{
 			{"no conflicting certificates", 200_000, 0},
 			{"committed proofs survive", 12, 1},
-			{"Gini is within the limit", 4, 0},
+			{"epochs record the Gini coefficient", 4, 0},
 		},
 		Faults: []Fault{
 			{Name: "halves", What: "a partition", Count: 3, TookEffect: true, From: 2, Until: 8},

@@ -13,12 +13,11 @@ const giniLimit = market.GiniLimitPercent / 100.0
 
 // Epoch describes the GPUs of a region's market after an hourly settlement.
 type Epoch struct {
-	Region    string `json:"region"`
-	Number    int64  `json:"number"`
-	Holders   int    `json:"holders"`
-	Scarce    bool   `json:"scarce"`    // less than a tenth was free before the settlement
-	Reclaimed int64  `json:"reclaimed"` // units that it took from the largest holders
+	Region  string `json:"region"`
+	Number  int64  `json:"number"`
+	Holders int    `json:"holders"`
 
+	Licensed     float64 `json:"licensed"`      // share of the capacity, from 0 to 1
 	Gini         float64 `json:"gini"`          // standard coefficient of the holders' units
 	LargestShare float64 `json:"largest_share"` // of the licensed units, from 0 to 1
 }
@@ -44,7 +43,7 @@ func (r *Report) Market() string {
 	case !r.OK(), r.Count(StatusBroken) > 0:
 		return trades + " The run ended before its audit, so Gini has no verdict."
 	default:
-		return trades + " No epoch ended, so Gini has no verdict; use --scenario market or a longer --duration."
+		return trades + " No epoch ended, so Gini has no verdict; use --scenario market."
 	}
 
 	var largest float64
@@ -58,7 +57,7 @@ func (r *Report) Market() string {
 // countScarce returns the number of epochs that ended with less than a tenth of the GPUs free.
 func (r *Report) countScarce() (scarce int) {
 	for _, epoch := range r.Epochs {
-		if epoch.Scarce {
+		if epoch.Licensed > 0.9 {
 			scarce++
 		}
 	}
@@ -85,12 +84,12 @@ func (r *Report) giniTarget() Target {
 	}
 
 	switch {
-	case r.status("Gini") == StatusBroken, worst.Gini > giniLimit && worst.Scarce:
+	case r.status("Gini") == StatusBroken:
 		t.Verdict = Missed
-		t.Note = "An epoch did not enforce the limit."
+		t.Note = "A node reported a coefficient that differs from that of the holdings."
 	case worst.Gini > giniLimit:
 		t.Verdict = Missed
-		t.Note = "The market enforces this limit only if it is over 90% full, and it was not."
+		t.Note = "Some holders had less than the floor, 65% of an equal share."
 	case r.countScarce() == 0:
 		t.Verdict = NotTested // nobody had to compete
 	}
@@ -112,10 +111,10 @@ func (d *drawn) drawMarket() {
 
 	p := &plot{Title: "Inequality after each epoch, in the most unequal region", Text: d.Market(), Unit: " epochs"}
 	numbers := slices.Sorted(maps.Keys(highest))
-	addLine(p, "Limit of 0.35", "dash wait", []int64{0, slices.Max(numbers)}, func(number int64) (float64, float64) {
+	addLine(p, "Target of 0.35", "dash wait", []int64{0, slices.Max(numbers)}, func(number int64) (float64, float64) {
 		return float64(number), giniLimit
 	})
-	addLine(p, "Gini coefficient of holdings", "", numbers, func(number int64) (float64, float64) {
+	addLine(p, "Gini coefficient", "", numbers, func(number int64) (float64, float64) {
 		return float64(number), highest[number].Gini
 	})
 	addLine(p, "Largest owner's share", "good", numbers, func(number int64) (float64, float64) {

@@ -43,7 +43,7 @@ func TestSummary(t *testing.T) {
 			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++",
 		},
 		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
-		"no demand":  {func(r *Report) { r.Epochs[0].Scarce = false }, calm, "+?-?+"},
+		"no demand":  {func(r *Report) { r.Epochs[0].Licensed = 0.5 }, calm, "+?-?+"},
 		"a stall": {func(r *Report) {
 			r.Lies = []Lie{lie}
 			r.Findings = []string{"stalled"}

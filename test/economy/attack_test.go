@@ -98,7 +98,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 	found := false
 	w.offers.tree.Scan(func(at offer) bool {
 		at = at.part(most)
-		if w.ownerByName(at.owner).attacks || at.price > free {
+		if w.ownerByName(at.owner).attacks || at.price > free || w.surplus(at) <= 0 {
 			return true
 		}
 		best, found = at, true

@@ -3,7 +3,6 @@ package economy
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/bizra/bizra/governance/market"
@@ -17,16 +16,14 @@ type Report struct {
 	Capacity int64 // units
 	Hours    []Hour
 
-	GiniWorst    float64 // highest before an epoch
-	GiniSettle   float64 // highest after an epoch
-	HoldingsGini float64 // highest plain coefficient of holdings after an epoch
-	Largest      float64 // highest share of the capacity that one owner held after an epoch
-	Served       float64 // units that honest owners held, relative to what they wanted
-	Welfare      float64 // value of the units to those who used them, relative to the best possible distribution
-	FirstCome    float64 // the same if units were free and went to whoever asks first
-	Sales        int
-	Refused      int
-	Dodged       int // sales that a seller escaped
+	Gini      float64 // highest after an epoch
+	Largest   float64 // highest share of the capacity that one owner held after an epoch
+	Served    float64 // units that honest owners held, relative to what they wanted
+	Welfare   float64 // value of the units to those who used them, relative to the best possible distribution
+	FirstCome float64 // the same if units were free and went to whoever asks first
+	Sales     int
+	Refused   int
+	Dodged    int // sales that a seller escaped
 
 	Attackers        int     // names
 	AttackerUnits    float64 // average share of all units
@@ -37,29 +34,27 @@ type Report struct {
 	HonestNetHour    float64 // of other owners, per hour and owner
 	AttackerUnitHour float64 // cost of a unit for an hour; 0 without units
 	HonestUnitHour   float64
-	Broken           int // hours after which the Gini coefficient exceeded its limit or credits were not conserved
+	Broken           int // hours after which credits were not conserved
 }
 
 // Hour describes the market at the end of an hour, after its epoch.
 type Hour struct {
-	Hour       int
-	Load       float64 // factor of the demand
-	GiniBefore float64
-	GiniAfter  float64
-	Holders    int64
-	Mean       float64 // declared value per holder
-	Freed      int64   // units
-	UnitPrice  float64 // median declared price of a unit
-	Treasury   float64
-	Tax        float64 // paid out in equal parts
-	Licensed   float64
-	Served     float64
-	Welfare    float64
-	FirstCome  float64
-	Sales      int
-	Refused    int
-	Attackers  float64 // share of all units
-	Declared   float64
+	Hour      int
+	Load      float64 // factor of the demand
+	Gini      float64
+	Holders   int64
+	Mean      float64 // declared value per holder
+	UnitPrice float64 // median declared price of a unit
+	Treasury  float64
+	Tax       float64 // paid out in equal parts
+	Licensed  float64
+	Served    float64
+	Welfare   float64
+	FirstCome float64
+	Sales     int
+	Refused   int
+	Attackers float64 // share of all units
+	Declared  float64
 }
 
 func credits(micro int64) float64 { return float64(micro) / market.Credit }
@@ -162,7 +157,7 @@ func share[T int64 | float64](part, whole T) float64 {
 }
 
 // measure records the results of an hour.
-func (w *world) measure(load float64, before market.Gini, settled *market.Settlement) error {
+func (w *world) measure(load float64, settled *market.Settlement) error {
 	s, err := w.totals()
 	if err != nil {
 		return err
@@ -175,35 +170,32 @@ func (w *world) measure(load float64, before market.Gini, settled *market.Settle
 	}
 
 	h := Hour{
-		Hour:       w.hour + 1,
-		Load:       load,
-		GiniBefore: before.Float64(),
-		GiniAfter:  settled.After.Gate.Float64(),
-		Holders:    head.Holders,
-		Mean:       credits(head.Declared / max(head.Holders, 1)),
-		Freed:      settled.Freed,
-		UnitPrice:  s.median(),
-		Treasury:   credits(head.Treasury),
-		Tax:        credits(settled.PaidOut),
-		Licensed:   share(s.units, w.report.Capacity),
-		Served:     share(s.got, s.wanted),
-		Welfare:    share(s.worth, s.ideal(w.report.Capacity)),
-		FirstCome:  share(worth(s.wishes, w.report.Capacity), s.ideal(w.report.Capacity)),
-		Sales:      w.counts.sales,
-		Refused:    refused,
-		Attackers:  share(s.attackersUnits, s.units),
-		Declared:   share(s.attackersDeclared, s.declared),
+		Hour:      w.hour + 1,
+		Load:      load,
+		Gini:      settled.Gini.Float64(),
+		Holders:   head.Holders,
+		Mean:      credits(head.Declared / max(head.Holders, 1)),
+		UnitPrice: s.median(),
+		Treasury:  credits(head.Treasury),
+		Tax:       credits(settled.PaidOut),
+		Licensed:  share(s.units, w.report.Capacity),
+		Served:    share(s.got, s.wanted),
+		Welfare:   share(s.worth, s.ideal(w.report.Capacity)),
+		FirstCome: share(worth(s.wishes, w.report.Capacity), s.ideal(w.report.Capacity)),
+		Sales:     w.counts.sales,
+		Refused:   refused,
+		Attackers: share(s.attackersUnits, s.units),
+		Declared:  share(s.attackersDeclared, s.declared),
 	}
 
 	r := w.report
 	r.Hours = append(r.Hours, h)
-	r.GiniWorst, r.GiniSettle = math.Max(r.GiniWorst, h.GiniBefore), math.Max(r.GiniSettle, h.GiniAfter)
-	r.HoldingsGini = max(r.HoldingsGini, settled.After.Holdings.Float64())
+	r.Gini = max(r.Gini, h.Gini)
 	r.Largest = max(r.Largest, share(s.largest, r.Capacity))
 	r.Sales += h.Sales
 	r.Refused += refused
 	r.Dodged += w.counts.dodged
-	if settled.After.Gate.Exceeds(market.GiniLimitPercent) || s.sum+head.Treasury+head.Pot != head.Supply {
+	if s.sum+head.Treasury+head.Pot != head.Supply {
 		r.Broken++
 	}
 	return nil

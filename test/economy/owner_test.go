@@ -129,6 +129,10 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 		return take, err
 	}
 
+	if got, err := w.recall(o, &h, units); err != nil || got > 0 {
+		return got, err
+	}
+
 	for _, at := range w.cheapest(o, units, free) {
 		if dodged, err := w.buy(o, at); err != nil || !dodged {
 			return at.quantity, err
@@ -136,6 +140,33 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 	}
 
 	return 0, nil
+}
+
+// recall gets an owner up to some units of its floor at the region's price, and returns how many.
+func (w *world) recall(o *owner, h *market.Holder, units int64) (int64, error) {
+	shares := w.market.Shares(resource).For(h.Units[resource])
+	units = min(units, shares.Floor()-max(h.Units[resource], h.RecalledAt(w.now)[resource]))
+	if units <= 0 {
+		return 0, nil
+	}
+
+	var from *offer
+	w.offers.tree.Reverse(func(at offer) bool {
+		if part := at.part(units); shares.Floor()+w.surplus(at)-part.quantity > shares.Total/shares.Holders {
+			from = &part
+		}
+		return from == nil
+	})
+	if from == nil {
+		return 0, nil
+	}
+
+	units = from.quantity
+	did, err := w.step(o, market.Buy{License: from.number, Quantity: units, Limit: units * unitPrice, Price: o.declaredPrice(units)})
+	if !did {
+		units = 0
+	}
+	return units, err
 }
 
 // cheapest returns the offers for at most some units that an owner would accept, cheapest first.
@@ -146,8 +177,13 @@ func (w *world) cheapest(o *owner, units, free int64) (best []offer) {
 			return false
 		}
 
+		surplus := w.surplus(at)
+		if surplus <= 0 {
+			return true
+		}
+
 		seen++
-		if part := at.part(units); at.owner != o.name && part.price <= free {
+		if part := at.part(min(units, surplus)); at.owner != o.name && part.price <= free {
 			best = append(best, part)
 		}
 		return seen < offersSeen && len(best) < offersTried

@@ -130,16 +130,18 @@ func newWorld(cfg Config) (*world, error) {
 	return w, nil
 }
 
-// step applies an action to the market. A refusal is counted and is not an error. An owner whom the Gini limit
-// refuses asks for half the units.
+// step applies an action to the market. A refusal is counted and is not an error. A buyer whom the floor stops asks for
+// the units that it can get.
 func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	out, err := w.market.Apply(w.now, market.Actor{Owner: o.name}, a)
 	w.counts.steps++
 	var refusal *market.RefusedError
 	if errors.As(err, &refusal) {
 		w.counts.refused[refusal.Reason]++
-		if less, ok := halved(a); ok && refusal.Reason == market.ReasonGini {
-			return w.step(o, less)
+		if buy, ok := a.(market.Buy); ok && refusal.Reason == market.ReasonFloor && refusal.Limit > 0 {
+			buy.Price = clampPrice(buy.Price * refusal.Limit / refusal.Value)
+			buy.Quantity = refusal.Limit
+			return w.step(o, buy)
 		}
 		return false, nil
 	}
@@ -175,20 +177,10 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	return true, nil
 }
 
-// halved returns an action for half the units, if it has several.
-func halved(action market.Action) (market.Action, bool) {
-	switch a := action.(type) {
-	case market.Issue:
-		a.Price = clampPrice(a.Price * (a.Quantity / 2) / a.Quantity)
-		a.Quantity /= 2
-		return a, a.Quantity > 0
-	case market.Buy:
-		a.Price = clampPrice(a.Price * (a.Quantity / 2) / a.Quantity)
-		a.Quantity /= 2
-		return a, a.Quantity > 0
-	default:
-		return nil, false
-	}
+// surplus returns the units that the holder of an offer has above the floor.
+func (w *world) surplus(of offer) int64 {
+	h, _, _ := w.store.Holder(of.owner) // the store never fails
+	return h.Units[resource] - w.market.Shares(resource).Floor()
 }
 
 func (w *world) holder(o *owner) (market.Holder, error) {
@@ -258,7 +250,6 @@ func (w *world) playHour() error {
 		return err
 	}
 
-	before := w.market.Inequality(resource).Gate
 	w.now = int64(w.hour+1) * hourMillis
 	settled, err := w.market.SettleEpoch(w.now)
 	if err != nil {
@@ -270,13 +261,13 @@ func (w *world) playHour() error {
 	if err := w.exchange(); err != nil {
 		return err
 	}
-	if err := w.measure(load, before, &settled); err != nil {
+	if err := w.measure(load, &settled); err != nil {
 		return err
 	}
 	return w.afterEpoch()
 }
 
-// listOffers lists all licenses again, since an epoch may shrink any license.
+// listOffers lists all licenses again, since an epoch may remove any license.
 func (w *world) listOffers() error {
 	w.offers = newOffers()
 	for _, o := range w.owners {

@@ -93,7 +93,7 @@ fuzz-five) ## Run five fuzz targets for 10s each, rotating with each commit; FUZ
 cover) ## Run all tests, print per-package coverage, and fail if the total is below 90%
 	test/tools/cover.sh "${COVER_MIN:-90}" "$timeout"
 	;;
-gates) ## Check on a real node that 99% of ordinary calls pass FATE, each gate blocks its abuse case, no owner raises the Gini coefficient above 0.35, and FATE takes under 50 ns (requires jq and curl)
+gates) ## Check on a real node that 99% of ordinary calls pass FATE, each gate blocks its abuse case, the Gini coefficient is at most 0.35 once every holder has claimed its floor, and FATE takes under 50 ns (requires jq and curl)
 	build
 	test/tools/gates.sh
 	;;

@@ -125,17 +125,22 @@ call before ls | jq -c --arg state_hash "$first" '{action: "session.transition",
 for attempt in {1..30}; do call "wipe-$attempt" 'rm -rf /'; done | submit server
 call after "$change" | denied server 'accountability breaker-open' 'an allowed change after 30 denials'
 
-# Gini: one of five owners buys until the region denies. The coefficient stays at or below 0.35.
+# Gini: one of five owners takes every GPU, and the others claim their floor of 9. That brings the coefficient to at most
+# 0.35, and the first owner cannot buy them below it.
 start gini --market-supply 1000000 --market-resource gpu=64@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key
 	bizra access register --operator-key gini/operators/gini.key --owner $owner $owner=$owner.key
 	bizra market pay $owner 1000 --yes --operator-key gini/operators/gini.key
-	bizra market buy gpu 1 --price 20 --key $owner.key --agent-id $owner
 done >/dev/null
-while bizra market buy gpu 1 --price 5 --key a.key --agent-id a >receipts 2>&1; do :; done
+bizra market buy gpu 64 --price 640 --key a.key --agent-id a >/dev/null
+for owner in b c d e; do
+	bizra market buy gpu 9 --price 9 --key $owner.key --agent-id $owner
+done >/dev/null
+if bizra market buy 1 --units 1 --price 5 --key a.key --agent-id a >receipts 2>&1; then
+	fail "an owner was bought below its floor"
+fi
 gini=$(bizra market show --json | jq .gini_ppm)
-holdings=$(bizra market show --json | jq .holdings_gini_ppm)
-echo "Gini: $gini millionths ($holdings of holdings) after one owner bought all that it could; the gate is 350000"
+echo "Gini: $gini millionths after one owner took every unit and the others claimed their floor; the gate is 350000"
 ((gini <= 350000)) || fail "the market is too unequal"
-grep -q REJECT_ADL_GINI_EXCEEDED receipts || fail "something else than the Gini limit stopped the owner: $(cat receipts)"
+grep -q REJECT_ADL_GINI_EXCEEDED receipts || fail "something other than the floor stopped the owner: $(cat receipts)"

@@ -228,13 +228,8 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
 		{
-			desc("gini", "Highest Gini coefficient of any resource, counting free units as shared. At most 0.35 "+
-				"after an epoch."),
-			func(s *computemarket.Status) float64 { return s.Highest.Gate.Float64() },
-		},
-		{
-			desc("holdings_gini", "Highest unadjusted Gini coefficient of the units held of any resource."),
-			func(s *computemarket.Status) float64 { return s.Highest.Holdings.Float64() },
+			desc("gini", "Gini coefficient of the units held, for the most unequally held resource."),
+			func(s *computemarket.Status) float64 { return s.Gini.Float64() },
 		},
 		{
 			desc("holders", "Number of owners that hold a license."),

@@ -38,6 +38,8 @@ type Auditor struct {
 	progress      *progress
 	valid, bad    *Tally
 	equality      *equality
+	recalls       *recalls
+	property      *property
 	conservation  *conservation
 	pruning       *pruning
 	added         []Invariant // see [Auditor.Add]
@@ -89,7 +91,9 @@ func NewAuditor(w *world.World) *Auditor {
 	auditor.valid = &Tally{name: Valid, auditor: auditor}
 	auditor.bad = &Tally{name: Bad, auditor: auditor}
 	auditor.equality = &equality{Tally: named(Gini)}
-	auditor.conservation = &conservation{Tally: named(Credits), holdings: readHoldings}
+	auditor.recalls = &recalls{named(Recalls)}
+	auditor.property = &property{named(Property)}
+	auditor.conservation = &conservation{Tally: named(Credits), read: readMarketRecords}
 	auditor.pruning = &pruning{named(Pruning)}
 	return auditor
 }
@@ -101,7 +105,7 @@ func (a *Auditor) Invariants() []Invariant {
 		a.bad,
 	}
 	if hasMarket(a.world.Fed.Document) {
-		all = append(all, a.equality, a.conservation)
+		all = append(all, a.equality, a.recalls, a.property, a.conservation)
 	}
 	if a.world.Config.Prunes {
 		all = append(all, a.pruning)

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
@@ -195,20 +196,24 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 			w.Auditor.bounds.measure = func() size { return grown }
 		}},
 		{
-			"an epoch that leaves too much to one", Gini, "of a is 0.351562 after epoch 1",
-			func(t *testing.T, w *fixture, _ *entry.Seal) { w.reportSettlement(t, 45) },
+			"an epoch that hides inequality", Gini, "of 0 millionths, but the holdings yield 250000",
+			func(_ *testing.T, w *fixture, _ *entry.Seal) { w.reportSettlement(48, 16) },
 		},
-		{
-			"an epoch that leaves a scarce resource unequal", Gini, "holdings in a is 0.363547 after epoch 1",
-			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.reportSettlement(t, append(slices.Repeat([]int64{1}, 32), 8, 9, 9)...)
-			},
-		},
+		{"a denied recall", Recalls, "denies a valid recall by small", func(_ *testing.T, w *fixture, _ *entry.Seal) {
+			w.Auditor.recalls.check(newRecallEvent().deny())
+		}},
+		{"a confiscation", Property, "takes 20 units of license 0 from large", func(_ *testing.T, w *fixture, _ *entry.Seal) {
+			event := newRecallEvent()
+			event.trade = nil
+			w.Auditor.property.check(event)
+		}},
 		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *entry.Seal) {
-			w.Auditor.conservation.holdings = func(v *fsm.View) (holdings, error) {
-				h, err := readHoldings(v)
-				h.balances++
-				return h, err
+			w.Auditor.conservation.read = func(v *fsm.View) (*marketRecords, error) {
+				records, err := readMarketRecords(v)
+				if err == nil {
+					records.holders["forger"] = market.Holder{Balance: 1}
+				}
+				return records, err
 			}
 		}},
 		{
@@ -258,7 +263,7 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 		found[c.invariant] = true
 		t.Run(c.name, func(t *testing.T) {
 			cfg := world.Config{Voters: 1, Prunes: c.invariant == Pruning}
-			if c.invariant == Gini || c.invariant == Credits {
+			if slices.Contains([]string{Gini, Recalls, Property, Credits}, c.invariant) {
 				cfg.Change = withMarkets
 			}
 			wantViolation(t, cfg, c.invariant, c.want, c.plant)

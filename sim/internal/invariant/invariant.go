@@ -27,8 +27,10 @@ const (
 	Pruning = "pruning causes no forks or corruption"
 
 	// If a region has a market.
-	Gini    = "Gini is within the limit after each epoch"
-	Credits = "credits are conserved"
+	Gini     = "epochs record the Gini coefficient of the holdings"
+	Recalls  = "no valid recall is denied"
+	Property = "no paid unit is lost without payment"
+	Credits  = "credits are conserved"
 )
 
 // Names returns the names of all invariants.
@@ -36,7 +38,7 @@ func Names() []string {
 	return []string{
 		Survival, States, Contradiction, Reexecution, Bundles,
 		Sessions,
-		Bounds, Progress, Valid, Bad, Gini, Credits,
+		Bounds, Progress, Valid, Bad, Gini, Recalls, Property, Credits,
 		Pruning,
 	}
 }

@@ -1,17 +1,19 @@
 package invariant
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// equality checks the Gini coefficients of each resource after each epoch that the auditor replays. It also checks
+// equality checks that each epoch which the auditor replays records the Gini coefficient of the holdings. It also checks
 // that the coefficient in a replica's memory matches the records.
 type equality struct {
 	Tally
@@ -25,57 +27,49 @@ type Settlement struct {
 	Units  [market.ResourceCount][]int64 // of each holder of a resource, from the owners' records
 }
 
-// WasScarce reports whether less than a tenth of a resource was free before the epoch reclaimed any units. It assumes
-// that all reclaimed units are of that resource, because a workload competes for only one.
-func (s *Settlement) WasScarce(resource market.Resource, capacity int64) bool {
-	licensed := s.Epoch.Freed
-	for _, units := range s.Units[resource] {
-		licensed += units
-	}
-	return market.IsScarce(licensed, capacity)
-}
-
 // Settlements returns the epochs in the ledgers that [Auditor.Audit] has replayed.
 func (a *Auditor) Settlements() []Settlement { return a.equality.settlements }
 
-// inspect reads and checks the holdings in a state whose last entry is an epoch.
-func (e *equality) inspect(region string, epoch *outcome.Epoch, v *fsm.View) error {
-	status, err := v.Market()
+// auditMarketEvent replays an entry for which [isMarketEvent] is true, by calling apply, and checks what it has changed.
+func (a *Auditor) auditMarketEvent(m *fsm.Machine, region string, next *entry.Entry, apply func() error) error {
+	before, err := fsm.Query(m, readMarketRecords)
 	if err != nil {
 		return err
 	}
-	held, err := readHoldings(v)
-	if err != nil {
+
+	event := &marketEvent{region: region, entry: next, before: before}
+	if err := errors.Join(fsm.WithView(m, event.readTrade), apply()); err != nil {
 		return err
 	}
-	return e.check(Settlement{Region: region, Epoch: *epoch, Units: held.units}, &status.Rules)
-}
+	if event.after, err = fsm.Query(m, readMarketRecords); err != nil {
+		return err
+	}
 
-func (e *equality) check(s Settlement, rules *market.Rules) error {
-	e.checks.Add(1)
-	e.settlements = append(e.settlements, s)
-
-	for resource := range market.ResourceCount {
-		standard, err := market.GiniOf(s.Units[resource])
-		if err != nil {
-			return err
-		}
-
-		capacity := rules.Capacity[resource]
-		if gate := standard.OfCapacity(capacity); gate.Exceeds(market.GiniLimitPercent) {
-			e.Violatedf("the Gini coefficient of %s is %.6f after epoch %d", s.Region, gate.Float64(), s.Epoch.Number)
-		}
-		if s.WasScarce(resource, capacity) && standard.Exceeds(market.GiniLimitPercent) {
-			e.Violatedf("the Gini coefficient of a scarce resource's holdings in %s is %.6f after epoch %d",
-				s.Region, standard.Float64(), s.Epoch.Number)
-		}
+	a.property.check(event)
+	a.recalls.check(event)
+	if next.Kind == entry.KindEpoch {
+		a.equality.check(Settlement{Region: region, Epoch: *next.Outcome.Epoch, Units: event.after.listUnits()})
 	}
 	return nil
 }
 
+func (e *equality) check(s Settlement) {
+	e.Checked()
+	e.settlements = append(e.settlements, s)
+
+	var highest market.Gini
+	for _, units := range s.Units {
+		highest = max(highest, market.GiniOf(units))
+	}
+	if int64(highest) != s.Epoch.Gini {
+		e.Violatedf("epoch %d of %s records a Gini coefficient of %d millionths, but the holdings yield %d",
+			s.Epoch.Number, s.Region, s.Epoch.Gini, highest)
+	}
+}
+
 func (e *equality) audit() error {
 	return e.auditor.eachMarket(func(node *world.Node, region string, v *fsm.View) error {
-		h, err := readHoldings(v)
+		records, err := readMarketRecords(v)
 		if err != nil {
 			return err
 		}
@@ -84,45 +78,65 @@ func (e *equality) audit() error {
 		if err != nil {
 			return err
 		}
-		for resource, units := range h.units {
-			shown := s.Resources[resource].Holdings
-			if gini, err := market.GiniOf(units); err != nil || gini != shown {
-				e.Violatedf("%s reports a Gini coefficient of %v for %s, but the ledger yields %v: %v",
-					node.Name(), shown.Float64(), region, gini.Float64(), err)
+		for resource, units := range records.listUnits() {
+			shown := s.Resources[resource].Gini
+			if gini := market.GiniOf(units); gini != shown {
+				e.Violatedf("%s reports a Gini coefficient of %v for %s, but the ledger yields %v",
+					node.Name(), shown.Float64(), region, gini.Float64())
 			}
 		}
 		return nil
 	})
 }
 
-// holdings sums up the records of a market's owners.
-type holdings struct {
-	balances int64
-	units    [market.ResourceCount][]int64 // of each holder of a resource
+// marketRecords are the records of a market in one state.
+type marketRecords struct {
+	rules    market.Rules
+	holders  map[string]market.Holder // by owner
+	licenses map[int64]market.License // by number
 }
 
-func readHoldings(v *fsm.View) (holdings, error) {
-	var h holdings
+func readMarketRecords(v *fsm.View) (*marketRecords, error) {
+	status, err := v.Market()
+	if err != nil {
+		return nil, err
+	}
+
+	r := &marketRecords{rules: status.Rules, holders: map[string]market.Holder{}, licenses: map[int64]market.License{}}
 	for after := ""; ; {
 		page, err := v.Trading().Holders(after, fsm.PageMax)
 		if err != nil {
-			return h, fmt.Errorf("read the holders: %w", err)
+			return nil, fmt.Errorf("read the holders: %w", err)
 		}
 
-		for i := range page {
-			h.balances += page[i].Balance
-			for resource, units := range page[i].Units {
-				if units > 0 {
-					h.units[resource] = append(h.units[resource], units)
+		for _, holder := range page {
+			r.holders[holder.Owner] = holder
+			for _, number := range holder.Licenses {
+				license, err := v.Trading().License(number)
+				if err != nil {
+					return nil, err
 				}
+				r.licenses[number] = *license
 			}
 		}
 
 		if len(page) < fsm.PageMax {
-			return h, nil
+			return r, nil
 		}
 		after = page[len(page)-1].Owner
 	}
+}
+
+// listUnits returns the units of each holder of each resource, in no particular order.
+func (r *marketRecords) listUnits() (all [market.ResourceCount][]int64) {
+	for _, holder := range r.holders {
+		for resource, units := range holder.Units {
+			if units > 0 {
+				all[resource] = append(all[resource], units)
+			}
+		}
+	}
+	return all
 }
 
 // eachMarket calls fn with every ledger of a region with a market that an honest node holds.
@@ -148,7 +162,7 @@ func (a *Auditor) eachMarket(fn func(n *world.Node, region string, v *fsm.View) 
 // conservation checks that the number of credits in a region's market never changes.
 type conservation struct {
 	Tally
-	holdings func(*fsm.View) (holdings, error)
+	read func(*fsm.View) (*marketRecords, error)
 }
 
 func (c *conservation) audit() error {
@@ -158,13 +172,18 @@ func (c *conservation) audit() error {
 			return err
 		}
 
-		h, err := c.holdings(v)
+		records, err := c.read(v)
 		if err != nil {
 			return err
 		}
 
+		sum := s.Head.Treasury + s.Head.Pot
+		for _, holder := range records.holders {
+			sum += holder.Balance
+		}
+
 		c.checks.Add(1)
-		if sum := h.balances + s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply {
+		if sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply {
 			c.Violatedf("%s has %d micro-credits in the market of %s, want %d", n.Name(), sum, region, s.Rules.Supply)
 		}
 		return nil

@@ -154,7 +154,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 	return nil
 }
 
-// apply is [fsm.Machine.ApplyEntries], but it pauses after each epoch so that the market can be inspected.
+// apply is [fsm.Machine.ApplyEntries], but it pauses around each epoch and trade, to check what that does to the market.
 func (r *reexecution) apply(m *fsm.Machine, region string, entries [][]byte) error {
 	var parsed []*entry.Entry
 	first := 0 // not applied yet
@@ -165,17 +165,17 @@ func (r *reexecution) apply(m *fsm.Machine, region string, entries [][]byte) err
 		}
 
 		parsed = append(parsed, next)
-		if next.Kind != entry.KindEpoch {
+		if !isMarketEvent(next) {
 			continue
 		}
 
-		if err := m.ApplyParsed(parsed[first:], entries[first:i+1]); err != nil {
+		if err := m.ApplyParsed(parsed[first:i], entries[first:i]); err != nil {
 			return err
 		}
 		first = i + 1
 
-		inspect := func(v *fsm.View) error { return r.auditor.equality.inspect(region, next.Outcome.Epoch, v) }
-		if err := fsm.WithView(m, inspect); err != nil {
+		applyNext := func() error { return m.ApplyParsed(parsed[i:], entries[i:i+1]) }
+		if err := r.auditor.auditMarketEvent(m, region, next, applyNext); err != nil {
 			return err
 		}
 	}

@@ -3,10 +3,12 @@ package marketcmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -25,8 +27,9 @@ import (
 func NewCmdMarket() *cobra.Command {
 	return cli.Group("market", "Trade licenses in a region's compute market",
 		`A license entitles its holder to a number of units of a resource. The holder declares a price, pays 5% of
-that price in tax each hour, and must sell to anyone who offers it. Session steps that set data.resource
-require a license. Amounts are in credits, such as 2.5. See docs/reference/market.md for the rules.`,
+that price in tax each hour, and must sell to anyone who offers it, down to its floor: 65% of an equal
+share. Session steps that set data.resource require a license. Amounts are in credits, such as 2.5. See
+docs/reference/market.md for the rules.`,
 		`  bizra market show
   bizra market pay acme 500 --operator-key operators/eu.key    # from the treasury
   bizra market buy gpu 4 --price 20
@@ -60,22 +63,21 @@ func printMarket(w io.Writer, m *wire.Market) {
 	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s held by owners, %s in tax awaiting payout\n",
 		credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
 	fmt.Fprintf(w, "holders\t%d, with a declared value of %s credits\n", m.Holders, credits(m.Declared))
-	fmt.Fprintf(w, "Gini\t%s with free units shared (limit %s after each epoch, alert at %s), %s of holdings\n",
-		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert), share(m.HoldingsGini))
+	fmt.Fprintf(w, "Gini\t%s (at most %.2f whenever every holder has claimed its floor)\n",
+		formatGini(m.Gini), market.Gini(m.GiniLimit).Float64())
 	fmt.Fprintf(w, "epochs\t%d settled; the next settles on the first proof after %s\n", m.Epoch, m.NextEpoch)
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
-	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS PER UNIT\tGINI\tOF HOLDINGS")
+	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS PER UNIT\tGINI")
 	for _, r := range m.Resources {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\t%s\t%s\n",
-			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price),
-			share(r.Gini), share(r.HoldingsGini))
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\t%s\n",
+			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price), formatGini(r.Gini))
 	}
 }
 
 func credits(micro int64) string { return market.FormatCredits(micro) }
 
-// share formats millionths as a fraction.
-func share(ppm int64) string { return market.FormatCredits(ppm) }
+// formatGini formats a coefficient that is in millionths.
+func formatGini(ppm int64) string { return fmt.Sprintf("%.3f", market.Gini(ppm).Float64()) }
 
 type marketHoldersOptions struct {
 	target.Options
@@ -110,9 +112,14 @@ func (opts *marketHoldersOptions) read(
 		return &wire.Holders{Holders: []wire.Holder{*h}}, err
 	}
 
+	return readHolders(cmd.Context(), region, opts.after, opts.limit)
+}
+
+// readHolders returns the first limit owners after the given one, or all of them if limit is 0.
+func readHolders(ctx context.Context, region *client.Client, after string, limit int) (*wire.Holders, error) {
 	all := &wire.Holders{Holders: []wire.Holder{}}
-	err := target.EachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
-		page, err := region.Holders(cmd.Context(), after, limit)
+	err := target.EachPage(limit, after, func(after string, limit int) (string, error) {
+		page, err := region.Holders(ctx, after, limit)
 		all.Holders = append(all.Holders, page.Holders...)
 		all.Next = page.Next
 		return page.Next, err
@@ -120,15 +127,25 @@ func (opts *marketHoldersOptions) read(
 	return all, err
 }
 
+// printHolders prints a row for each owner, and another for each further resource that it holds.
 func printHolders(w io.Writer, all *wire.Holders) {
-	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
+	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tRESOURCE\tUNITS\tFLOOR\tRECALLED TODAY\tLICENSES")
 	for _, h := range all.Holders {
-		taxed := "-"
-		if h.Taxed != 0 {
-			taxed = h.Taxed.String()
+		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, credits(h.Balance), credits(h.Declared))
+		licenses := cmp.Or(numbers(h.Licenses), "-")
+		if len(h.Holdings) == 0 {
+			fmt.Fprintf(w, "%s\t-\t-\t-\t-\t%s\n", account, licenses)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-			h.Owner, credits(h.Balance), credits(h.Declared), taxed, cmp.Or(numbers(h.Licenses), "-"))
+
+		// The region resets the recalls only at an owner's next transaction.
+		record := toHolder(&h)
+		recalled := record.RecalledAt(time.Now().UnixMilli())
+		for _, held := range h.Holdings {
+			resource, _ := market.ParseResource(held.Resource)
+			fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d\t%s\n",
+				account, held.Resource, held.Units, held.Floor, recalled[resource], licenses)
+			account, licenses = "\t\t", ""
+		}
 	}
 }
 
@@ -164,24 +181,32 @@ func (opts *marketLicensesOptions) read(
 		return nil, usage.Errorf("invalid --resource %q: %s", opts.resource, option.ResourceRule())
 	}
 
-	all := &wire.Licenses{Licenses: []wire.License{}}
+	licenses, err := readLicenses(cmd.Context(), region)
+	if err != nil {
+		return nil, err
+	}
+	licenses = slices.DeleteFunc(licenses, func(l wire.License) bool {
+		return opts.resource != "" && l.Resource != opts.resource
+	})
+
+	unitPrice := func(l wire.License) float64 { return float64(l.Price) / float64(l.Quantity) }
+	slices.SortStableFunc(licenses, func(a, b wire.License) int {
+		return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
+	})
+	return &wire.Licenses{Licenses: licenses}, nil
+}
+
+// readLicenses returns all licenses, oldest first.
+func readLicenses(ctx context.Context, region *client.Client) ([]wire.License, error) {
+	all := []wire.License{}
 	for from := new(int64); from != nil; {
-		page, err := region.Licenses(cmd.Context(), *from, wire.PageItemsMax)
+		page, err := region.Licenses(ctx, *from, wire.PageItemsMax)
 		if err != nil {
 			return nil, err
 		}
-		for _, l := range page.Licenses {
-			if opts.resource == "" || l.Resource == opts.resource {
-				all.Licenses = append(all.Licenses, l)
-			}
-		}
+		all = append(all, page.Licenses...)
 		from = page.Next
 	}
-
-	unitPrice := func(l wire.License) float64 { return float64(l.Price) / float64(l.Quantity) }
-	slices.SortStableFunc(all.Licenses, func(a, b wire.License) int {
-		return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
-	})
 	return all, nil
 }
 
@@ -225,11 +250,10 @@ func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client,
 }
 
 func printEpochs(w io.Writer, all *wire.Epochs) {
-	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI BEFORE\tAFTER\tOF HOLDINGS\t"+
-		"UNITS FREED\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
+	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
 	for _, e := range all.Epochs {
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\n",
-			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore),
-			share(e.GiniAfter), share(e.HoldingsGini), e.Freed, e.Lapsed, e.Revoked, credits(e.Each), e.Index)
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%d\t%d\t%s\t%d\n",
+			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), formatGini(e.Gini),
+			e.Lapsed, e.Revoked, credits(e.Each), e.Index)
 	}
 }

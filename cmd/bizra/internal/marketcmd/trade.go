@@ -33,24 +33,22 @@ func (opts *tradeOptions) addTradeFlags(cmd *cobra.Command) {
 	signing.HideClaims(cmd)
 }
 
-// priceOptions have the price that the holder of a license declares.
-type priceOptions struct {
-	price string
-}
-
-// addNeededPrice adds a --price without which the command cannot run.
-func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
-	option.AddCredits(cmd, &opts.price, "price", "your sale price for the license, in `credits`")
-	option.AddCheck(cmd, func() error {
-		return option.Require("price", opts.price,
-			"declare your sale price for the license in credits; you pay 5% of it in tax each hour")
-	})
-}
-
 func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire.License, error) {
 	license, err := region.License(cmd.Context(), number)
 	return license, target.IfNotFound(err, "license %d not found: run `bizra market licenses` to list all "+
 		"licenses", number)
+}
+
+// loadSigner returns the agent whose key is in --key, or that of the login.
+func (opts *tradeOptions) loadSigner(cmd *cobra.Command, region *client.Client) (client.Sender, error) {
+	signer, err := opts.Signer()
+	if err == nil && signer.Key == nil {
+		err = opts.RequireKey(cmd, "specify the key file of one of the owner's agents, such as builder.key")
+	}
+	if err != nil {
+		return signer, err
+	}
+	return signing.CompleteSender(cmd, region, signer)
 }
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
@@ -58,15 +56,8 @@ func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire
 func (opts *tradeOptions) trade(
 	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*outcome.Trade) string,
 ) error {
-	signer, err := opts.Signer()
-	if err == nil && signer.Key == nil {
-		err = opts.RequireKey(cmd, "specify the key file of one of the owner's agents, such as builder.key")
-	}
+	signer, err := opts.loadSigner(cmd, region)
 	if err != nil {
-		return err
-	}
-
-	if signer, err = signing.CompleteSender(cmd, region, signer); err != nil {
 		return err
 	}
 
@@ -101,31 +92,6 @@ func parseLicense(arg string) (int64, error) {
 	return number, nil
 }
 
-// buyUnits gets a new license for free units of a resource, at the region's price.
-func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client, args []string) error {
-	if opts.maxPrice != "" {
-		return usage.Errorf("--max-price applies only to a license: free units cost the price shown by `bizra market " +
-			"show`")
-	}
-	if opts.units != 0 {
-		return usage.Errorf("--units applies only to a license: specify the number of free units after the resource")
-	}
-	if _, ok := market.ParseResource(args[0]); !ok {
-		return usage.Errorf("invalid resource %q: %s", args[0], option.ResourceRule())
-	}
-
-	units, err := strconv.ParseInt(args[1], 10, 64)
-	if err != nil || units < 1 {
-		return usage.Errorf("invalid number of units %q: must be at least 1", args[1])
-	}
-
-	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *outcome.Trade) string {
-		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anyone can now buy it for %s",
-			cli.OrZero(t.License), units, args[0], credits(t.Paid), credits(price))
-	})
-}
-
 type repriceOptions struct {
 	tradeOptions
 
@@ -157,70 +123,6 @@ func (opts *repriceOptions) run(cmd *cobra.Command, region *client.Client, numbe
 
 	return opts.trade(cmd, region, operate.Reassess(number, price), func(*outcome.Trade) string {
 		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
-	})
-}
-
-type marketBuyOptions struct {
-	priceOptions
-	tradeOptions
-
-	maxPrice string
-	units    int64
-}
-
-func newCmdBuy() *cobra.Command {
-	opts := &marketBuyOptions{}
-	cmd := &cobra.Command{
-		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
-		Short: "Buy free units, or buy a license at its declared price",
-		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
-			"  bizra market buy 7 --units 2 --max-price 30 --price 25 --key builder.key --agent-id builder",
-		Args: cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			switch len(args) {
-			case 1:
-				return opts.OnNode(opts.buyLicense)(cmd, args)
-			case 2:
-				return opts.OnNode(opts.buyUnits)(cmd, args)
-			default:
-				return usage.Errorf("specify a resource and a number of units, or a license number")
-			}
-		},
-	}
-
-	opts.addTradeFlags(cmd)
-	opts.addNeededPrice(cmd)
-	option.AddCredits(cmd, &opts.maxPrice, "max-price",
-		"maximum `credits` to pay for the license (default: its current price)")
-	cmd.Flags().Int64Var(&opts.units, "units", 0, "`number` of the license's units to buy (default: all)")
-	return cmd
-}
-
-func (opts *marketBuyOptions) buyLicense(cmd *cobra.Command, region *client.Client, args []string) error {
-	number, err := parseLicense(args[0])
-	if err != nil {
-		return err
-	}
-	if cmd.Flags().Changed("units") && (opts.units < 1 || opts.units > market.QuantityMax) {
-		return usage.Errorf("invalid --units %d: must be between 1 and %d", opts.units, market.QuantityMax)
-	}
-
-	license, err := readLicense(cmd, region, number)
-	if err != nil {
-		return err
-	}
-
-	// The proof always names the units, so that it fails if the license shrinks in the meantime.
-	units := cmp.Or(opts.units, license.Quantity)
-	limit, given := option.Credits(opts.maxPrice)
-	if !given {
-		limit = (license.Price*units + license.Quantity - 1) / max(license.Quantity, 1)
-	}
-
-	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
-		return fmt.Sprintf("license %d: paid %s credits, and anyone can now buy it for %s",
-			cli.OrZero(t.License), credits(t.Paid), credits(price))
 	})
 }
 

@@ -226,7 +226,7 @@ OUTCOMES = {
     "genesis": {"document state_version": INT, "document_digest": text(64)},
     "version": {"program": text(64), "state_version": INT},
     "epoch": {
-        "declared_micro each_micro epochs freed gini_after_ppm gini_before_ppm holders holdings_gini_ppm lapsed "
+        "declared_micro each_micro epochs gini_ppm holders lapsed "
         "number paid_micro pot_micro revoked tax_micro treasury_micro": INT
     },
     "document": {"digest": HASH, "endorsements": ENDORSEMENTS, "report": HASH + "|", "round seen version": INT, "step": text(16)},

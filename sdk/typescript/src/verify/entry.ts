@@ -83,7 +83,7 @@ const proofOutcome = object({
 const otherOutcomes: Record<string, Form<unknown>> = {
   genesis: object({ ...wholes("document state_version"), document_digest: text(64) }),
   version: object({ program: text(64), state_version: whole }),
-  epoch: object(wholes("declared_micro each_micro epochs freed gini_after_ppm gini_before_ppm holders holdings_gini_ppm lapsed number " +
+  epoch: object(wholes("declared_micro each_micro epochs gini_ppm holders lapsed number " +
     "paid_micro pot_micro revoked tax_micro treasury_micro")),
   document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),
     "an object with a report if and only if step is report", (o) => (o.step === "report") === (o.report !== "")),

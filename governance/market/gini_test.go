@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
@@ -24,9 +25,8 @@ func TestVectors_Gini(t *testing.T) {
 			values[j] = int64(math.Round(v * market.Credit))
 		}
 
-		g, err := market.GiniOf(values)
-		if err != nil || math.Abs(g.Float64()-c.Gini) > 1e-9 || math.Abs(float64(g.Millionths())-c.Gini*1e6) > 1 {
-			t.Errorf("case %d: %v or %d millionths (%v), want %v", i, g.Float64(), g.Millionths(), err, c.Gini)
+		if got := market.GiniOf(values); math.Abs(float64(got)-c.Gini*1e6) > 1 {
+			t.Errorf("case %d: %d millionths, want %v", i, got, c.Gini)
 		}
 		if c.Gini > 0 {
 			unequal++
@@ -36,4 +36,13 @@ func TestVectors_Gini(t *testing.T) {
 	if len(file.Cases) != 60 || unequal < 30 {
 		t.Errorf("%d cases, %d of them above 0", len(file.Cases), unequal)
 	}
+}
+
+// The sum of the differences exceeds 64 bits in a full market.
+func TestGiniOf_LargestMarket(t *testing.T) {
+	units := make([]int64, market.HoldersMax)
+	for i := range units[:market.HoldersMax/4] {
+		units[i] = market.CapacityMax
+	}
+	check.Equal(t, market.GiniOf(units), 750_000)
 }

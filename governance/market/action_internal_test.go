@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The gate reads only the count in the head, so this test sets that instead of writing 2^17 records.
-func TestGate_EnforcesHoldersMax(t *testing.T) {
+// The market reads only the count in the head, so this test sets that instead of writing 2^17 records.
+func TestApply_EnforcesHoldersMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
 	m, err := Bootstrap(NewInMemory(), rules, 0)
@@ -19,17 +19,17 @@ func TestGate_EnforcesHoldersMax(t *testing.T) {
 		t.Fatalf("holder %d: %v", HoldersMax, err)
 	}
 
-	before := m.Inequality(CPU)
+	before := m.Shares(CPU)
 	_, err = m.Apply(0, Actor{Owner: "one more"}, Issue{CPU, 1, ValueMax})
 	if refusal, ok := err.(*RefusedError); !ok || refusal.Reason != ReasonHoldersMax { //nolint:errorlint // the documentation promises this type
 		t.Errorf("holder %d: %v", HoldersMax+1, err)
 	}
-	if m.Inequality(CPU) != before {
-		t.Error("a refused step moved the Gini")
+	if m.Shares(CPU) != before {
+		t.Error("a refused step changed the number of holders")
 	}
 }
 
-func TestGate_EnforcesLicensesTotalMax(t *testing.T) {
+func TestApply_EnforcesLicensesTotalMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
 	m, err := Bootstrap(NewInMemory(), rules, 0)
