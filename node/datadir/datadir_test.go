@@ -126,6 +126,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"601773cd7", 2},
 		{"5c20fda21", 3},
 		{"4a7e5a557", 4},
+		{"1ea365202", 5},
 	}
 
 	for i := 1; i < len(history); i++ {
