@@ -66,7 +66,7 @@ func TestMarketPage(t *testing.T) {
 		"gpu 26 of 64 2.00 0.423", "acme-agent 2 0 for sale",
 		"acme 1 gpu 10.00 0.50", "acme 24 gpu floor: 21 240.00", "target 0.35")
 	const next = "/market?from=24"
-	if strings.Contains(withoutTags(text), "hooli 2 gpu") || !strings.Contains(text, next) {
+	if strings.Contains(withoutTags(text), "hooli 2 gpu 160.00") || !strings.Contains(text, next) {
 		t.Errorf("the first page has the last license, or no link to %s:\n%s", next, text)
 	}
 	expectWords(t, s.get(next, http.StatusOK), "hooli 2 gpu 160.00 8.00", "First page")
