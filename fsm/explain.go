@@ -65,7 +65,7 @@ func explainUnlicensed(u *outcome.Unlicensed) string {
 	}
 
 	return fmt.Sprintf("The step requires %d units of %v, but owner %.80q has licenses for %d. "+
-		"Get more with `bizra market buy %v %d --price CREDITS`.",
+		"Expired or unpaid ones don't count. Get more with `bizra market buy %v %d --price CREDITS`.",
 		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 

@@ -89,3 +89,25 @@ func TestMarketBuy_PlansAgainIfMarketChanges(t *testing.T) {
 		})
 	}
 }
+
+// The node accepts the second of b's two proofs, but no response to it arrives.
+func TestMarketBuy_ReportsUnknownOutcome(t *testing.T) {
+	check.E2E(t)
+
+	node := httputil.NewSingleHostReverseProxy(must(url.Parse(startMarket(t).URL)))
+	var proofs atomic.Int64
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/proofs") && proofs.Add(1) > 1 {
+			node.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		node.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+
+	var out strings.Builder
+	run(t.Context(), strings.Fields("market buy gpu 10 --price 100 --key b.key --node "+proxy.URL), nil, &out, &out)
+	if want := "bought 4 of the 10 units, and may have bought 6 more"; !strings.Contains(out.String(), want) {
+		t.Errorf("the command printed %q, want %q in it", &out, want)
+	}
+}

@@ -15,7 +15,8 @@
 // The package guarantees:
 //   - Credits are neither created nor destroyed. Initially, all credits are in the treasury.
 //   - The Gini coefficient is at most [GiniLimitPercent] whenever every holder has the floor.
-//   - An owner that renews its licenses and pays their tax loses no unit without being paid for it.
+//   - An owner that renews its licenses and pays their tax loses units only by a sale, at its own price
+//     or the region's.
 //   - A rejected step changes nothing.
 //   - The result depends only on the records, the rules and the steps, on every CPU.
 //

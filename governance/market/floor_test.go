@@ -203,3 +203,43 @@ func TestFloor_BoundsGini(t *testing.T) {
 		}
 	}
 }
+
+func TestBuy_CountsLicensedUnitsAboveCapacity(t *testing.T) {
+	tm := newDearMarket(t, 64, 64, 0)
+	check.NoError(t, tm.Adopt(tm.now, rulesWithGPUs(10)))
+	check.Equal(t, tm.must(t, 1, recall(0, 21)).Paid, 21*credit)
+}
+
+// The sale's own settlement removes the newer license of the seller, or the only one of the buyer.
+func TestBuy_AppliesFloorAfterRevocations(t *testing.T) {
+	tm := newDearMarket(t, 64, 22, 0)
+	tm.must(t, 0, market.Issue{Resource: market.GPU, Quantity: 40, Price: 100_000 * credit})
+	tm.must(t, 0, market.Pay{To: "partner", Amount: tm.record(0).Balance - 100*credit})
+	tm.now += hour / 2
+	_, err := tm.try(1, outbid(0, 2))
+	refusal, _ := errors.AsType[*market.RefusedError](err)
+	check.Equal(t, refusal, &market.RefusedError{Reason: market.ReasonFloor, Value: 2, Limit: 1})
+
+	// The buyer still counts as one of two holders. As a third, it could take the seller down to 14.
+	tm = newDearMarket(t, 64, 22, 1)
+	tm.payAway(t, 1)
+	tm.now++
+	_, err = tm.try(1, outbid(0, 2))
+	refusal, _ = errors.AsType[*market.RefusedError](err)
+	check.Equal(t, refusal, &market.RefusedError{Reason: market.ReasonFloor, Value: 2, Limit: 1})
+}
+
+// After owner 1 has recalled a floor of 21, a third holder lowers the floor to 14.
+func TestBuy_ExplainsDeniedRecallAfterFloorFalls(t *testing.T) {
+	tm := newDearMarket(t, 64, 64, 0, 0)
+	tm.must(t, 1, market.Release{License: tm.must(t, 1, recall(0, 21)).License})
+	tm.must(t, 2, issueGPUs(21))
+
+	_, err := tm.try(1, recall(0, 1))
+	refusal, _ := errors.AsType[*market.RefusedError](err)
+	check.Equal(t, refusal, &market.RefusedError{Reason: market.ReasonRecallsUsed, Value: 1, Limit: 0})
+
+	// This limit would not suffice for a recall either.
+	_, err = tm.try(1, market.Buy{Quantity: 1, Limit: credit - 1, Price: credit})
+	wantRejection(t, err, market.ReasonPriceRose)
+}

@@ -101,9 +101,9 @@ func Open(store Store, rules Rules) (*Market, error) {
 	return m, nil
 }
 
-// Adopt applies the market parameters of a new federation document. Price changes affect only new licenses. Reducing
-// capacity does not revoke licenses. A change in supply is credited to or debited from the treasury, which must have
-// sufficient funds. Adopt can return [ErrRules], [ErrTime], or a store error.
+// Adopt applies the market parameters of a new federation document. Neither a new price nor a lower capacity changes
+// existing licenses. A change in supply is credited to or debited from the treasury, which must have sufficient funds.
+// Adopt can return [ErrRules], [ErrTime], or a store error.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkReadyAt(nowMillis); err != nil {
 		return err

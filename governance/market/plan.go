@@ -3,8 +3,13 @@ package market
 import (
 	"cmp"
 	"errors"
+	"maps"
+	"math"
 	"slices"
 )
+
+// planMillis is the time that a [Plan] allows for its steps. The buyer must keep the tax that accrues meanwhile.
+const planMillis = 60_000
 
 // Listing is what a client can read of a market. Its parts may be from different states.
 type Listing struct {
@@ -20,8 +25,8 @@ type Plan struct {
 	Steps []Purchase
 	Units int64 // of all steps
 
-	// Obstacle is the last reason why a step could get no more units, such as [ReasonRecallsUsed], or nil.
-	Obstacle *RefusedError
+	// Obstacle is why the plan gets no more units, such as [ReasonRecallsUsed]. It is empty if no more are available.
+	Obstacle Reason
 }
 
 // Purchase is a step of a [Plan]. It yields one license.
@@ -57,13 +62,20 @@ func (l *Listing) PlanPurchase(nowMillis int64, owner string, wanted Issue) (*Pl
 		return nil, err
 	}
 
-	offers := l.listOffers(owner, wanted.Resource)
-	for _, count := range []func(*step, *License) (int64, error){p.countForfeited, p.countRecallable} {
-		if err := p.tryOffers(offers, count); err != nil {
-			return nil, err
+	sellers := l.listSellers(owner, wanted.Resource)
+	for _, take := range []func(seller string) error{p.takeForfeited, p.recallFrom} {
+		for i := 0; i < len(sellers) && p.Units < wanted.Quantity; i++ {
+			if err := take(sellers[i]); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return &p.Plan, nil
+
+	affordable, err := p.countAffordable()
+	if affordable == 0 {
+		p.Obstacle = ReasonBalance
+	}
+	return &p.Plan, err
 }
 
 // openCopy returns a market in memory with the listed records, and settles its epoch if that is due.
@@ -101,25 +113,18 @@ func (l *Listing) openCopy(nowMillis int64) (*Market, error) {
 	return m, err
 }
 
-// listOffers returns the numbers of the other owners' licenses for a resource, those of the largest holders first. Of
-// one holder's licenses, the largest come first, because each step uses up one of the buyer's [LicensesMax].
-func (l *Listing) listOffers(buyer string, resource Resource) (numbers []int64) {
-	var offers []License
+// listSellers returns the other holders of a resource, the largest first.
+func (l *Listing) listSellers(buyer string, resource Resource) []string {
 	held := map[string]int64{}
 	for _, license := range l.Licenses {
 		if license.Resource == resource && license.Owner != buyer {
-			offers = append(offers, license)
 			held[license.Owner] += license.Quantity
 		}
 	}
 
-	slices.SortStableFunc(offers, func(a, b License) int {
-		return cmp.Or(cmp.Compare(held[b.Owner], held[a.Owner]), cmp.Compare(b.Quantity, a.Quantity))
+	return slices.SortedFunc(maps.Keys(held), func(a, b string) int {
+		return cmp.Or(cmp.Compare(held[b], held[a]), cmp.Compare(a, b))
 	})
-	for _, license := range offers {
-		numbers = append(numbers, license.Number)
-	}
-	return numbers
 }
 
 // planner builds a [Plan] by applying its steps to a copy of the market.
@@ -132,63 +137,83 @@ type planner struct {
 	wanted Issue
 }
 
-// tryOffers tries to buy from each license in turn. count returns how many units to ask for; its step is discarded.
-func (p *planner) tryOffers(numbers []int64, count func(*step, *License) (int64, error)) error {
-	for _, number := range numbers {
-		if p.Units == p.wanted.Quantity {
-			break
-		}
+// takeForfeited buys one of a seller's licenses that has lapsed or whose tax is unpaid. That frees all of them.
+func (p *planner) takeForfeited(seller string) error {
+	scratch, err := p.market.beginStep(p.now)
+	if err != nil {
+		return err
+	}
+	if _, err := scratch.loadAndSettle(seller); err != nil {
+		return err
+	}
 
-		license, found, err := p.market.License(number)
-		if err != nil {
-			return err
-		}
-		if !found {
-			continue // the epoch or an earlier step has removed it
-		}
-
-		scratch, err := p.market.beginStep(p.now)
-		if err != nil {
-			return err
-		}
-		units, err := count(scratch, &license)
-		if err != nil {
-			return err
-		}
-
-		if err := p.tryStep(&license, units); err != nil {
-			return err
+	// The only writes of a settlement are the deletions of such licenses.
+	for _, deleted := range scratch.writes {
+		if deleted.license.Resource == p.wanted.Resource {
+			return p.tryStep(&deleted.license, p.wanted.Quantity)
 		}
 	}
 	return nil
 }
 
-// countForfeited returns the wanted units if a license has lapsed or its tax is unpaid, and otherwise 0. Buying it
-// frees all such licenses of its holder.
-func (p *planner) countForfeited(st *step, license *License) (int64, error) {
-	seller, err := st.loadAndSettle(license.Owner)
-	if err != nil || seller.licenseIndex(license.Number) >= 0 {
-		return 0, err
+// recallFrom recalls as many units from a seller as the floor allows.
+func (p *planner) recallFrom(seller string) error {
+	licenses, recallable, err := p.inspectSeller(seller)
+
+	// Take the largest licenses first, because each step uses up one of the buyer's [LicensesMax].
+	slices.SortStableFunc(licenses, func(a, b License) int { return cmp.Compare(b.Quantity, a.Quantity) })
+	for i := 0; i < len(licenses) && recallable > 0 && err == nil; i++ {
+		if err := p.tryStep(&licenses[i], min(recallable, licenses[i].Quantity)); err != nil {
+			return err
+		}
+		_, recallable, err = p.inspectSeller(seller)
 	}
-	return p.wanted.Quantity, nil
+	return err
 }
 
-// countRecallable returns how many units of a license the owner could recall, regardless of its earlier recalls.
-func (p *planner) countRecallable(st *step, license *License) (int64, error) {
-	buyer, err1 := st.loadAndSettle(p.owner)
-	seller, err2 := st.loadAndSettle(license.Owner)
+// inspectSeller returns a seller's licenses for the resource, and how many units the buyer could recall from it,
+// regardless of its earlier recalls.
+func (p *planner) inspectSeller(owner string) (licenses []License, recallable int64, err error) {
+	scratch, err := p.market.beginStep(p.now)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	buyer, err1 := scratch.loadAndSettle(p.owner)
+	seller, err2 := scratch.loadAndSettle(owner)
 	if err := errors.Join(err1, err2); err != nil {
+		return nil, 0, err
+	}
+
+	licenses = slices.DeleteFunc(seller.licenses, func(l License) bool { return l.Resource != p.wanted.Resource })
+	return licenses, scratch.computeSaleLimits(p.wanted.Resource, seller, buyer).recallable, nil
+}
+
+// countAffordable returns how many more units the buyer can pay for at the region's price.
+func (p *planner) countAffordable() (int64, error) {
+	unitPrice := p.market.rules.UnitPrice[p.wanted.Resource]
+	if unitPrice == 0 {
+		return math.MaxInt64, nil
+	}
+
+	scratch, err := p.market.beginStep(p.now)
+	if err != nil {
 		return 0, err
 	}
-	return min(license.Quantity, st.computeSaleLimits(license.Resource, seller, buyer).recallable), nil
+	buyer, err := scratch.loadAndSettle(p.owner)
+	if err != nil {
+		return 0, err
+	}
+	return max(0, buyer.holder.Balance-taxDue(buyer.holder.Value, planMillis)) / unitPrice, nil
 }
 
 // tryStep adds a step that gets up to the given units from a license, or from the free units if that is nil, provided
 // that the market accepts it.
 func (p *planner) tryStep(from *License, units int64) error {
-	units = min(units, p.wanted.Quantity-p.Units)
-	if units == 0 {
-		return nil
+	affordable, err := p.countAffordable()
+	units = min(units, affordable, p.wanted.Quantity-p.Units)
+	if err != nil || units == 0 {
+		return err
 	}
 
 	next := Purchase{
@@ -198,7 +223,7 @@ func (p *planner) tryStep(from *License, units int64) error {
 		Price:    max(Credit, p.wanted.Price*units/p.wanted.Quantity),
 	}
 
-	_, err := p.market.Apply(p.now, Actor{Owner: p.owner}, next.Action(p.wanted.Resource))
+	_, err = p.market.Apply(p.now, Actor{Owner: p.owner}, next.Action(p.wanted.Resource))
 	refusal, isRefused := errors.AsType[*RefusedError](err)
 	if !isRefused {
 		p.Steps = append(p.Steps, next)
@@ -208,7 +233,7 @@ func (p *planner) tryStep(from *License, units int64) error {
 
 	// Running out of free units is the usual reason to go on, and so explains nothing.
 	if refusal.Reason != ReasonSoldOut {
-		p.Obstacle = refusal
+		p.Obstacle = refusal.Reason
 	}
 
 	// These refusals say how many units would pass.

@@ -89,6 +89,42 @@ func TestListing_PlanPurchase(t *testing.T) {
 			},
 		},
 		{
+			name: "credits for a part, after tax", held: []int64{60, 0}, wanted: 10, steps: "4 free;5 of 0;",
+			obstacle: market.ReasonBalance,
+			prepare: func(t *testing.T, tm *testMarket) {
+				tm.must(t, 1, market.Pay{To: "partner", Amount: tm.record(1).Balance - 10*credit})
+			},
+		},
+		{
+			name: "the largest licenses of the resource", held: []int64{4, 0}, wanted: 21, steps: "15 of 2;6 of 3;",
+			prepare: func(t *testing.T, tm *testMarket) {
+				tm.must(t, 0, market.Issue{Resource: market.CPU, Quantity: 100, Price: dear})
+				for range 4 {
+					tm.must(t, 0, market.Issue{Resource: market.GPU, Quantity: 15, Price: 15 * dear})
+				}
+			},
+		},
+		{
+			name: "several unpaid licenses at once", held: []int64{0, 0}, wanted: 64, steps: "64 of 1;",
+			prepare: func(t *testing.T, tm *testMarket) {
+				tm.must(t, 0, market.Issue{Resource: market.CPU, Quantity: 100, Price: dear})
+				tm.must(t, 0, issueGPUs(32))
+				tm.must(t, 0, issueGPUs(32))
+				tm.payAway(t, 0)
+				tm.now++
+			},
+		},
+		{
+			name: "credits from a due epoch", held: []int64{63, 1}, wanted: 10, steps: "10 of 0;",
+			prepare: func(t *testing.T, tm *testMarket) {
+				tm.now += hour - 1
+				tm.must(t, 0, market.Reassess{License: 0, Price: 63 * dear}) // pays its tax into the pot
+				tm.must(t, 1, market.Reassess{License: 1, Price: credit})
+				tm.must(t, 1, market.Pay{To: "partner", Amount: tm.record(1).Balance - credit})
+				tm.now++
+			},
+		},
+		{
 			name: "no credits", held: []int64{64, 0}, wanted: 1, obstacle: market.ReasonBalance,
 			prepare: func(t *testing.T, tm *testMarket) { tm.payAway(t, 1) },
 		},
@@ -114,11 +150,7 @@ func TestListing_PlanPurchase(t *testing.T) {
 			check.Equal(t, steps, c.steps)
 			check.Equal(t, plan.Units, units)
 
-			var obstacle market.Reason
-			if plan.Obstacle != nil {
-				obstacle = plan.Obstacle.Reason
-			}
-			check.Equal(t, obstacle, c.obstacle)
+			check.Equal(t, plan.Obstacle, c.obstacle)
 		})
 	}
 }
@@ -131,4 +163,9 @@ func TestListing_IgnoresLicenseOfUnlistedOwner(t *testing.T) {
 	plan, err := listing.PlanPurchase(start, "1", issueGPUs(4))
 	check.NoError(t, err)
 	check.Equal(t, plan.Units, 4)
+}
+
+func TestListing_DeclaresAtLeastOneCreditPerStep(t *testing.T) {
+	plan := newDearMarket(t, 64, 60, 0).follow(t, "1", market.Issue{Resource: market.GPU, Quantity: 10, Price: credit})
+	check.Equal(t, plan.Units, 10)
 }

@@ -48,7 +48,7 @@ var reasonTable = map[Reason]struct {
 }{
 	ReasonFloor: {
 		pci.RejectADLGiniExceeded,
-		"The seller keeps its floor, which is 65% of an equal share. Buy fewer units, or buy from a larger holder.",
+		"The seller keeps its floor, which is 65% of an equal share. `bizra market holders` shows who has more.",
 	},
 	ReasonRecallsUsed: {
 		pci.RejectADLInvalidTx,
@@ -60,7 +60,7 @@ var reasonTable = map[Reason]struct {
 	},
 	ReasonBalance: {
 		pci.RejectADLNegativeHolding,
-		"The account has insufficient credits after tax. Pay less, or get more credits first.",
+		"The owner needs more credits. An operator can grant them with `bizra market pay`.",
 	},
 	ReasonTreasury:    {pci.RejectADLNegativeHolding, "The treasury has insufficient credits. Grant a smaller amount."},
 	ReasonPriceDust:   {pci.RejectADLDustAmount, "A price must be at least one credit (1000000 micro-credits)."},
@@ -82,9 +82,11 @@ var reasonTable = map[Reason]struct {
 	ReasonLicenseUnknown: {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
 	ReasonLicenseSmaller: {pci.RejectADLInvalidTx, "The license does not have that many units. Request fewer."},
 	ReasonNotHolder:      {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
-	ReasonOwnLicense:     {pci.RejectADLInvalidTx, "You already hold this license. Reassess it to change its price."},
+	ReasonOwnLicense: {
+		pci.RejectADLInvalidTx, "You already hold this license. `bizra market reprice` changes its price.",
+	},
 	ReasonPriceRose: {
-		pci.RejectADLInvalidTx, "The declared price exceeds your limit. Check the current price and raise the limit.",
+		pci.RejectADLInvalidTx, "Raise your limit to the declared price, or buy from another holder.",
 	},
 	ReasonValueMax: {
 		pci.RejectADLInvalidTx,

@@ -43,7 +43,7 @@ type Holder struct {
 type Holding struct {
 	Resource string `json:"resource"`
 	Units    int64  `json:"units"`
-	Floor    int64  `json:"floor"`    // what the owner can claim, and nobody can buy from it
+	Floor    int64  `json:"floor"`    // with the current holders; a newcomer lowers it
 	Recalled int64  `json:"recalled"` // on the day (UTC) up to which its tax is paid
 }
 
@@ -54,7 +54,7 @@ type Holders struct {
 }
 
 // License is the right to use a number of units of a resource. Anyone may buy it at its declared price, or buy part of
-// it at a prorated price.
+// it at a prorated price, as long as its owner keeps the floor.
 type License struct {
 	Number   int64        `json:"license"`
 	Owner    string       `json:"owner"`

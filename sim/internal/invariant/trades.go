@@ -72,7 +72,8 @@ func (e *marketEvent) isPaidUp(owner string) bool {
 	return e.computeTax(owner) <= holder.Balance
 }
 
-// property checks that an owner who is paid up loses units only by releasing them, or by a sale that pays it.
+// property checks that an owner who is paid up loses units only by releasing them, or by a sale that pays it and leaves
+// it the floor.
 type property struct{ Tally }
 
 func (p *property) check(e *marketEvent) {
@@ -87,17 +88,40 @@ func (p *property) check(e *marketEvent) {
 			continue
 		}
 
-		// The seller gets the declared price, without a recent increase, or the region's price in a recall.
 		p.Checked()
-		declared := (license.Price - license.Raise) * lost / license.Quantity
-		owed := min(declared, e.before.rules.UnitPrice[license.Resource]*lost)
-
-		gain := e.after.holders[license.Owner].Balance - e.before.holders[license.Owner].Balance
-		sale, isSale := e.trade.(market.Buy)
-		if !isSale || sale.License != number || gain+e.computeTax(license.Owner) < owed {
-			p.Violatedf("entry %d of %s takes %d units of license %d from %s without payment",
-				e.entry.Index, e.region, lost, number, license.Owner)
+		if fault := e.findFaultInSale(&license, lost); fault != "" {
+			p.Violatedf("entry %d of %s takes %d units of license %d from %s %s",
+				e.entry.Index, e.region, lost, number, license.Owner, fault)
 		}
+	}
+}
+
+// findFaultInSale returns why the event must not take units from a license, or "" if it is a proper sale.
+func (e *marketEvent) findFaultInSale(license *market.License, units int64) string {
+	if sale, isSale := e.trade.(market.Buy); !isSale || sale.License != license.Number {
+		return "without payment"
+	}
+
+	// The sale may first remove licenses of a buyer who is not paid up, which the records before it don't show.
+	isAllowed, isRecall := e.applyFloor(license, units)
+	if !e.isPaidUp(e.actor) {
+		isAllowed, isRecall = true, true
+	}
+
+	// The seller gets the declared price, without a recent increase, or the region's price in a recall.
+	owed := (license.Price - license.Raise) * units / license.Quantity
+	if isRecall {
+		owed = min(owed, e.before.rules.UnitPrice[license.Resource]*units)
+	}
+
+	gain := e.after.holders[license.Owner].Balance - e.before.holders[license.Owner].Balance
+	switch {
+	case !isAllowed:
+		return "below its floor"
+	case gain+e.computeTax(license.Owner) < owed:
+		return "without full payment"
+	default:
+		return ""
 	}
 }
 
@@ -107,13 +131,13 @@ type recalls struct{ Tally }
 func (r *recalls) check(e *marketEvent) {
 	buy, isBuy := e.trade.(market.Buy)
 	license, exists := e.before.licenses[buy.License]
-	if !isBuy || !exists {
+	if !isBuy || !exists || license.Owner == e.actor || !e.isPaidUp(license.Owner) {
 		return
 	}
 
 	units := cmp.Or(buy.Quantity, license.Quantity)
 	cost := e.before.rules.UnitPrice[license.Resource] * units
-	if !e.isWithinFloor(&license, units) || !e.canAfford(buy, cost) {
+	if _, isRecall := e.applyFloor(&license, units); !isRecall || units > license.Quantity || !e.canAfford(buy, cost) {
 		return
 	}
 
@@ -127,12 +151,8 @@ func (r *recalls) check(e *marketEvent) {
 	}
 }
 
-// isWithinFloor reports whether the floor entitles the event's actor to recall units of a license.
-func (e *marketEvent) isWithinFloor(license *market.License, units int64) bool {
-	if units > license.Quantity || license.Owner == e.actor || !e.isPaidUp(license.Owner) {
-		return false
-	}
-
+// applyFloor reports whether the floor lets the event's actor buy units of a license, and whether it can recall them.
+func (e *marketEvent) applyFloor(license *market.License, units int64) (isAllowed, isRecall bool) {
 	resource := license.Resource
 	var licensed int64
 	holders := int64(1) // the buyer
@@ -149,11 +169,13 @@ func (e *marketEvent) isWithinFloor(license *market.License, units int64) bool {
 		recalled += buyer.Recalled[resource]
 	}
 
-	// The floor is rounded up, so a number is within it if one less is below 65% of an equal share.
+	total := max(licensed, e.before.rules.Capacity[resource])
+	floor := int64(math.Ceil(float64(65*total) / float64(100*holders)))
 	owned := buyer.Units[resource] + units
-	isWithin := 100*holders*(max(owned, recalled)-1) < 65*licensed
 	left := e.before.holders[license.Owner].Units[resource] - units
-	return licensed >= e.before.rules.Capacity[resource] && isWithin && left >= max(licensed/holders, owned)
+
+	isClaim := owned <= floor && left >= total/holders
+	return left >= floor || isClaim, isClaim && licensed == total && recalled <= floor && left >= owned
 }
 
 // canAfford reports whether the event's actor offers and has the cost of a purchase, and room for another license.

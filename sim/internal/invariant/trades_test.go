@@ -76,6 +76,14 @@ func TestMarketEvent_Checks(t *testing.T) {
 		{"underpaid", func(e *marketEvent) {
 			e.after.change("large", func(h *market.Holder) { h.Balance -= market.Credit })
 		}, Property},
+		{"the region's price after earlier recalls", func(e *marketEvent) {
+			e.before.change("small", func(h *market.Holder) { h.Recalled[market.GPU] = 2 })
+		}, Property},
+		{"bought below the floor", func(e *marketEvent) {
+			e.trade = market.Buy{}
+			delete(e.after.licenses, 0)
+			e.after.change("large", func(h *market.Holder) { h.Balance = 1000 * market.Credit })
+		}, Property},
 		{"taken by an epoch", func(e *marketEvent) { e.trade = nil }, Property},
 		{"released by another owner", func(e *marketEvent) { e.trade = market.Release{} }, Property},
 		{"released by its holder", func(e *marketEvent) { e.actor, e.trade = "large", market.Release{} }, ""},

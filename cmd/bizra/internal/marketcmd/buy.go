@@ -40,9 +40,10 @@ func newCmdBuy() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
 		Short: "Buy units at the region's price, or a license at its declared price",
-		Long: `With a resource, buy units at the region's price. The command takes free units first, then those of lapsed
+		Long: `With a resource, buy units at the region's price. The command takes free units first, then those of expired
 or unpaid licenses, and then recalls units from the largest holders, up to your floor. Each source yields
-a license, and they share --price by their units. If too few units are available, it buys nothing.
+a license. They share --price by their units, with at least one credit each. If too few units are
+available, the command buys nothing.
 
 With a license, buy it at the price that its holder has declared. The holder keeps its floor.`,
 		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
@@ -122,10 +123,18 @@ func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client
 			continue
 		}
 
-		if bought := wanted.Quantity - p.missing.Quantity; err != nil && bought > 0 {
+		bought := wanted.Quantity - p.missing.Quantity
+		switch {
+		case err == nil:
+			return nil
+		case p.undecided > 0:
+			return fmt.Errorf("bought %d of the %d units, and may have bought %d more: run `bizra market holders` "+
+				"before you try again: %w", bought, wanted.Quantity, p.undecided, err)
+		case bought > 0:
 			return fmt.Errorf("bought only %d of the %d units: %w", bought, wanted.Quantity, err)
+		default:
+			return err
 		}
-		return err
 	}
 }
 
@@ -164,6 +173,8 @@ type purchase struct {
 	region  *client.Client
 	signer  client.Sender
 	missing market.Issue // the units that are still to be bought, and their part of the declared price
+
+	undecided int64 // units of a proof that the region may have accepted, although no receipt came
 }
 
 // planAndSubmit buys the missing units. isStale reports that the market has changed since it was read.
@@ -181,8 +192,12 @@ func (p *purchase) planAndSubmit() (isStale bool, err error) {
 		}
 
 		receipt, err := action.Submit(p.cmd.Context(), p.region, p.signer)
-		if err != nil {
+		if errors.Is(err, operate.ErrDenied) {
 			return receipt != nil && market.Reason(receipt.Reason).IsStale(), err
+		}
+		if err != nil {
+			p.undecided = step.Quantity
+			return false, err
 		}
 
 		p.missing.Quantity -= step.Quantity
@@ -190,7 +205,7 @@ func (p *purchase) planAndSubmit() (isStale bool, err error) {
 
 		text := describePurchase(cmp.Or(receipt.Market, &outcome.Trade{}), resource, step.Quantity, step.Price)
 		if step.From != nil {
-			text += fmt.Sprintf("; the units were in license %d of %s", step.From.Number, terminal.Escape(step.From.Owner))
+			text += "; previously held by " + terminal.Escape(step.From.Owner)
 		}
 		if err := signing.ShowReceipt(p.cmd, receipt, "%s", text); err != nil {
 			return false, err
@@ -210,7 +225,16 @@ func (p *purchase) plan(ctx context.Context) ([]market.Purchase, error) {
 		return freeUnits, nil
 	case err != nil:
 		return nil, err
-	case countFree(status, p.missing.Resource) >= p.missing.Quantity:
+	}
+
+	at := slices.IndexFunc(status.Resources, func(r wire.MarketResource) bool {
+		return r.Resource == p.missing.Resource.String()
+	})
+	if at < 0 {
+		return nil, fmt.Errorf("the purchase was %w: the region offers no %v. Run `bizra market show` to list its "+
+			"resources", cli.ErrDenied, p.missing.Resource)
+	}
+	if free := status.Resources[at].Capacity - status.Resources[at].Issued; free >= p.missing.Quantity {
 		return freeUnits, nil
 	}
 
@@ -241,21 +265,12 @@ func (p *purchase) plan(ctx context.Context) ([]market.Purchase, error) {
 	return plan.Steps, nil
 }
 
-func countFree(status *wire.Market, resource market.Resource) int64 {
-	at := slices.IndexFunc(status.Resources, func(r wire.MarketResource) bool { return r.Resource == resource.String() })
-	if at < 0 {
-		return 0
-	}
-	return status.Resources[at].Capacity - status.Resources[at].Issued
-}
-
 // explainShortfall returns the denial of a purchase whose plan gets too few units.
 func explainShortfall(plan *market.Plan, wanted market.Issue) error {
-	reason := fmt.Sprintf("No more are free, and a recall gets you only up to your floor, which is 65%% of an equal "+
-		"share. For more, pay a holder's declared price: see `bizra market licenses --resource %v`.", wanted.Resource)
-	if plan.Obstacle != nil {
-		reason = plan.Obstacle.Reason.Explain()
-	}
+	reason := fmt.Sprintf("No more are free, and a recall gets you only up to your floor. To pay a holder's declared "+
+		"price instead, choose a license from `bizra market licenses --resource %v`, and run "+
+		"`bizra market buy LICENSE --units %d --price CREDITS`.", wanted.Resource, wanted.Quantity-plan.Units)
+	reason = cmp.Or(plan.Obstacle.Explain(), reason)
 
 	return fmt.Errorf("the purchase was %w: you can get %s of %v at the region's price, but requested %d. %s",
 		cli.ErrDenied, format.Count(plan.Units, "unit", "units"), wanted.Resource, wanted.Quantity, reason)

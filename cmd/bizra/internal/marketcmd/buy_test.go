@@ -10,7 +10,7 @@ import (
 )
 
 func TestExplainShortfall_NamesDailyLimit(t *testing.T) {
-	plan := &market.Plan{Units: 1, Obstacle: &market.RefusedError{Reason: market.ReasonRecallsUsed}}
+	plan := &market.Plan{Units: 1, Obstacle: market.ReasonRecallsUsed}
 	err := explainShortfall(plan, market.Issue{Resource: market.GPU, Quantity: 3})
 
 	check.ErrorIs(t, err, cli.ErrDenied)

@@ -162,10 +162,11 @@ type marketLicensesOptions struct {
 func newCmdLicenses() *cobra.Command {
 	opts := &marketLicensesOptions{}
 	cmd := opts.AddReadFlags(&cobra.Command{
-		Use:     "licenses",
-		Short:   "List licenses and their prices",
-		Args:    cli.ExactArgs(),
-		Long:    "List the licenses available for purchase, lowest unit price first.",
+		Use:   "licenses",
+		Short: "List licenses and their prices",
+		Args:  cli.ExactArgs(),
+		Long: `List all licenses, lowest unit price first. A holder sells only the units that it has above its floor.
+An expired or unpaid license stays listed until the next epoch, but its units cost the region's price.`,
 		Example: "  bizra market licenses --resource gpu",
 		RunE:    target.ReadAndShow(&opts.Options, opts.read, printLicenses),
 	})
@@ -211,7 +212,7 @@ func readLicenses(ctx context.Context, region *client.Client) ([]wire.License, e
 }
 
 func printLicenses(w io.Writer, all *wire.Licenses) {
-	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tPER UNIT\tOWNER\tLAPSES")
+	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tPER UNIT\tOWNER\tEXPIRES")
 	for _, l := range all.Licenses {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
 			l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
@@ -250,7 +251,7 @@ func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client,
 }
 
 func printEpochs(w io.Writer, all *wire.Epochs) {
-	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
+	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI\tEXPIRED\tREVOKED\tPAID TO EACH\tENTRY")
 	for _, e := range all.Epochs {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%d\t%d\t%s\t%d\n",
 			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), formatGini(e.Gini),

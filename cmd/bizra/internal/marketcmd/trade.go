@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -103,6 +104,7 @@ func newCmdReprice() *cobra.Command {
 	cmd := opts.onLicense(&cobra.Command{
 		Use:   "reprice LICENSE",
 		Short: "Change a license's price, or renew it at the same price",
+		Long:  "Declare a price for a license, which renews it for a day. Buyers pay a higher price only after a minute.",
 		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # renew for " +
 			"another day\n  bizra market reprice 7 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
@@ -151,8 +153,9 @@ func (opts *marketReleaseOptions) run(cmd *cobra.Command, region *client.Client,
 	}
 
 	agreed, err := cli.Preview(cmd, opts.yes, "Release it?",
-		"This releases license %d, held by %s, for %d units of %s, priced at %s credits. There is no refund.", number,
-		terminal.Escape(license.Owner), license.Quantity, terminal.Escape(license.Resource), credits(license.Price))
+		"This releases license %d, held by %s, for %s of %s, priced at %s credits. There is no refund.",
+		number, terminal.Escape(license.Owner), format.Count(license.Quantity, "unit", "units"),
+		terminal.Escape(license.Resource), credits(license.Price))
 	if !agreed {
 		return err
 	}
