@@ -80,11 +80,11 @@ func (l *Listing) PlanPurchase(nowMillis int64, owner string, wanted Issue) (*Pl
 
 // openCopy returns a market in memory with the listed records, and settles its epoch if that is due.
 func (l *Listing) openCopy(nowMillis int64) (*Market, error) {
-	m, err := Bootstrap(NewInMemory(), l.Rules, l.NextEpochMillis-EpochMillis)
+	copied, err := Bootstrap(NewInMemory(), l.Rules, l.NextEpochMillis-EpochMillis)
 	if err != nil {
 		return nil, err
 	}
-	st, err := m.beginStep(nowMillis)
+	st, err := copied.beginStep(nowMillis)
 	if err != nil {
 		return nil, err
 	}
@@ -106,11 +106,11 @@ func (l *Listing) openCopy(nowMillis int64) (*Market, error) {
 		st.head.Next = license.Number + 1
 	}
 
-	if err := st.commit(); err != nil || !m.IsEpochDue(nowMillis) {
-		return m, err
+	if err := st.commit(); err != nil || !copied.IsEpochDue(nowMillis) {
+		return copied, err
 	}
-	_, err = m.SettleEpoch(nowMillis)
-	return m, err
+	_, err = copied.SettleEpoch(nowMillis)
+	return copied, err
 }
 
 // listSellers returns the other holders of a resource, the largest first.

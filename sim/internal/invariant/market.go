@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// equality checks that each epoch which the auditor replays records the Gini coefficient of the holdings. It also checks
-// that the coefficient in a replica's memory matches the records.
+// equality checks that each epoch which the auditor replays records the Gini coefficient of the holdings. It also
+// checks that the coefficient in a replica's memory matches the records.
 type equality struct {
 	Tally
 	settlements []Settlement
@@ -30,7 +30,7 @@ type Settlement struct {
 // Settlements returns the epochs in the ledgers that [Auditor.Audit] has replayed.
 func (a *Auditor) Settlements() []Settlement { return a.equality.settlements }
 
-// auditMarketEvent replays an entry for which [isMarketEvent] is true, by calling apply, and checks what it has changed.
+// auditMarketEvent replays an entry for which [isMarketEvent] is true, by calling apply, and checks what it changed.
 func (a *Auditor) auditMarketEvent(m *fsm.Machine, region string, next *entry.Entry, apply func() error) error {
 	before, err := fsm.Query(m, readMarketRecords)
 	if err != nil {

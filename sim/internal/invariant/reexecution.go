@@ -154,7 +154,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 	return nil
 }
 
-// apply is [fsm.Machine.ApplyEntries], but it pauses around each epoch and trade, to check what that does to the market.
+// apply is [fsm.Machine.ApplyEntries], but it pauses around each epoch and trade, to audit the market.
 func (r *reexecution) apply(m *fsm.Machine, region string, entries [][]byte) error {
 	var parsed []*entry.Entry
 	first := 0 // not applied yet

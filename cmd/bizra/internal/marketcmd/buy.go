@@ -40,9 +40,9 @@ func newCmdBuy() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
 		Short: "Buy units at the region's price, or a license at its declared price",
-		Long: `With a resource, buy units at the region's price. The command takes free units first, then those of expired
-or unpaid licenses, and then recalls units from the largest holders, up to your floor. Each source yields
-a license. They share --price by their units, with at least one credit each. If too few units are
+		Long: `With a resource, buy units at the region's price. The command takes free units first, then those of
+expired or unpaid licenses, and then recalls units from the largest holders, up to your floor. Each source
+yields a license. They share --price by their units, with at least one credit each. If too few units are
 available, the command buys nothing.
 
 With a license, buy it at the price that its holder has declared. The holder keeps its floor.`,
