@@ -2,7 +2,6 @@ package sim
 
 import (
 	"slices"
-	"time"
 
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
@@ -15,48 +14,57 @@ func (r *run) availability() *report.Availability {
 	}
 
 	result := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
-	var regions [][]report.Request
+	result.Outages = r.outages()
 	for _, c := range r.work.agentGroupsOf(true) { // a Byzantine region guarantees nothing
 		result.Due -= c.tally.due
 	}
 
 	for _, c := range r.work.agentGroupsOf(false) {
 		result.Due -= c.tally.dueBad
-		var requests []report.Request
 		for _, x := range c.tally.served {
 			q := report.Request{Proofs: x.proofs, Sent: x.submitted.Sub(r.measure.began)}
 			q.Receipt = q.Sent + x.took
 			if at, ok := r.measure.attestedAt(x.region, x.index); ok {
 				q.Certificate = at.Sub(r.measure.began)
 			}
-			requests = append(requests, q)
-		}
-
-		regions = append(regions, requests)
-	}
-
-	var faults []time.Duration
-	for i, f := range r.plan.Faults {
-		switch {
-		// Recovery counts from the start of a fault. If the fault takes a majority away, it counts from the end.
-		case !r.faults[i].TookEffect, !f.Fault.interruptsVoters(r.world):
-		case f.Fault.Name() != "halves" && !slices.ContainsFunc(f.Fault.regions, r.work.worksIn):
-			result.Untimed++ // the receipts of other regions show nothing
-		case !f.Fault.takesMajority(r.world):
-			faults = append(faults, f.From)
-		case f.Until == 0:
-			faults = append(faults, r.plan.Work.Duration)
-		default:
-			faults = append(faults, f.Until)
+			result.Count(q)
 		}
 	}
 
-	result.Measure(regions, faults)
 	return result
 }
 
-// interruptsVoters reports whether the fault has stopped honest voters or cut their links. Only then do receipts and
-// certificates show a recovery.
+// outages returns how long it took after each fault began until all regions served new proofs.
+func (r *run) outages() (list []report.Outage) {
+	for i, fault := range r.faults {
+		if !fault.TookEffect {
+			continue
+		}
+
+		// An outage that never ended counts with the rest of the run.
+		at, recovered := r.recoveredAt(i)
+		if !recovered {
+			at = r.measure.ended
+		}
+
+		until := at.Sub(r.measure.began).Seconds()
+		outage := report.Outage{
+			Fault:             fault.Name,
+			Seconds:           until - fault.From,
+			AfterFaultSeconds: max(0, until-fault.Until),
+			Recovered:         recovered,
+		}
+
+		// Other faults, such as packet loss, usually leave nothing to recover from. If they are severe enough, they do.
+		disrupted := !recovered || outage.Seconds > report.CertificateTimeout.Seconds()
+		if disrupted || r.plan.Faults[i].Fault.interruptsVoters(r.world) {
+			list = append(list, outage)
+		}
+	}
+	return list
+}
+
+// interruptsVoters reports whether the fault has stopped honest voters or cut their links.
 func (f *Fault) interruptsVoters(w *testbed) bool {
 	if !kinds()[f.Name()].outage {
 		return false
@@ -65,19 +73,4 @@ func (f *Fault) interruptsVoters(w *testbed) bool {
 	isHonestVoter := func(n *world.Node) bool { return n.Votes && !w.IsByzantine(n.Region) }
 	hitsWholeRegions := f.cfg.Target == ""
 	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
-}
-
-// takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a
-// quorum of regions.
-func (f *Fault) takesMajority(w *testbed) bool {
-	if f.Name() == "cut-region" || f.Name() == "halves" {
-		return true
-	}
-
-	return slices.ContainsFunc(f.regions, func(region string) bool {
-		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *world.Node) bool {
-			return slices.Contains(f.victims, n)
-		})
-		return 2*len(spared) <= w.Config.Voters
-	})
 }

@@ -404,6 +404,16 @@ func simulate(t *testing.T, p Plan) *report.Report {
 	return rep
 }
 
+// timingOf returns a timing of a report. Its Count is 0 if the report doesn't have it.
+func timingOf(rep *report.Report, name string) report.Timing {
+	for _, timing := range rep.Timings {
+		if timing.Name == name {
+			return timing
+		}
+	}
+	return report.Timing{}
+}
+
 // simulateLies runs four small regions with faults, which are lines of a scenario.
 func simulateLies(t *testing.T, faults ...string) *report.Report {
 	t.Helper()

@@ -142,31 +142,19 @@ func removeAttestation(rep *report.Report) {
 	})
 }
 
-// failoverProbeTime is shorter than an election. A proof that arrives within it has to wait for the new leader.
-const failoverProbeTime = time.Second
-
-// failover times each crash of an honest leader, until its region has the receipt of a proof from after the crash.
+// failover times each crash of an honest leader, until its region has accepted the probe.
 func (r *run) failover() report.Timing {
 	var took []time.Duration
-	for _, fault := range r.faults {
+	for i, fault := range r.faults {
 		crashed := r.measure.began.Add(time.Duration(fault.From * float64(time.Second)))
-		probes := func(sent time.Time) bool { return !sent.Before(crashed) && sent.Sub(crashed) < failoverProbeTime }
-
-		for _, group := range r.work.agentGroupsOf(false) {
-			// Without an early proof, the time would only show when the workload came back to the region.
-			lostLeader := fault.LeadersLost > 0 && slices.Contains(fault.Regions, group.region)
-			if !lostLeader || !slices.ContainsFunc(group.tally.sentAt, probes) {
+		for _, sent := range r.prober.probesOf(i) {
+			inRegion := func(n *world.Node) bool { return n.Region == sent.region }
+			if fault.LeadersLost == 0 || !slices.ContainsFunc(r.plan.Faults[i].Fault.victims, inRegion) {
 				continue
 			}
 
 			// A region that never responds again counts with the rest of the run, so that it cannot improve the result.
-			first := r.measure.ended.Sub(crashed)
-			for _, proof := range group.tally.acked {
-				if !proof.submitted.Before(crashed) {
-					first = min(first, proof.submitted.Sub(crashed)+proof.took)
-				}
-			}
-			took = append(took, first)
+			took = append(took, cmp.Or(sent.receipt, r.measure.ended).Sub(crashed))
 		}
 	}
 

@@ -86,15 +86,6 @@ func TestVerdict_RecoveryFailsIfNoLeaderIsElected(t *testing.T) {
 	checkVerdict(t, rep, "availability", report.Missed)
 }
 
-func TestReport_OmitsFailoverThatNoProofWaitedFor(t *testing.T) {
-	rep := simulate(t, planOf(t, `{nodes: 6, regions: 2, turns: 2, rate: 2, duration: 8s,
-		faults: [{kind: crash, target: leaders, position: -1, at: 1s, for: 1s}]}`))
-
-	if slices.ContainsFunc(rep.Timings, func(x report.Timing) bool { return x.Name == report.TimingFailover }) {
-		t.Errorf("the timings are %+v, want no failover", rep.Timings)
-	}
-}
-
 func TestReport_SingleRegionAttestsNothing(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 2, regions: 1, rate: 20, duration: 2s, waiting: true}"))
 

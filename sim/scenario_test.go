@@ -75,7 +75,7 @@ func TestScenarios(t *testing.T) {
 			}
 
 			// The region without a majority misses at least one turn of two proofs.
-			if a := rep.Availability; name == "day" && (a.Served == 0 || a.Served >= a.Due || a.Attested == 0 || len(a.RecoverySeconds) != len(rep.Faults)) {
+			if a := rep.Availability; name == "day" && (a.Served == 0 || a.Served >= a.Due || a.Attested == 0 || len(a.Outages) != len(rep.Faults)) {
 				t.Errorf("want an outage, and a recovery from each fault: %+v", a)
 			}
 			if plan.Expect.Broken == "" {

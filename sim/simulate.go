@@ -134,6 +134,7 @@ type run struct {
 	freeze       func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
 	measure      *measures
 	work         *work
+	prober       prober
 	world        *testbed
 	started      time.Time     // virtual
 	lasted       time.Duration // until every node had caught up
@@ -289,11 +290,23 @@ func (r *run) settle(ctx context.Context) (*work, error) {
 	if err := work.prepare(ctx); err != nil {
 		return nil, err
 	}
+
+	r.prober.world = r.world
+	if len(r.plan.Faults) > 0 {
+		if err := r.prober.registerAgents(ctx); err != nil {
+			return nil, err
+		}
+	}
 	return work, periodic.Sleep(ctx, time.Until(begins))
 }
 
 // operate runs the workload and the faults, and waits until every node has caught up.
 func (r *run) operate(ctx context.Context, work *work) error {
+	// A probe is repeated until ctx ends, and the run may end before all are accepted.
+	ctx, cancel := context.WithCancel(ctx)
+	defer r.prober.wg.Wait()
+	defer cancel()
+
 	r.measure.begin(r.world)
 	r.work = work
 	r.event("workload started")
@@ -350,7 +363,7 @@ func (r *run) safety(ctx context.Context) error {
 		if at >= r.plan.Work.Duration {
 			return nil
 		}
-		if err := r.updateFaults(at); err != nil {
+		if err := r.updateFaults(ctx, at); err != nil {
 			return err
 		}
 		if _, err := r.world.advanceSuccessions(ctx); err != nil {
@@ -388,7 +401,7 @@ const (
 )
 
 // updateFaults begins and ends the faults that are due.
-func (r *run) updateFaults(at time.Duration) error {
+func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 	for i, f := range r.plan.Faults {
 		switch {
 		case r.phases[i] == faultPending && f.From <= at:
@@ -410,6 +423,8 @@ func (r *run) updateFaults(at time.Duration) error {
 				r.event(err.Error())
 			case err != nil && !r.decided():
 				return err
+			default:
+				r.prober.start(ctx, i)
 			}
 		case r.phases[i] == faultActive && f.Until != 0 && f.Until <= at:
 			// This goroutine also submits the workload, so it must not wait for the rest of a lie.

@@ -82,6 +82,12 @@ func (c *catchUp) missing(ctx context.Context) (string, error) {
 		return fmt.Sprintf("certificates for %d proofs", waiting), c.checkQuorum()
 	}
 
+	for i, fault := range c.faults {
+		if _, recovered := c.recoveredAt(i); !recovered {
+			return "all regions to recover from " + fault.What, c.checkQuorum()
+		}
+	}
+
 	if c.attestedAt.IsZero() {
 		c.attestedAt = time.Now()
 	}

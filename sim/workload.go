@@ -309,11 +309,6 @@ func (k *work) idle() bool {
 	return k.open == 0
 }
 
-// worksIn reports whether a region has work.
-func (k *work) worksIn(region string) bool {
-	return slices.ContainsFunc(k.agentGroups, func(c *agentGroup) bool { return c.region == region })
-}
-
 // agentGroupsOf returns the agent groups of the regions that have lied, or those of the honest ones.
 func (k *work) agentGroupsOf(liars bool) []*agentGroup {
 	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool {

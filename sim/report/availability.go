@@ -1,15 +1,18 @@
 package report
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/bizra/bizra/internal/format"
 )
 
 // A proof is served if its answers come within these times.
 const (
 	receiptTimeout     = 5 * time.Second
-	certificateTimeout = 30 * time.Second
+	CertificateTimeout = 30 * time.Second
 )
 
 const recoveryTimeout = 5 * time.Minute
@@ -26,58 +29,36 @@ type Availability struct {
 	Due      int     `json:"due"`              // valid proofs, also those that could not be sent
 	Served   int     `json:"served"`           // had a receipt within 5 s
 	Attested int     `json:"attested_in_time"` // had a certificate within 30 s
-	// RecoverySeconds has a time for each fault from which the federation recovered. Of the other faults,
-	// Untimed counts those after which there was too little work to tell.
-	RecoverySeconds []float64 `json:"recovery_seconds"`
-	Unrecovered     int       `json:"unrecovered"`
-	Untimed         int       `json:"untimed"`
+
+	Outages []Outage `json:"outages"`
 }
 
-// Measure counts the requests of each region, and times the recovery from each given moment: it ends when every region
-// has the receipt and the certificate of a request that was sent after that moment.
-func (a *Availability) Measure(regions [][]Request, faults []time.Duration) {
-	for _, q := range slices.Concat(regions...) {
-		if q.Receipt-q.Sent <= receiptTimeout {
-			a.Served += q.Proofs
-		}
-		if q.Certificate > 0 && q.Certificate-q.Sent <= certificateTimeout {
-			a.Attested += q.Proofs
-		}
-	}
-	const never = time.Duration(math.MaxInt64)
-	for _, from := range faults {
-		last := from
-		for _, requests := range regions {
-			first := never
-			for _, q := range requests {
-				if q.Sent >= from && q.Certificate > 0 {
-					first = min(first, max(q.Receipt, q.Certificate))
-				}
-			}
-			last = max(last, first)
-		}
+// Outage is the time from the start of a fault until every honest region had committed and attested a new proof.
+type Outage struct {
+	Fault             string  `json:"fault"`
+	Seconds           float64 `json:"seconds"`
+	AfterFaultSeconds float64 `json:"after_fault_seconds"` // the part of Seconds after the fault ended
+	Recovered         bool    `json:"recovered"`           // otherwise, the times end with the run
+}
 
-		switch {
-		case last != never:
-			a.RecoverySeconds = append(a.RecoverySeconds, (last - from).Seconds())
-		case (from + recoveryTimeout).Seconds() > a.Seconds:
-			a.Untimed++
-		default:
-			a.Unrecovered++
-		}
+// Count adds a request to the proofs that were served or attested in time.
+func (a *Availability) Count(q Request) {
+	if q.Receipt-q.Sent <= receiptTimeout {
+		a.Served += q.Proofs
+	}
+	if q.Certificate > 0 && q.Certificate-q.Sent <= CertificateTimeout {
+		a.Attested += q.Proofs
 	}
 }
 
-// targets judges availability and recovery. a may be nil.
-func (a *Availability) targets() []Target {
-	if a == nil {
-		a = &Availability{}
-	}
-	return []Target{a.availabilityTarget(), a.recoveryTarget()}
+// targets judges availability and recovery in a run with that many faults. a may be nil.
+func (a *Availability) targets(faults int) []Target {
+	a = cmp.Or(a, &Availability{})
+	return []Target{a.availabilityTarget(faults), a.recoveryTarget()}
 }
 
 // availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
-func (a *Availability) availabilityTarget() Target {
+func (a *Availability) availabilityTarget(faults int) Target {
 	t := Target{Name: "99.9% availability", Verdict: NotTested}
 	if a.Due == 0 || a.Seconds < (24*time.Hour).Seconds() {
 		return t
@@ -85,7 +66,8 @@ func (a *Availability) availabilityTarget() Target {
 
 	percent := func(n int) string { return sprintf("%v%%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
-	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s", a.Due, receiptTimeout.Seconds())
+	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s, assuming the scenario's %s per day "+
+		"and no others", a.Due, receiptTimeout.Seconds(), count(faults, "fault"))
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
 	t.GoalText = "99.9 %"
@@ -93,43 +75,70 @@ func (a *Availability) availabilityTarget() Target {
 	if 1000*a.Served < 999*a.Due {
 		t.Verdict = Missed
 	}
-	t.Note = sprintf("%s were attested within %.0f s.", percent(a.Attested), certificateTimeout.Seconds())
+	t.Note = sprintf("%s were attested within %.0f s.", percent(a.Attested), CertificateTimeout.Seconds())
 	return t
 }
 
-// recoveryTarget gives a verdict on the outages that happened.
+// recoveryTarget judges the whole of the longest outage, including the time in which its fault lasted.
 func (a *Availability) recoveryTarget() Target {
-	t := Target{Name: "Recovery within 5 minutes", Verdict: NotTested}
-	outages := len(a.RecoverySeconds) + a.Unrecovered + a.Untimed
-	if outages == 0 {
-		return t
+	const name = "Recovery within 5 minutes"
+	if len(a.Outages) == 0 {
+		return Target{Name: name, Verdict: NotTested}
 	}
 
-	t.Measured = "No"
-	t.Of = "recovery"
-
-	var longest float64
+	worst := a.worstOutage()
 	limit := recoveryTimeout.Seconds()
-	if len(a.RecoverySeconds) > 0 {
-		longest = slices.Max(a.RecoverySeconds)
-		t.Measured = sprintf("%.0f s", math.Ceil(longest))
-		t.Of = "from the outage to new certificates"
-		if outages > 1 {
-			t.Of = "at most, after " + share(len(a.RecoverySeconds), outages) + " outages"
-		}
-
-		scale := 1.1 * max(longest, limit)
-		t.Value = longest / scale
-		t.Goal = limit / scale
-		t.GoalText = "5 min"
+	scale := 1.1 * max(worst.Seconds, limit)
+	t := Target{
+		Name:     name,
+		Verdict:  Met,
+		Measured: sprintf("%.0f s", math.Ceil(worst.Seconds)),
+		Of:       "for the longest outage",
+		Note:     format.Capitalize(worst.ending()) + ".",
+		Value:    worst.Seconds / scale,
+		Goal:     limit / scale,
+		GoalText: "5 min",
 	}
 
-	t.Note = "The target is 300 s for every outage."
-	switch {
-	case longest >= limit, a.Unrecovered > 0:
+	if !worst.Recovered {
+		t.Measured = "over " + duration(worst.Seconds)
+	}
+	if !worst.Recovered || worst.Seconds >= limit {
 		t.Verdict = Missed
-	case a.Untimed == 0:
-		t.Verdict = Met
 	}
 	return t
+}
+
+// worstOutage returns an outage that never ended, or else the longest one.
+func (a *Availability) worstOutage() Outage {
+	if i := slices.IndexFunc(a.Outages, func(o Outage) bool { return !o.Recovered }); i >= 0 {
+		return a.Outages[i]
+	}
+	return slices.MaxFunc(a.Outages, func(x, y Outage) int { return cmp.Compare(x.Seconds, y.Seconds) })
+}
+
+// ending says when service resumed, compared to the end of the fault.
+func (o Outage) ending() string {
+	switch {
+	case !o.Recovered:
+		return "service had not resumed when the run ended"
+	case o.AfterFaultSeconds == 0:
+		return "service resumed before the fault ended"
+	default:
+		return "service resumed " + duration(o.AfterFaultSeconds) + " after the fault ended"
+	}
+}
+
+// Outage describes the longest outage, or returns "" if there was none.
+func (r *Report) Outage() string {
+	if r.Availability == nil || len(r.Availability.Outages) == 0 {
+		return ""
+	}
+
+	worst := r.Availability.worstOutage()
+	text := "lasted " + duration(worst.Seconds) + "; " + worst.ending()
+	if outages := len(r.Availability.Outages); outages > 1 {
+		text = sprintf("the longest of %d ", outages) + text
+	}
+	return text
 }

@@ -1,68 +1,99 @@
 package report
 
 import (
-	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAvailability_MeasuresKnownOutage measures a day in which two regions get a proof in turn, one each second. The
-// second region loses all requests from noon on, for a while. Receipts take a second and certificates two.
-func TestAvailability_MeasuresKnownOutage(t *testing.T) {
-	const day, noon = 86_400, 43_200
-	for _, c := range []struct {
-		outage, served int // in seconds, and in proofs
-		recovery       []float64
-		up, back       string
+func TestAvailability_CountsOnlyTimelyResponses(t *testing.T) {
+	for name, c := range map[string]struct {
+		receipt, certificate time.Duration
+		served, attested     int
 	}{
-		{168, day - 86, []float64{171}, Met, Met},
-		{170, day - 87, []float64{173}, Missed, Met},
-		{298, day - 151, []float64{301}, Missed, Missed},
-		{noon, day - noon/2 - 2, nil, Missed, Missed},
+		"at the limits":    {receiptTimeout, CertificateTimeout, 2, 2},
+		"late receipt":     {receiptTimeout + 1, CertificateTimeout, 0, 2},
+		"late certificate": {time.Second, CertificateTimeout + 1, 2, 0},
+		"no certificate":   {time.Second, 0, 2, 0},
 	} {
-		regions := make([][]Request, 2)
-		for s := range day {
-			if at := time.Duration(s) * time.Second; s%2 == 0 || s < noon || s >= noon+c.outage {
-				regions[s%2] = append(regions[s%2], Request{1, at, at + time.Second, at + 2*time.Second})
-			}
+		var a Availability
+		a.Count(Request{Proofs: 2, Receipt: c.receipt, Certificate: c.certificate})
+		if a.Served != c.served {
+			t.Errorf("%s: %d proofs count as served, want %d", name, a.Served, c.served)
 		}
-
-		// Two receipts are late. Of their certificates, one is late and one never comes. A third certificate is late,
-		// too.
-		regions[0][0], regions[1][0] = Request{1, 0, 6 * time.Second, 31 * time.Second}, Request{1, 0, 6 * time.Second, 0}
-		regions[0][1].Certificate = time.Minute
-		a := &Availability{Seconds: day, Due: day}
-		a.Measure(regions, []time.Duration{noon * time.Second})
-		if a.Served != c.served || a.Attested != c.served-1 || !slices.Equal(a.RecoverySeconds, c.recovery) || a.Unrecovered != 1-len(c.recovery) {
-			t.Errorf("an outage of %d s gives %+v, want %+v", c.outage, a, c)
-		}
-		if got := a.targets(); got[0].Verdict != c.up || got[1].Verdict != c.back {
-			t.Errorf("an outage of %d s gives %+v, want %s and %s", c.outage, got, c.up, c.back)
-		}
-
-		a.Seconds--
-		if got := a.targets(); got[0].Verdict != NotTested || got[1].Verdict != c.back {
-			t.Errorf("less than a day gives %+v, want a verdict on recovery alone", got)
+		if a.Attested != c.attested {
+			t.Errorf("%s: %d proofs count as attested, want %d", name, a.Attested, c.attested)
 		}
 	}
 }
 
-func TestAvailability_RecoveryIsMetOnlyIfEveryOutageWasTimed(t *testing.T) {
-	requests := [][]Request{
-		{{Proofs: 1, Sent: 2 * time.Second, Receipt: 3 * time.Second, Certificate: 4 * time.Second}},
-	}
+func TestAvailabilityTarget_JudgesWholeDayAndNamesAssumption(t *testing.T) {
+	const day = 86_400
 	for _, c := range []struct {
-		outages []time.Duration
+		seconds float64
+		served  int
 		want    string
 	}{
-		{nil, NotTested},
-		{[]time.Duration{time.Second}, Met},
-		{[]time.Duration{time.Second, 3 * time.Second}, NotTested},
+		{day, day - 86, Met},
+		{day, day - 87, Missed},
+		{day - 1, day, NotTested},
 	} {
-		a := &Availability{Seconds: 5, Due: 1}
-		a.Measure(requests, c.outages)
-		if got := a.recoveryTarget().Verdict; got != c.want {
-			t.Errorf("outages at %v and one request at 2 s gave %q, want %q", c.outages, got, c.want)
+		a := &Availability{Seconds: c.seconds, Due: day, Served: c.served}
+		got := a.availabilityTarget(15)
+		if got.Verdict != c.want {
+			t.Errorf("%d proofs served in %v s gave %q, want %q", c.served, c.seconds, got.Verdict, c.want)
+		}
+		if want := "assuming the scenario's 15 faults"; c.want != NotTested && !strings.Contains(got.Of, want) {
+			t.Errorf("the figure is described as %q, want %q in it", got.Of, want)
+		}
+	}
+}
+
+func TestRecoveryTarget_JudgesWholeOutage(t *testing.T) {
+	short := Outage{Seconds: 2, Recovered: true}
+	for name, c := range map[string]struct {
+		outages       []Outage
+		verdict, text string
+	}{
+		"none":  {nil, NotTested, ""},
+		"short": {[]Outage{short}, Met, "lasted 2s; service resumed before the fault ended"},
+		"just in time": {
+			[]Outage{{Seconds: 299, AfterFaultSeconds: 8, Recovered: true}},
+			Met, "lasted 4m59s; service resumed 8s after the fault ended",
+		},
+		"long fault": {
+			[]Outage{{Seconds: 300, AfterFaultSeconds: 8, Recovered: true}, short},
+			Missed, "the longest of 2 lasted 5m0s; service resumed 8s after the fault ended",
+		},
+		"endless": {
+			[]Outage{{Seconds: 60}, short},
+			Missed, "the longest of 2 lasted 1m0s; service had not resumed when the run ended",
+		},
+	} {
+		r := &Report{Availability: &Availability{Outages: c.outages}}
+		if got := r.Availability.recoveryTarget().Verdict; got != c.verdict {
+			t.Errorf("%s: the verdict is %q, want %q", name, got, c.verdict)
+		}
+		if got := r.Outage(); got != c.text {
+			t.Errorf("%s: the outage is described as %q, want %q", name, got, c.text)
+		}
+	}
+}
+
+func TestOutage_IsInEveryFormat(t *testing.T) {
+	r := fullReport()
+	r.Blueprint = false
+	r.Availability = &Availability{Outages: []Outage{{Fault: "halves", Seconds: 368, Recovered: true}}}
+
+	var out strings.Builder
+	check.NoError(t, r.Brief(&out))
+	check.NoError(t, r.HTML(&out))
+	check.NoError(t, CSV(&out, r))
+	for _, want := range []string{"outage      lasted 6m8s", "<td>Lasted 6m8s", "outage seconds,halves,368"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no format has %q", want)
 		}
 	}
 }

@@ -41,6 +41,9 @@ func (t *table) answer(r *Report) {
 	t.timing(r.timing(TimingWaiting), "proof to attested receipt")
 	t.timing(r.timing(TimingPropagation), "certificate to each node")
 	t.timing(r.timing(TimingFailover), "leader crash to next receipt")
+	if outage := r.Outage(); outage != "" {
+		t.section("outage", "%s", outage)
+	}
 	for i, late := range r.Stragglers {
 		t.wrap(label(i, "stragglers"), late.String())
 	}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"encoding/csv"
 	"io"
 	"maps"
@@ -98,10 +99,14 @@ func (r *Report) figures() (list [][]string) {
 	return list
 }
 
-// faultFigures adds the values of each fault, and the stragglers.
+// faultFigures adds the values of each fault, the outages and the stragglers.
 func (r *Report) faultFigures(add func(measure, of string, value float64)) {
 	for _, f := range r.Faults {
 		add("fault took effect", r.faultLine(f), float64(f.Count))
+	}
+
+	for _, outage := range cmp.Or(r.Availability, &Availability{}).Outages {
+		add("outage seconds", outage.Fault, outage.Seconds)
 	}
 
 	for _, late := range r.Stragglers {

@@ -235,7 +235,7 @@ func (r *Report) Targets() []Target {
 // verdicts judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
 func (r *Report) verdicts() []Target {
 	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget(), r.fateTarget()}
-	all = append(all, r.Availability.targets()...)
+	all = append(all, r.Availability.targets(len(r.Faults))...)
 	if r.Tree != nil { // consensus and gossip are figures of one federation
 		all = []Target{r.nodesTarget(), r.giniTarget(), r.fateTarget()}
 	}

@@ -1,0 +1,125 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sim/internal/world"
+)
+
+// probeRetryPause is the time between two attempts of a probe.
+const probeRetryPause = 100 * time.Millisecond
+
+// prober sends a new proof to every region when a fault has begun. These probes time outages and failovers. The
+// workload can't do that, because its next proof for a region may be due long after the region has recovered.
+type prober struct {
+	world *testbed
+	wg    sync.WaitGroup
+
+	mu     sync.Mutex                 // guards the agents and the probes
+	agents map[string]*fsmtest.Sender // by region
+	probes []*probe
+}
+
+// probe is repeated until its region accepts it.
+type probe struct {
+	fault   int // index in the plan
+	region  string
+	receipt time.Time // zero until it is accepted
+	index   int64     // of its entry
+}
+
+// registerAgents gives every region an agent for probes, also the regions that have no work.
+func (p *prober) registerAgents(ctx context.Context) error {
+	p.agents = map[string]*fsmtest.Sender{}
+	for _, region := range p.world.Regions() {
+		p.agents[region] = p.world.NewAgent("probe-of-" + region)
+		proof := p.world.SignRegistration(region, p.agents[region])
+		if err := world.Refusal(p.world.Voters(region)[0].Submit(ctx, proof.Canonical())); err != nil {
+			return fmt.Errorf("sim: register the agent for probes in %s: %w", region, err)
+		}
+	}
+	return nil
+}
+
+// start probes all regions in the background, until each has accepted its probe or ctx ends.
+func (p *prober) start(ctx context.Context, fault int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, region := range p.world.Regions() {
+		sent := &probe{fault: fault, region: region}
+		p.probes = append(p.probes, sent)
+		p.wg.Go(func() {
+			for attempt := 0; ctx.Err() == nil && !p.world.IsByzantine(region); attempt++ {
+				if p.submit(ctx, sent, attempt) == nil {
+					return
+				}
+				_ = periodic.Sleep(ctx, probeRetryPause) // the loop checks the context
+			}
+		})
+	}
+}
+
+// submit makes one attempt, and records the receipt if it succeeds.
+func (p *prober) submit(ctx context.Context, sent *probe, attempt int) error {
+	ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
+	defer cancel()
+
+	// Each attempt signs a new proof, because an outage can last longer than a timestamp is valid.
+	p.mu.Lock()
+	agent := p.agents[sent.region]
+	agent.NowMillis = p.world.WallMillis()
+	data := map[string]any{"region": sent.region, "session": fmt.Sprintf("probe-%d-%d", sent.fault, attempt)}
+	proof := agent.Sign(action.SessionOpen, data, "")
+	p.mu.Unlock()
+
+	// A frozen voter would only show how long this client waits for it.
+	voters := p.world.Voters(sent.region)
+	spared := slices.DeleteFunc(slices.Clone(voters), func(n *world.Node) bool { return n.Fault() != 0 })
+	if len(spared) > 0 {
+		voters = spared
+	}
+
+	result, err := voters[attempt%len(voters)].Submit(ctx, proof.Canonical())
+	if err := world.Refusal(result, err); err != nil {
+		return err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	sent.receipt = time.Now()
+	sent.index = result.Receipt.Index
+	return nil
+}
+
+// probesOf returns the probes of a fault in the honest regions. A Byzantine region guarantees nothing.
+func (p *prober) probesOf(fault int) (list []probe) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, sent := range p.probes {
+		if sent.fault == fault && !p.world.IsByzantine(sent.region) {
+			list = append(list, *sent)
+		}
+	}
+	return list
+}
+
+// recoveredAt returns when the last probe of a fault had both its receipt and a certificate.
+func (r *run) recoveredAt(fault int) (last time.Time, recovered bool) {
+	for _, sent := range r.prober.probesOf(fault) {
+		attested, ok := r.measure.attestedAt(sent.region, sent.index)
+		if sent.receipt.IsZero() || !ok {
+			return time.Time{}, false
+		}
+		last = slices.MaxFunc([]time.Time{last, sent.receipt, attested}, time.Time.Compare)
+	}
+	return last, true
+}

@@ -1,0 +1,69 @@
+package sim
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// onlyOutage returns the outage of a run that must have exactly one.
+func onlyOutage(t *testing.T, rep *report.Report) report.Outage {
+	t.Helper()
+	outages := rep.Availability.Outages
+	if len(outages) != 1 {
+		t.Fatalf("the outages are %+v, want one", outages)
+	}
+	return outages[0]
+}
+
+// The second region's first turn begins 8 s after it has lost its leader.
+func TestProbe_TimesRecoveryWithoutWaitingForWorkload(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 6, regions: 2, turns: 2, rate: 1, duration: 18s,
+		faults: [{kind: crash, target: leaders, position: -1, at: 1s, for: 1s}]}`))
+
+	failover := timingOf(rep, report.TimingFailover)
+	if failover.Count != 1 {
+		t.Fatalf("%d failovers were timed, want 1", failover.Count)
+	}
+	if took := failover.Took.Max; took < 500 || took >= 8000 {
+		t.Errorf("the failover took %v ms, want the time of an election", took)
+	}
+	checkVerdict(t, rep, "Recovery", report.Met)
+}
+
+func TestProbe_ReachesRegionWithoutWork(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, turns: 1, rate: 2, duration: 4s,
+		faults: [{kind: crash, position: -1, at: 1s, for: 2s}]}`))
+
+	if outage := onlyOutage(t, rep); outage.Seconds < 2 {
+		t.Errorf("the outage is %+v, want at least the 2 s in which the region was down", outage)
+	}
+	checkVerdict(t, rep, "Recovery", report.Met)
+}
+
+func TestProbe_CountsOutageFromStartOfFault(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, turns: 310, rate: 1, duration: 310s,
+		faults: [{kind: halves, at: 2s, for: 301s}]}`))
+
+	outage := onlyOutage(t, rep)
+	if outage.Seconds < 301 {
+		t.Errorf("the outage lasted %v s, want at least the 301 s of the partition", outage.Seconds)
+	}
+	if after := outage.AfterFaultSeconds; after <= 0 || after > 60 {
+		t.Errorf("service resumed %v s after the partition, want under a minute", after)
+	}
+	checkVerdict(t, rep, "Recovery", report.Missed)
+}
+
+func TestProbe_FindsOutageOnlyInSevereDelay(t *testing.T) {
+	check.E2E(t)
+	for delay, want := range map[string]int{"10ms": 0, "1m": 1} {
+		rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, rate: 1, duration: 33s, liveness: 5m,
+			faults: [{kind: delay, at: 1s, for: 31s, delay: `+delay+`}]}`))
+		if outages := rep.Availability.Outages; len(outages) != want {
+			t.Errorf("a delay of %s gave the outages %+v, want %d", delay, outages, want)
+		}
+	}
+}
