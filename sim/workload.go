@@ -63,8 +63,6 @@ type work struct {
 type tally struct {
 	proofs  report.Proofs  // without the counts that follow from acked
 	refused map[string]int // by gate
-	judged  int            // valid tool calls with an answer
-	passed  int            // those of them that passed FATE
 	sentAt  []time.Time    // of each proof
 	acked   []timedProof
 	served  []servedRequest
@@ -257,14 +255,6 @@ func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.
 
 	known := invariant.Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
 	k.world.Auditor.Decided(from.Region, known, o, by)
-	r := &o.Receipt
-	if sent.gate == "" && sent.purpose.call() {
-		t.judged++
-		if r.Fate != nil && r.Fate.Passed {
-			t.passed++
-		}
-	}
-
 	if by != "" {
 		t.proofs.Denied++
 		t.refused[by]++
@@ -273,7 +263,7 @@ func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.
 
 	t.acked = append(t.acked, timedProof{
 		region:    from.Region,
-		index:     r.Index,
+		index:     o.Receipt.Index,
 		purpose:   sent.purpose,
 		submitted: submitted,
 		took:      time.Since(submitted),
@@ -354,17 +344,10 @@ func (k *work) addTo(rep *report.Report) {
 		rep.DeniedByGate[g.name] = 0
 	}
 
-	passed := 0
 	for _, c := range k.agentGroupsOf(false) {
-		rep.FateEvaluated += c.tally.judged
-		passed += c.tally.passed
 		for gate, n := range c.tally.refused {
 			rep.DeniedByGate[gate] += n
 		}
-	}
-
-	if rep.FateEvaluated > 0 {
-		rep.FatePassRate = new(float64(passed) / float64(rep.FateEvaluated))
 	}
 
 	for _, c := range k.agentGroups {

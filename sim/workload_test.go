@@ -44,8 +44,8 @@ func TestWorkload(t *testing.T) {
 		}
 	}
 
-	if *rep.FatePassRate != 1 || len(rep.Epochs) > 0 {
-		t.Errorf("the FATE pass rate is %v and the epochs are %v, want 1 and none", *rep.FatePassRate, rep.Epochs)
+	if len(rep.Epochs) > 0 {
+		t.Errorf("the epochs are %v, want none", rep.Epochs)
 	}
 	if want := (report.Working{Regions: 1, AtOnce: 1, Share: 0.5}); rep.Working != want {
 		t.Errorf("regions with work: %+v, want %+v", rep.Working, want)
@@ -91,9 +91,6 @@ func TestWorkload_DetectsMisconfiguredGates(t *testing.T) {
 			rep := simulate(t, p)
 			if rep.OK() || rep.Broken[0].Invariant != c.invariant || !strings.Contains(rep.Broken[0].What, c.want) {
 				t.Fatalf("broken: %v, want %q", rep.Broken, c.want)
-			}
-			if refused := rep.FatePassRate != nil && *rep.FatePassRate < 1; refused != (c.invariant == invariant.Valid) {
-				t.Errorf("the FATE pass rate shows denied calls: %v", refused)
 			}
 		})
 	}

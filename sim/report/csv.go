@@ -159,10 +159,6 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		add("denied_by_gate", gate, float64(r.DeniedByGate[gate]))
 	}
 
-	if r.FatePassRate != nil {
-		add("fate_pass_rate", "", *r.FatePassRate)
-	}
-
 	for _, epoch := range r.Epochs {
 		of := epoch.Region + " epoch " + strconv.FormatInt(epoch.Number, 10)
 		add("gini", of, epoch.Gini)

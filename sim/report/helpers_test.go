@@ -36,7 +36,6 @@ func fullReport() *Report {
 			Trades:      200,
 		},
 		DeniedByGate:   map[string]int{"budget": 1, "fate": 0},
-		FatePassRate:   new(0.995),
 		Epochs:         []Epoch{{Region: "r001", Number: 1, Holders: 9, Licensed: 1, Gini: 0.312, LargestShare: 0.25}},
 		Rate:           400,
 		WorkSeconds:    5,

@@ -56,7 +56,6 @@ func (r *Report) HTML(w io.Writer) error {
 		d.Verdicts[x.Verdict]++
 	}
 
-	d.Gates = "FATE pass rate: " + r.fatePassRate() + "."
 	d.Denials = r.refusalsByGate()
 	for _, g := range d.Denials {
 		d.DeniedMost = max(d.DeniedMost, g.Proofs)
@@ -88,7 +87,7 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 		"policy":    wire.GateClaims,
 		"head":      wire.GateStep,
 	}
-	for _, name := range fateGates() {
+	for _, name := range []string{"fidelity", "accountability", "breaker", "transparency", "ethics"} {
 		gateOf[name] = wire.GateFATE
 	}
 
@@ -111,7 +110,6 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 type drawn struct {
 	*Report
 	Verdicts   map[string]int // number of targets
-	Gates      string         // the result of FATE
 	Denials    []gateRefusals
 	DeniedMost int
 	Plots      map[string]*plot

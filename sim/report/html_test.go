@@ -45,7 +45,7 @@ func TestHTML(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		">99.5%</b>", "no owner held more than 25% of the licensed GPUs", Model, "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
+		"no owner held more than 25% of the licensed GPUs", Model, "active concurrently: 1 of 100", "<span>Budget</span>", theme.CSS(),
 		"From Frankfurt, one certificate reached 1 of 3 locations", "Sydney: 300 of 300 nodes after 128 ms",
 		"Tokyo: 0 of 300 nodes<",
 	} {

@@ -68,12 +68,8 @@ type Report struct {
 
 	Proofs       Proofs         `json:"proofs"`
 	DeniedByGate map[string]int `json:"denied_by_gate"`
-	// FatePassRate is the share, from 0 to 1, of the tool calls that were meant to pass and did pass FATE; nil without
-	// any.
-	FatePassRate  *float64 `json:"fate_pass_rate"`
-	FateEvaluated int      `json:"fate_judged"` // number of those calls
-	Epochs        []Epoch  `json:"epochs"`      // of the honest regions' markets
-	Working       Working  `json:"regions_working"`
+	Epochs       []Epoch        `json:"epochs"` // of the honest regions' markets
+	Working      Working        `json:"regions_working"`
 
 	Workstations *Workstations `json:"workstations,omitempty"`
 

@@ -63,14 +63,14 @@ func TestFormats_NeverShowUncheckedInvariantAsHeld(t *testing.T) {
 		"text": {
 			r.Table,
 			[]string{
-				"credits are conserved not checked", "0 invariants held, 1 not checked", "pass rate: not measured",
+				"credits are conserved not checked", "0 invariants held, 1 not checked",
 				"No epoch ended, so Gini has no verdict",
 			},
 		},
 		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 invariant not checked"}},
 		"JSON": {
 			asJSON,
-			[]string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`},
+			[]string{`"checks":0,"violations":0,"status":"not checked"`, `"gini":null`},
 		},
 	} {
 		var b bytes.Buffer
@@ -166,7 +166,6 @@ func TestJSON(t *testing.T) {
 		"peak_rss_bytes":       "4294967296",
 		"violations":           "1",
 		"denied_by_gate":       `{"budget":1,"fate":0}`,
-		"fate_pass_rate":       "0.995",
 		"gini":                 "0.312",
 		"regions_working":      `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
 	} {

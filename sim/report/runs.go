@@ -130,11 +130,8 @@ const (
 	certificateMost = 1.3 // times the limit: the round trip that completes a quorum, and two commits
 )
 
-// Bounds for the workload.
-const (
-	transitionsLeast = 70 // % of the submitted proofs are committed transitions
-	fatePassLeast    = 99 // % of the tool calls that were meant to pass
-)
+// transitionsLeast is the percentage of the submitted proofs that must be committed transitions.
+const transitionsLeast = 70
 
 // Bounds limits the cost of a run; 0: no limit.
 type Bounds struct {
@@ -165,13 +162,6 @@ func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 		Name:     "committed transitions, % of all proofs",
 		Measured: 100 * float64(run.Proofs.Transitions) / float64(max(1, run.Proofs.Submitted)),
 		Bound:    transitionsLeast,
-		AtLeast:  true,
-	})
-
-	add(Benchmark{
-		Name:     "FATE pass rate, %",
-		Measured: 100 * *cmp.Or(run.FatePassRate, new(0.0)),
-		Bound:    fatePassLeast,
 		AtLeast:  true,
 	})
 

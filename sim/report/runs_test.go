@@ -22,8 +22,6 @@ func TestMeasure_ReportsMissedBenchmarks(t *testing.T) {
 		"good":        {func(*Report) {}, ""},
 		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "unchecked invariants"},
 		"easy":        {func(r *Report) { r.Proofs.Transitions = 1399 }, "committed transitions"},
-		"refusing":    {func(r *Report) { r.FatePassRate = new(0.989) }, "FATE"},
-		"no FATE":     {func(r *Report) { r.FatePassRate = nil }, "FATE"},
 		"slow":        {func(r *Report) { r.WallSeconds = 121 }, "wall"},
 		"large":       {func(r *Report) { r.PeakRSSBytes = 5<<30 + 1<<20 }, "peak memory"},
 		"late":        {func(r *Report) { r.Spread.NearLate = 1 }, "near pairs"},

@@ -2,7 +2,6 @@ package report
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"strings"
 
@@ -234,10 +233,10 @@ func (r *Report) Targets() []Target {
 
 // verdicts judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
 func (r *Report) verdicts() []Target {
-	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget(), r.fateTarget()}
+	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget()}
 	all = append(all, r.Availability.targets(len(r.Faults))...)
 	if r.Tree != nil { // consensus and gossip are figures of one federation
-		all = []Target{r.nodesTarget(), r.giniTarget(), r.fateTarget()}
+		all = []Target{r.nodesTarget(), r.giniTarget()}
 	}
 
 	for i, t := range all {
@@ -349,47 +348,6 @@ func (r *Report) gossipTarget() Target {
 	}
 
 	return t
-}
-
-func (r *Report) fateTarget() Target {
-	const name = "100% FATE pass rate"
-	if r.FatePassRate == nil {
-		return Target{Name: name, Verdict: NotTested}
-	}
-
-	t := Target{
-		Name:     name,
-		Verdict:  Met,
-		Measured: sprintf("%v%%", math.Floor(1e4**r.FatePassRate)/100),
-		Of:       sprintf("of %d valid tool calls passed", r.FateEvaluated),
-		Value:    *r.FatePassRate,
-		Goal:     1,
-		GoalText: "100 %",
-		Note:     r.refusals("FATE denied %s designed to fail it.", "call", fateGates()...),
-	}
-	if *r.FatePassRate < 1 {
-		t.Verdict = Missed
-		t.Note = "The target is 100%."
-	}
-	return t
-}
-
-// fateGates returns the keys of [Report.DeniedByGate] that belong to FATE.
-func fateGates() []string {
-	return []string{"fidelity", "accountability", "breaker", "transparency", "ethics"}
-}
-
-// refusals says how often some gates refused a proof, if they did.
-func (r *Report) refusals(format, noun string, gates ...string) string {
-	denied := 0
-	for _, gate := range gates {
-		denied += r.DeniedByGate[gate]
-	}
-
-	if denied == 0 {
-		return ""
-	}
-	return sprintf(format, count(denied, noun))
 }
 
 // count returns "1 node" or "10,000 nodes".

@@ -17,45 +17,44 @@ func TestSummary(t *testing.T) {
 		change           func(*Report)
 		begins, verdicts string // verdicts: + is met, - is missed, ? is not tested
 	}{
-		"calm":  {func(*Report) {}, calm, "+?-++"},
-		"small": {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-++"},
-		"fast":  {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?+++"},
+		"calm":  {func(*Report) {}, calm, "+?-+"},
+		"small": {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-+"},
+		"fast":  {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?++"},
 		"one region": {func(r *Report) {
 			r.PropagationMS.P99 = 99
 			r.Regions = 1
 			r.Quorum = 1
-		}, "10,000 nodes in 1 region committed 1,999 valid proofs", "+??++"},
-		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
-		"unfair":        {func(r *Report) { r.Epochs[0].Gini, r.FatePassRate = 0.351, new(0.99999) }, calm, "+?---"},
-		"no work":       {func(r *Report) { r.Epochs, r.FatePassRate = nil, nil }, calm, "+?-??"},
-		"faults":        {func(r *Report) { r.Faults = fullReport().Faults }, "The run injected a partition; 10,000 nodes", "+?-++"},
-		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
+		}, "10,000 nodes in 1 region committed 1,999 valid proofs", "+??+"},
+		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-+"},
+		"unfair":        {func(r *Report) { r.Epochs[0].Gini = 0.351 }, calm, "+?--"},
+		"no work":       {func(r *Report) { r.Epochs = nil }, calm, "+?-?"},
+		"faults":        {func(r *Report) { r.Faults = fullReport().Faults }, "The run injected a partition; 10,000 nodes", "+?-+"},
+		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-?"},
 		"failed": {
 			func(r *Report) { r.Failure = "the disk is full" },
-			"The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-??",
+			"The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-?",
 		},
 		"broken": {
 			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, fullReport().Broken, []Lie{lie} },
-			"The invariant “committed proofs survive” was violated", "---??",
+			"The invariant “committed proofs survive” was violated", "---?",
 		},
 		"a liar": {
 			func(r *Report) { r.Lies = []Lie{lie} },
-			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++",
+			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-+",
 		},
-		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
-		"no demand":  {func(r *Report) { r.Epochs[0].Licensed = 0.5 }, calm, "+?-?+"},
+		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-+"},
+		"no demand":  {func(r *Report) { r.Epochs[0].Licensed = 0.5 }, calm, "+?-?"},
 		"a stall": {func(r *Report) {
 			r.Lies = []Lie{lie}
 			r.Findings = []string{"stalled"}
-		}, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
+		}, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--+"},
 		"colluders": {
 			func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
-			"The invariant “no conflicting certificates” was violated, as expected: region r007", "?--??",
+			"The invariant “no conflicting certificates” was violated, as expected: region r007", "?--?",
 		},
 	} {
 		r := fullReport()
 		r.Violations, r.Broken, r.Findings, r.Faults, r.Invariants[1].Violations = 0, nil, nil, nil, 0
-		r.FatePassRate = new(1.0)
 		r.Proofs.Bad = 2
 		r.Proofs.Denied = 2
 		c.change(r)
@@ -81,7 +80,7 @@ func TestSummary(t *testing.T) {
 
 func TestTargets_OmitUntestedOnes(t *testing.T) {
 	t.Parallel()
-	for blueprint, want := range map[bool]int{true: 3, false: 0} {
+	for blueprint, want := range map[bool]int{true: 2, false: 0} {
 		r := fullReport()
 		r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0
 		r.Nodes = 400

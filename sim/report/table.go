@@ -129,7 +129,6 @@ func (t *table) work(r *Report) {
 
 	t.section("denied", "%d proofs were designed to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
-	t.section("FATE", "pass rate: %s of the tool calls expected to pass", r.fatePassRate())
 }
 
 func (r *Report) byzantineProofs() string {
@@ -137,15 +136,6 @@ func (r *Report) byzantineProofs() string {
 	return sprintf("%d submitted: %d committed and %d denied before the fault, %d responses ignored after it, "+
 		"%d without a response. %d attested.",
 		p.Submitted, p.Committed, p.Denied+p.Declined, p.Ignored, p.Failed, p.Attested)
-}
-
-const notMeasured = "not measured"
-
-func (r *Report) fatePassRate() string {
-	if r.FatePassRate == nil {
-		return notMeasured
-	}
-	return percent(*r.FatePassRate)
 }
 
 func (t *table) times(r *Report) {

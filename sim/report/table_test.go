@@ -27,7 +27,7 @@ func TestTable(t *testing.T) {
 		"had no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 invariant violated",
 		"begins: halves",
 		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30%",
-		"budget 1, fate 0", "pass rate: 99.50%", "Gini coefficient was at most 0.312", "1 of 100 active concurrently (1.00%)", "1,600 transitions",
+		"budget 1, fate 0", "Gini coefficient was at most 0.312", "1 of 100 active concurrently (1.00%)", "1,600 transitions",
 		"99.9% of deliveries met the target",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {

@@ -104,14 +104,6 @@ func (r *Report) Add(other *Report) {
 		r.DeniedByGate[gate] += other.DeniedByGate[gate]
 	}
 
-	if other.FatePassRate != nil && r.FatePassRate != nil {
-		passed := *r.FatePassRate*float64(r.FateEvaluated) + *other.FatePassRate*float64(other.FateEvaluated)
-		r.FatePassRate = new(passed / float64(max(1, r.FateEvaluated+other.FateEvaluated)))
-	} else if other.FatePassRate != nil {
-		r.FatePassRate = other.FatePassRate
-	}
-
-	r.FateEvaluated += other.FateEvaluated
 	r.Epochs = append(r.Epochs, other.Epochs...)
 
 	for _, x := range other.Invariants {
