@@ -129,6 +129,7 @@ func (r patternRace) timeOne(
 
 	for _, w := range waiting {
 		missed = append(missed, w.node)
+		took = append(took, r.limit) // leaving it out would improve the result
 	}
 	return took, missed, err
 }

@@ -167,7 +167,7 @@ func (r *run) failover() report.Timing {
 }
 
 // follow enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
-// long each took until it was committed, and until it was attested.
+// long each took until it was committed, and until it was attested. No proof is left out for being too slow.
 func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
 	after := func(t time.Time) *report.Stages { // the first moment from t on, or else the last one
 		at := t.Sub(r.measure.began).Seconds()
@@ -177,12 +177,18 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 		for _, t := range c.tally.sentAt {
 			after(t).Submitted++
 		}
+
+		commit = append(commit, c.tally.timeouts()...)
+		attested = append(attested, c.tally.timeouts()...)
+
 		for _, x := range c.tally.acked {
 			commit = append(commit, x.took)
 			after(x.submitted.Add(x.took)).Committed++
 			if at, ok := r.measure.attestedAt(x.region, x.index); ok {
 				attested = append(attested, at.Sub(x.submitted))
 				after(x.submitted.Add(max(x.took, at.Sub(x.submitted)))).Attested++
+			} else {
+				attested = append(attested, r.measure.timeInVain(x.submitted))
 			}
 		}
 	}
@@ -197,6 +203,12 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 	}
 
 	return commit, attested
+}
+
+// timeInVain returns the time that counts for something that never arrived: the rest of the run. That can be short,
+// because a run ends as soon as waiting is pointless, so it is at least a client's timeout.
+func (m *measures) timeInVain(since time.Time) time.Duration {
+	return max(receiptTimeout, m.ended.Sub(since))
 }
 
 // lies returns the faults in which regions lied, with the alarms that honest regions raised about them.
@@ -333,8 +345,8 @@ type pair struct{ took, direct time.Duration }
 
 type pairs struct {
 	all            []pair
-	missing        int
-	missingInReach int // those for which distance allows nearBound
+	missing        []time.Duration // see [measures.timeInVain]
+	missingInReach int             // those for which distance allows nearBound
 }
 
 // pairs returns all pairs, without the nodes that published the certificates or were restarted.
@@ -352,7 +364,7 @@ func (m *measures) pairs(places *world.Placement) (p pairs) {
 					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region)})
 				// A certificate from after the end may still be on its way.
 				case n.IsHonest() && a.at.Before(m.ended):
-					p.missing++
+					p.missing = append(p.missing, m.timeInVain(a.at))
 					if places.OneWay(region, n.Region) < nearBound {
 						p.missingInReach++
 					}
@@ -368,7 +380,7 @@ func (m *measures) pairs(places *world.Placement) (p pairs) {
 func (p pairs) summary() (report.Spread, report.Timing) {
 	spread := report.Spread{
 		Pairs:        len(p.all),
-		Missing:      p.missing,
+		Missing:      len(p.missing),
 		InReach:      p.missingInReach,
 		WithinFactor: spreadFactor,
 	}
@@ -397,16 +409,17 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	}
 
 	if len(p.all) > 0 {
-		spread.WithinPart = float64(within) / float64(len(p.all))
+		spread.WithinPart = float64(within) / float64(len(p.all)+len(p.missing))
 	}
 
-	spread.Curve = curve(took, p.missing)
+	spread.Curve = curve(took, len(p.missing))
 	spread.Limit = curve(limit, 0)
+	took = append(took, p.missing...)
 	slices.Sort(ratio)
 	return spread, report.Timing{
 		Name:  report.TimingPropagation,
 		What:  "certificate published → verified by a node",
-		Count: len(p.all),
+		Count: len(took),
 		Took:  report.QuantilesOf(took),
 		Limit: report.QuantilesOf(limit),
 		Ratio: report.Rank(ratio, 0.5),
@@ -437,18 +450,14 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 			LimitMS:      report.Millis(m.certificateLimit(places, name)),
 		}
 
-		var own, last []time.Duration
-		for size, a := range m.spread[name] {
+		var last []time.Duration
+		for _, a := range m.spread[name] {
 			last = append(last, slices.Max(a.took))
-			at, ok := m.sealed[name][size]
-			if !ok {
-				continue
-			}
+		}
 
-			// The first voter applies a seal half a commit after it was committed.
-			d := a.at.Sub(at) + m.commitTime()
-			limit := m.certificateLimit(places, name)
-			own = append(own, d)
+		own := m.timeCheckpoints(name)
+		limit := m.certificateLimit(places, name)
+		for _, d := range own {
 			took = append(took, d)
 			limits = append(limits, limit)
 			ratios = append(ratios, float64(d)/float64(limit))
@@ -470,6 +479,28 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 		Limit: report.QuantilesOf(limits),
 		Ratio: report.Rank(ratios, 0.5),
 	}
+}
+
+// timeCheckpoints returns how long each checkpoint of an honest region waited for a certificate that covers it. During
+// a stall, most checkpoints never get one of their own.
+func (m *measures) timeCheckpoints(region string) (took []time.Duration) {
+	if m.world.IsByzantine(region) {
+		return nil
+	}
+
+	for size, sealed := range m.sealed[region] {
+		certified, ok := m.attestedAt(region, size-1)
+		switch {
+		case size <= m.before[region], ok && certified.Before(sealed):
+			// A restarted node has applied an old seal again.
+		case ok:
+			// The first voter applies a seal half a commit after it was committed.
+			took = append(took, certified.Sub(sealed)+m.commitTime())
+		case m.ended.Sub(sealed) > stallTime: // a later one may still have been on its way
+			took = append(took, m.timeInVain(sealed))
+		}
+	}
+	return took
 }
 
 func (r *run) invariants() (list []report.Invariant) {

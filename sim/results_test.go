@@ -85,6 +85,58 @@ func TestVerdict_RecoveryFailsIfNoLeaderIsElected(t *testing.T) {
 	checkVerdict(t, rep, "availability", report.Missed)
 }
 
+func TestReport_CountsProofWithoutResponseAtTimeout(t *testing.T) {
+	for name, fault := range map[string]string{
+		"frozen node": "{kind: pause, position: 1, at: 1s, for: 12s}",
+		"no node":     "{kind: crash, position: 1, at: 1s, for: 2s}",
+	} {
+		t.Run(name, func(t *testing.T) {
+			rep := simulate(t, planOf(t, "{nodes: 4, rate: 4, duration: 14s, waiting: true, faults: ["+fault+"]}"))
+			if rep.Proofs.Failed == 0 {
+				t.Fatalf("the proofs are %+v, want some without a response", rep.Proofs)
+			}
+
+			for _, name := range []string{report.TimingReceipt, report.TimingAttestation, report.TimingWaiting} {
+				if got, want := timingOf(rep, name).Took.Max, report.Millis(receiptTimeout); got < want {
+					t.Errorf("the longest %s took %v ms, want at least the timeout of %v ms", name, got, want)
+				}
+			}
+			checkCounts(t, rep)
+		})
+	}
+}
+
+func TestReport_CountsProofThatWasNeverAttested(t *testing.T) {
+	rep := simulateLies(t, "{kind: equivocate, regions: 2, at: 2s}")
+
+	if got, want := timingOf(rep, report.TimingAttestation).Took.Max, report.Millis(receiptTimeout); got < want {
+		t.Errorf("attestation stopped, but took at most %v ms, want at least %v ms", got, want)
+	}
+}
+
+func TestReport_CountsCheckpointsDuringStall(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, rate: 4, duration: 14s,
+		faults: [{kind: halves, at: 1s, for: 12s}]}`))
+
+	if got := timingOf(rep, report.TimingCertificate).Took.P50; got < 1000 {
+		t.Errorf("the median checkpoint waited %v ms in a run that was mostly stalled, want seconds", got)
+	}
+}
+
+func TestPairs_CountCertificateThatNeverArrived(t *testing.T) {
+	spread, timing := pairs{
+		all:     []pair{{took: time.Millisecond, direct: time.Millisecond}},
+		missing: []time.Duration{time.Minute},
+	}.summary()
+
+	if timing.Took.Max != 60_000 {
+		t.Errorf("propagation took at most %v ms, want the minute of the missing pair", timing.Took.Max)
+	}
+	if spread.WithinPart != 0.5 {
+		t.Errorf("a share of %v of the deliveries was fast, want 0.5", spread.WithinPart)
+	}
+}
+
 func TestReport_SingleRegionAttestsNothing(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 2, regions: 1, rate: 20, duration: 2s, waiting: true}"))
 

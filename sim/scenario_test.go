@@ -141,8 +141,17 @@ func checkCounts(t *testing.T, rep *report.Report) {
 		refused += n
 	}
 
-	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[1].Count != p.Attested || refused != p.Denied || p.Ignored != 0 {
-		t.Errorf("the counts are %+v, but the gates refused %d, and the timings are %+v", p, refused, rep.Timings)
+	p := rep.Proofs
+	if refused != p.Denied {
+		t.Errorf("the gates denied %d proofs, want %d", refused, p.Denied)
+	}
+	if p.Ignored != 0 {
+		t.Errorf("%d responses of honest regions were ignored, want none", p.Ignored)
+	}
+	for _, name := range []string{report.TimingReceipt, report.TimingAttestation} {
+		if got := timingOf(rep, name).Count; got != p.Committed+p.Failed {
+			t.Errorf("%s times %d proofs, want %d committed and %d failed ones", name, got, p.Committed, p.Failed)
+		}
 	}
 }
 

@@ -34,15 +34,16 @@ func (k *work) awaitAttested(ctx context.Context, at *node.Node, t *tally, proof
 		ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
 		defer cancel()
 
+		// A wait that fails counts with its timeout, so that neither a stall nor a crash can improve the result.
 		err := awaitCertificate(ctx, at, proof.index+1)
-		if err != nil && ctx.Err() == nil {
-			return // the node has crashed
+		took := time.Since(proof.submitted)
+		if err != nil {
+			took = max(took, receiptTimeout)
 		}
 
-		// A wait that times out counts with that time, so that a stall cannot improve the result.
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		t.waited = append(t.waited, time.Since(proof.submitted))
+		t.waited = append(t.waited, took)
 	})
 }
 
@@ -51,6 +52,7 @@ func (k *work) timeWaits() report.Timing {
 	var took []time.Duration
 	for _, group := range k.agentGroupsOf(false) {
 		took = append(took, group.tally.waited...)
+		took = append(took, group.tally.timeouts()...)
 	}
 
 	return report.Timing{

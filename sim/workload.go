@@ -71,6 +71,11 @@ type tally struct {
 	dueBad  int             // calls of submit that were used for bad proofs and declined trades
 }
 
+// timeouts returns a time for each proof without a response. That is the whole timeout, even if its node failed sooner.
+func (t *tally) timeouts() []time.Duration {
+	return slices.Repeat([]time.Duration{receiptTimeout}, t.proofs.Failed)
+}
+
 // servedRequest is a request whose proofs were all accepted. It has the position and the times of the last one.
 type servedRequest struct {
 	timedProof
@@ -121,18 +126,23 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 		return
 	}
 
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
 	group := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
 	up := k.world.RunningIn(group.region)
+	submitted := time.Now()
+
+	// The agent needed a receipt, even if its region has no node left to ask.
 	if len(up) == 0 {
+		group.tally.sentAt = append(group.tally.sentAt, submitted)
+		group.tally.proofs.Failed++
+		group.tally.due++
 		return
 	}
 
 	target := up[k.draw.IntN(len(up))]
 	running := target.Running()
-	submitted := time.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
 	k.sent++
 	k.open++
 	k.countRegion(group, at)

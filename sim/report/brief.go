@@ -31,6 +31,9 @@ func (t *table) answer(r *Report) {
 	t.scope(r)
 	t.faults(r)
 	t.timing(r.timing(TimingReceipt), "proof to receipt")
+	if timeouts := r.Timeouts(); timeouts != "" {
+		t.wrap(indent, timeouts)
+	}
 	t.timing(r.timing(TimingAttestation), "proof to certificate")
 	switch waiting := r.Proofs.Committed - r.Proofs.Attested; {
 	case r.Regions == 1:
@@ -113,6 +116,14 @@ func (t *table) timing(timing Timing, span string) {
 	case timing.Count > 1:
 		t.section(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, ms(took.P50), ms(took.P99), ms(took.Max))
 	}
+}
+
+// Timeouts says how the timings count the proofs without a response, or returns "" if there were none.
+func (r *Report) Timeouts() string {
+	if r.Proofs.Failed == 0 {
+		return ""
+	}
+	return count(r.Proofs.Failed, "proof") + " without a response, counted at the client's timeout"
 }
 
 // invariantSummary says how many invariants held, and what became of the others.
