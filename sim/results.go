@@ -290,7 +290,7 @@ func (m *measures) example(places *world.Placement) *report.Example {
 	var all []candidate
 	for region, of := range m.spread {
 		for size, a := range of {
-			all = append(all, candidate{region, size, slices.Max(a.took)})
+			all = append(all, candidate{region, size, m.timeToLastNode(a)})
 		}
 	}
 
@@ -311,6 +311,10 @@ func (m *measures) example(places *world.Placement) *report.Example {
 
 	a := m.spread[c.region][c.size]
 	for n, i := range m.numbers {
+		if !a.isSample(n, i) {
+			continue
+		}
+
 		x := e.Places[places.Place(n.Region)]
 		x.Nodes++
 		if a.known[i] {
@@ -320,7 +324,26 @@ func (m *measures) example(places *world.Placement) *report.Example {
 		e.Places[places.Place(n.Region)] = x
 	}
 
+	if len(e.Places) == 0 {
+		return nil // all nodes were restarted
+	}
 	return e
+}
+
+// isSample reports whether the propagation of a certificate includes a node, which has the number i. The time in which
+// a restarted node was down says nothing about gossip, and an attacker may ignore a certificate.
+func (a *arrivals) isSample(n *world.Node, i int) bool {
+	return n.Starts == 1 && (a.known[i] || n.IsHonest())
+}
+
+// timeToLastNode returns how long a certificate took to the last node that it reached.
+func (m *measures) timeToLastNode(a *arrivals) (last time.Duration) {
+	for n, i := range m.numbers {
+		if a.isSample(n, i) {
+			last = max(last, a.took[i])
+		}
+	}
+	return last
 }
 
 // certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round
@@ -356,14 +379,13 @@ func (m *measures) pairs(places *world.Placement) (p pairs) {
 		for _, a := range of {
 			for i, n := range nodes {
 				switch {
-				case n.Starts != 1:
-					// The time in which it was down says nothing about gossip.
+				case !a.isSample(n, i):
 				case a.known[i] && n.Region == region && i == a.by:
 					// This node published it.
 				case a.known[i]:
 					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region)})
 				// A certificate from after the end may still be on its way.
-				case n.IsHonest() && a.at.Before(m.ended):
+				case a.at.Before(m.ended):
 					p.missing = append(p.missing, m.timeInVain(a.at))
 					if places.OneWay(region, n.Region) < nearBound {
 						p.missingInReach++
@@ -452,7 +474,7 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 
 		var last []time.Duration
 		for _, a := range m.spread[name] {
-			last = append(last, slices.Max(a.took))
+			last = append(last, m.timeToLastNode(a))
 		}
 
 		own := m.timeCheckpoints(name)

@@ -137,6 +137,23 @@ func TestPairs_CountCertificateThatNeverArrived(t *testing.T) {
 	}
 }
 
+func TestReport_MapSkipsRestartedNodesLikeTable(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 2, voters: 1, rate: 4, duration: 6s,
+		faults: [{kind: crash, target: read-replicas, for: 5s}]}`))
+
+	longest := rep.PropagationMS.Max
+	for city, arrival := range rep.Example.Places {
+		if arrival.LastMS > longest {
+			t.Errorf("the map shows %v ms for %s, want at most the table's %v ms", arrival.LastMS, city, longest)
+		}
+	}
+	for _, region := range rep.ByRegion {
+		if region.LastMS > longest {
+			t.Errorf("region %s shows %v ms, want at most the table's %v ms", region.Name, region.LastMS, longest)
+		}
+	}
+}
+
 func TestReport_SingleRegionAttestsNothing(t *testing.T) {
 	rep := simulate(t, planOf(t, "{nodes: 2, regions: 1, rate: 20, duration: 2s, waiting: true}"))
 
