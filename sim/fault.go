@@ -123,7 +123,7 @@ func (f *Fault) checkRegions(all []string) error {
 
 	for _, name := range f.cfg.Named {
 		if !slices.Contains(all, name) {
-			return fmt.Errorf("sim: fault %s: unknown region %q; the regions are %s to %s",
+			return fmt.Errorf("sim: fault %s: %q is neither a region nor the location of one; the regions are %s to %s",
 				f.Name(), name, all[0], all[len(all)-1])
 		}
 	}

@@ -122,7 +122,7 @@ func (r *run) report() *report.Report {
 }
 
 // removeAttestation corrects the report of a single region. Its certificates have only its own signature, so they
-// attest nothing.
+// attest nothing, and their propagation does not matter.
 func removeAttestation(rep *report.Report) {
 	rep.Proofs.Attested = 0
 	rep.ByzantineProofs.Attested = 0
@@ -134,9 +134,15 @@ func removeAttestation(rep *report.Report) {
 		rep.Availability.Attested = 0
 	}
 
-	rep.Example = nil // all nodes are in one place, so a map shows nothing
+	rep.Example = nil
+	rep.Spread = report.Spread{}
+	rep.PropagationMS = report.Quantiles{}
+	rep.LimitMS = 0
+	rep.Ratio = 0
 
-	needQuorum := []string{report.TimingAttestation, report.TimingWaiting, report.TimingCertificate}
+	needQuorum := []string{
+		report.TimingAttestation, report.TimingWaiting, report.TimingCertificate, report.TimingPropagation,
+	}
 	rep.Timings = slices.DeleteFunc(rep.Timings, func(t report.Timing) bool {
 		return slices.Contains(needQuorum, t.Name)
 	})

@@ -168,7 +168,9 @@ func TestReport_SingleRegionAttestsNothing(t *testing.T) {
 			t.Errorf("the %s does not say why nothing is attested", name)
 		}
 
-		for _, wrong := range []string{"attested all", "attested by", "1 regions", "1 locations", "1 were"} {
+		for _, wrong := range []string{
+			"attested all", "attested by", "1 regions", "1 locations", "1 were", "ropagation", "deliveries",
+		} {
 			if strings.Contains(out.String(), wrong) {
 				t.Errorf("the %s says %q", name, wrong)
 			}

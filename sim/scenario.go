@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/internal/strictyaml"
 	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // ScenarioDefault is the scenario that runs if none is specified.
@@ -74,7 +75,7 @@ type faultForm struct {
 	Times       int      `yaml:"times,omitempty"`        // default: 1
 	InTurn      bool     `yaml:"in-turn,omitempty"`      // another node each time
 	Only        string   `yaml:"only,omitempty"`         // small or large; default: both sizes
-	IfTolerated bool     `yaml:"if-tolerated,omitempty"` // leave the fault out if the federation is too small for it
+	IfTolerated bool     `yaml:"if-tolerated,omitempty"` // leave the fault out if the run is too small or too short
 
 	line int // in the file
 }
@@ -229,17 +230,25 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		return fail("expect: broken: unknown invariant %q; valid invariants are %s",
 			b, strings.Join(invariant.Names(), ", "))
 	}
-	for i := range s.Faults {
-		if s.Faults[i].Only == other {
+	if err := plan.Config.WithDefaults().ValidateRegions(); err != nil {
+		return fail("%w", err)
+	}
+
+	places := world.NewPlacement(size.Regions, s.Seed, size.Locations...)
+	for i, form := range s.Faults {
+		if form.Only == other {
 			continue
 		}
 
-		planned, err := s.Faults[i].plan(s.Seed + uint64(i))
+		form.Named = places.ResolveLocations(form.Named)
+		planned, err := form.plan(s.Seed + uint64(i))
 		if err != nil {
-			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
+			return fail("line %d: fault %d: %w", form.line, i+1, err)
 		}
-		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.WithDefaults()) {
-			plan.omitted = append(plan.omitted, kinds()[s.Faults[i].Kind].what)
+
+		fits := planned[0].From < plan.Work.Duration && planned[0].Fault.toleratedBy(plan.Config.WithDefaults())
+		if form.IfTolerated && !fits {
+			plan.omitted = append(plan.omitted, kinds()[form.Kind].what)
 			continue
 		}
 

@@ -316,6 +316,27 @@ func TestScenario_RepeatedFaultTakesNodesInTurn(t *testing.T) {
 	}
 }
 
+func TestScenario_FaultNamesLocation(t *testing.T) {
+	plan := planOf(t, `{nodes: 5, regions: 5, locations: [frankfurt, virginia, paris],
+		faults: [{kind: crash, named: [frankfurt, a, c]}]}`)
+
+	if got, want := plan.Faults[0].Fault.cfg.Named, []string{"a", "c", "d"}; !slices.Equal(got, want) {
+		t.Errorf("the fault affects the regions %v, want %v", got, want)
+	}
+}
+
+func TestScenario_OmitsDefaultFaultsAfterEndOfWorkload(t *testing.T) {
+	s := check.Must(LoadScenario(ScenarioDefault))
+	s.Nodes = 12
+	s.Duration = Duration(time.Second)
+
+	plan, err := s.Plan(true)
+	check.NoError(t, err)
+	if len(plan.omitted) != len(s.Faults) {
+		t.Errorf("a run of 1s omits %q, want all %d faults", plan.omitted, len(s.Faults))
+	}
+}
+
 func TestScenario_SeedMovesEveryFault(t *testing.T) {
 	for _, name := range ScenarioNames() {
 		s, err := LoadScenario(name)

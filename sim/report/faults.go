@@ -88,7 +88,7 @@ func (r *Report) Omission() string {
 	if len(r.Omitted) == 0 {
 		return ""
 	}
-	return format.List(r.Omitted) + ", which so few regions or voters can't tolerate"
+	return format.List(r.Omitted) + ", because the run is too small or too short"
 }
 
 // Straggler reports nodes that were still waited for some seconds after the others were done.

@@ -335,8 +335,8 @@ func (d *drawn) drawTimeline() {
 	}
 
 	p := d.Proofs
-	text := sprintf("%d submitted: %d committed, %d denied, %d without a response. %d attested.",
-		p.Submitted, p.Committed, p.Denied+p.Declined, p.Failed, p.Attested)
+	text := sprintf("%d submitted: %d committed, %s, %d without a response. %d attested.",
+		p.Submitted, p.Committed, p.describeDenials(), p.Failed, p.Attested)
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs from " + count(d.Honest(), "honest region")

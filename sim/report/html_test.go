@@ -72,3 +72,19 @@ func TestHTML(t *testing.T) {
 		}
 	}
 }
+
+func TestFormats_CountDeclinedTradesApartFromDenials(t *testing.T) {
+	r := fullReport()
+	r.Proofs.Denied = 32
+	r.Proofs.Declined = 10
+
+	for name, write := range map[string]func(io.Writer) error{"text": r.Table, "HTML": r.HTML} {
+		var out strings.Builder
+		if err := write(&out); err != nil {
+			t.Fatal(err)
+		}
+		if want := "32 denied, 10 trades declined"; !strings.Contains(out.String(), want) {
+			t.Errorf("the %s does not say %q", name, want)
+		}
+	}
+}

@@ -97,7 +97,7 @@ type Report struct {
 	Invariants []Invariant `json:"invariants"`
 	Findings   []string    `json:"findings"` // that the scenario expects
 	Faults     []Fault     `json:"faults"`
-	Omitted    []string    `json:"omitted_faults"` // the federation is too small to tolerate them
+	Omitted    []string    `json:"omitted_faults"` // the run is too small or too short for them
 	Settings   []Setting   `json:"settings"`
 	Easier     []string    `json:"easier"` // sentences on what the run makes easier for itself
 

@@ -113,8 +113,8 @@ func (t *table) head(r *Report) {
 func (t *table) work(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %d denied, %d without a response, %d\u00a0attested; %s",
-		p.Submitted, p.Committed, p.Denied+p.Declined, p.Failed, p.Attested, count(r.Certificates, "certificate"))
+	t.section("proofs", "%d submitted, %d committed, %s, %d without a response, %d\u00a0attested; %s",
+		p.Submitted, p.Committed, p.describeDenials(), p.Failed, p.Attested, count(r.Certificates, "certificate"))
 	if len(r.Lies) > 0 {
 		t.section("Byzantine", "excluded from all other metrics: %s", r.byzantineProofs())
 	}
@@ -133,9 +133,14 @@ func (t *table) work(r *Report) {
 
 func (r *Report) byzantineProofs() string {
 	p := r.ByzantineProofs
-	return sprintf("%d submitted: %d committed and %d denied before the fault, %d responses ignored after it, "+
+	return sprintf("%d submitted: %d committed, %s before the fault, %d responses ignored after it, "+
 		"%d without a response. %d attested.",
-		p.Submitted, p.Committed, p.Denied+p.Declined, p.Ignored, p.Failed, p.Attested)
+		p.Submitted, p.Committed, p.describeDenials(), p.Ignored, p.Failed, p.Attested)
+}
+
+// describeDenials keeps the market's decisions apart, because the summary counts only invalid proofs as denied.
+func (p Proofs) describeDenials() string {
+	return sprintf("%d denied, %s declined", p.Denied, count(p.Declined, "trade"))
 }
 
 func (t *table) times(r *Report) {
@@ -182,16 +187,13 @@ func (t *table) spread(r *Report) {
 		return
 	}
 
-	s := r.Spread
-	if s.Pairs == 0 {
-		t.section("spread", "no certificates")
-		return
+	if s := r.Spread; s.Pairs > 0 {
+		t.section("spread", "%s of %d certificate deliveries took at most %.2f × the direct latency + 10 ms",
+			percent(s.WithinPart), s.Pairs+s.Missing, s.WithinFactor)
+		t.wrap(indent, sprintf("%d of the %d deliveries with a direct latency under 80 ms took 100 ms or longer; "+
+			"certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	}
 
-	t.section("spread", "%s of %d certificate deliveries took at most %.2f × the direct latency + 10 ms",
-		percent(s.WithinPart), s.Pairs, s.WithinFactor)
-	t.wrap(indent, sprintf("%d of the %d deliveries with a direct latency under 80 ms took 100 ms or longer; "+
-		"certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
 	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, "+
 		"%.2f duplicates per delivery", x.MessagesPerNode,

@@ -71,6 +71,27 @@ func coverAreas(cities []geo.City, count int) {
 // Place returns the city of a region.
 func (p *Placement) Place(region string) string { return p.Places[region] }
 
+// ResolveLocations replaces each city in a list by the regions that are there, and keeps all other names. The result
+// is sorted and has no duplicates.
+func (p *Placement) ResolveLocations(names []string) (regions []string) {
+	for _, name := range names {
+		var there []string
+		for region, city := range p.Places {
+			if city == name {
+				there = append(there, region)
+			}
+		}
+
+		if len(there) == 0 {
+			there = []string{name}
+		}
+		regions = append(regions, there...)
+	}
+
+	slices.Sort(regions)
+	return slices.Compact(regions)
+}
+
 // OneWay returns the one-way latency between two regions, or inside one. No detour through another region is faster.
 // It can be used as [Config.Latency].
 func (p *Placement) OneWay(from, to string) time.Duration {

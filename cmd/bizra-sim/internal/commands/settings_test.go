@@ -19,7 +19,7 @@ func TestFlags_ErrorsExplainValidValues(t *testing.T) {
 		{"--nodes 0", "must be positive"},
 		{"--turns 0", "must be between 1 and 10000"},
 		{"--memory -1", "a number of GiB"},
-		{"--duration 1s", "but the run lasts only"},
+		{"--scenario leader-churn --duration 1s", "but the run lasts only"},
 		{"--nodes 3 --runs 2", "require 4 to"},
 		{"--regions 150 --nodes 1500", "must be between 1 and 149"},
 		{"--regions -1", "must be between 1 and 149"},
@@ -76,12 +76,13 @@ func TestSettings_DefaultRunFitsAnySize(t *testing.T) {
 		"--regions 7 --loss 5% --byzantine 2": "7 × 5 loss equivocate",
 		"--byzantine 0":                       "10 × 5",
 		"--scenario bad-entry --crash 3 --partition 10s": "20 × 5 bad-entry crash halves",
-		"--nodes 11":                             "4 × 1 equivocate",
-		"--regions 149":                          "149 × 5 crash equivocate",
-		"--nodes 30 --regions 3":                 "3 × 5 crash",
-		"--nodes 1 --regions 1":                  "1 × 1",
-		"--scenario turns":                       "100 × 5",
-		"--scenario turns --turns 8 --nodes 400": "4 × 5",
+		"--nodes 12 --duration 1s":                       "4 × 3",
+		"--nodes 11":                                     "4 × 1 equivocate",
+		"--regions 149":                                  "149 × 5 crash equivocate",
+		"--nodes 30 --regions 3":                         "3 × 5 crash",
+		"--nodes 1 --regions 1":                          "1 × 1",
+		"--scenario turns":                               "100 × 5",
+		"--scenario turns --turns 8 --nodes 400":         "4 × 5",
 	} {
 		s := &settings{}
 		cmd := &cobra.Command{}
