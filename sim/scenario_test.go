@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/check"
@@ -305,8 +306,8 @@ func TestScenario_RepeatedFaultTakesNodesInTurn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.Config.Nodes != 1000 || p.Config.Regions != 20 || len(p.Faults) != 3 {
-		t.Fatalf("plan = %+v, want 1000 nodes, 20 regions and 3 faults", p)
+	if p.Config.Nodes != 1000 || p.Config.Regions != 13 || len(p.Faults) != 3 {
+		t.Fatalf("plan = %+v, want 1000 nodes, 13 regions and 3 faults", p)
 	}
 
 	for i, f := range p.Faults {
@@ -419,10 +420,13 @@ func FuzzReadScenario(f *testing.F) {
 	})
 }
 
-func TestScenario_SilentRegionsMatchFaultBound(t *testing.T) {
-	for name, fits := range map[string]func(silent, spare int) bool{
-		"silent-third": func(silent, spare int) bool { return silent == spare },
-		"over-a-third": func(silent, spare int) bool { return silent > spare },
+func TestScenario_ByzantineRegionsMatchFaultBound(t *testing.T) {
+	atBound := func(liars, spare int) bool { return liars == spare }
+	for name, fits := range map[string]func(liars, spare int) bool{
+		"silent-third": atBound,
+		"vote-all":     atBound,
+		"world-33":     atBound,
+		"over-a-third": func(liars, spare int) bool { return liars > spare },
 	} {
 		s, err := LoadScenario(name)
 		if err != nil {
@@ -435,9 +439,21 @@ func TestScenario_SilentRegionsMatchFaultBound(t *testing.T) {
 				t.Fatal(err)
 			}
 			n := p.Config.Regions
-			if silent, spare := p.Faults[0].Fault.regionCount(n), n-federation.Quorum(n); !fits(silent, spare) {
-				t.Errorf("%s: %d of %d regions are silent; a quorum can do without %d", name, silent, n, spare)
+			lie := slices.IndexFunc(p.Faults, func(f Planned) bool { return f.Fault.isByzantine() })
+			if liars, spare := p.Faults[lie].Fault.regionCount(n), n-federation.Quorum(n); !fits(liars, spare) {
+				t.Errorf("%s: %d of %d regions are Byzantine; a quorum can do without %d", name, liars, n, spare)
 			}
+		}
+	}
+}
+
+// Deployments have so few regions that every voter keeps live mirrors, so that is the mode to test under faults.
+func TestScenario_OnlyWorld33HasFaultsWithStandbyMirrors(t *testing.T) {
+	for _, name := range ScenarioNames() {
+		plan := check.Must(check.Must(LoadScenario(name)).Plan(true))
+		got := len(plan.Faults) > 0 && follow.UsesStandbys(plan.Config.Regions)
+		if want := name == "world-33"; got != want {
+			t.Errorf("%s has %d regions; faults with standby mirrors: %t, want %t", name, plan.Config.Regions, got, want)
 		}
 	}
 }

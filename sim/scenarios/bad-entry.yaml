@@ -1,7 +1,7 @@
 name: bad-entry
 about: A Byzantine region serves a denied entry as if it had been accepted.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

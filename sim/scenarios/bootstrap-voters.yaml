@@ -1,7 +1,7 @@
 name: bootstrap-voters
 about: All regions replace their bootstrap voters concurrently, then read replicas lose their disks.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: clock-skew
 about: Leader clocks jump ahead, and other voters' clocks fall behind.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

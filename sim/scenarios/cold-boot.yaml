@@ -1,7 +1,7 @@
 name: cold-boot
 about: All honest read replicas start simultaneously in a network that attackers already occupy.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: colluders
 about: Enough regions collude to certify two conflicting ledgers. The auditor must detect the fork.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: eclipse
 about: Half of a region's read replicas mount an eclipse attack on another read replica.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: flapping
 about: A region disconnects every few seconds while links drop, delay, duplicate and reorder messages.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: leader-churn
 about: Leaders lose power and restart repeatedly.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

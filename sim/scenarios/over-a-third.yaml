@@ -1,7 +1,7 @@
 name: over-a-third
 about: More than a third of the regions go silent, so attestation stalls.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: region-loss
 about: One region is partitioned from the rest, then an entire region loses power.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: replay
 about: A Byzantine region replays all of its old checkpoint messages.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: replicas-restart
 about: Read replicas restart with empty disks, and machines freeze or slow down.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: rolling-restart
 about: Every region restarts its voters one at a time.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: slow-disk
 about: Disks slow down, fill up, fail, and suffer torn writes on power loss.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

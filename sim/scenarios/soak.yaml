@@ -1,7 +1,7 @@
 name: soak
 about: Checks that memory usage stays flat over one virtual hour with occasional crashes.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 100
 rate: 2

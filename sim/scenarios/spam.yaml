@@ -1,7 +1,7 @@
 name: spam
 about: A quarter of the read replicas flood peers with useless, invalid, stale, oversized or endless messages.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

@@ -1,7 +1,7 @@
 name: split-brain
 about: The federation splits into two halves without a quorum, and some leaders can't send messages.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

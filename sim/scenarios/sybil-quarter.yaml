@@ -1,7 +1,7 @@
 name: sybil-quarter
 about: A quarter of the read replicas attack the mesh and drop messages while Sybil peers try to connect.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

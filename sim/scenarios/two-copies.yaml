@@ -1,7 +1,7 @@
 name: two-copies
 about: A Byzantine region runs two copies of its voters, which sign conflicting ledgers.
 nodes: 1000
-regions: 20
+regions: 13
 voters: 5
 turns: 20
 rate: 100

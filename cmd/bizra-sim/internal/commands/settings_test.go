@@ -75,7 +75,7 @@ func TestSettings_DefaultRunFitsAnySize(t *testing.T) {
 		"--scenario world-33":                 "33 × 5 crash equivocate",
 		"--regions 7 --loss 5% --byzantine 2": "7 × 5 loss equivocate",
 		"--byzantine 0":                       "10 × 5",
-		"--scenario bad-entry --crash 3 --partition 10s": "20 × 5 bad-entry crash halves",
+		"--scenario bad-entry --crash 3 --partition 10s": "13 × 5 bad-entry crash halves",
 		"--nodes 12 --duration 1s":                       "4 × 3",
 		"--nodes 11":                                     "4 × 1 equivocate",
 		"--regions 149":                                  "149 × 5 crash equivocate",
