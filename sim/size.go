@@ -79,14 +79,15 @@ func (s Size) workload() Workload {
 const (
 	processBytes     = 160 << 20
 	nodeBytes        = 420 << 10
-	voterBytes       = 1 << 20  // on top of nodeBytes
-	mirrorBytes      = 20 << 10 // for each voter and other region
+	voterBytes       = 1 << 20   // on top of nodeBytes
+	mirrorBytes      = 20 << 10  // for each voter and other region
+	busyMirrorBytes  = 100 << 10 // on top of mirrorBytes, if all regions work at once
 	workstationBytes = 640 << 10
 	entryBytes       = 6 << 10 // for each proof and state that holds it
 	cachedBytes      = 1 << 10 // for each certificate and node, in GossipSub's caches
 )
 
-// MemoryNeeded estimates the bytes of memory that a valid plan needs.
+// MemoryNeeded estimates the least memory, in bytes, with which a valid plan can run.
 func (p Plan) MemoryNeeded() int64 {
 	p = p.withDefaults()
 	if !p.isTree() {
@@ -119,9 +120,11 @@ func (p Plan) federationBytes() int64 {
 	total += int64(p.proofs()) * int64(states) * entryBytes
 
 	// Regions that work concurrently each get one certificate a second, and every node caches all of them.
+	// Their mirrors are never idle, either.
 	if p.Work.AtOnce {
 		certificates := int64(cfg.Regions) * min(int64(p.Work.Duration/time.Second), invariant.CertificatesCached)
 		total += int64(cfg.NodeCount()) * certificates * cachedBytes
+		total += int64(voters) * int64(cfg.Regions-1) * busyMirrorBytes
 	}
 	return total
 }

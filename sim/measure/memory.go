@@ -80,6 +80,7 @@ const (
 	budgetBytesMin   = 1.75 * GiB
 	budgetBytesMax   = 7.25 * GiB
 	budgetShareMax   = 0.75 // of the free memory
+	peakFactor       = 1.1  // of the budget, which leaves out the runtime's own memory
 	limitShare       = 0.95 // of the free memory; the rest is for the program's code
 	garbageShareMin  = 0.2  // of the live memory
 	gcPercentMax     = 400
@@ -115,6 +116,12 @@ func TuneMemory(plan sim.Plan, free int64) (adjust func()) {
 			debug.SetGCPercent(percent)
 		}
 	}
+}
+
+// PeakMemory estimates the bytes that a plan uses after [TuneMemory]. If memory is free, that is more than it needs.
+func PeakMemory(plan sim.Plan, free int64) int64 {
+	needed := plan.MemoryNeeded()
+	return max(needed, int64(peakFactor*memoryBudget(needed, free)))
 }
 
 // memoryBudget returns the bytes that live memory and garbage may fill together.

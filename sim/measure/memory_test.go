@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestMemoryBudget(t *testing.T) {
@@ -39,6 +40,27 @@ func TestCheckMemory_AcceptsDefaultRunIn5GiB(t *testing.T) {
 	resize := func(nodes int) (sim.Plan, error) { return planOf(t, nodes), nil }
 	if err := CheckMemory(planOf(t, sim.NodesDefault), 5*GiB, resize); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestPeakMemory_MatchesMeasuredRuns(t *testing.T) {
+	for _, c := range []struct {
+		scenario    string
+		nodes       int
+		measuredGiB float64 // with 20 GiB free
+	}{
+		{"world", 10_000, 7.0},
+		{"world-33", 10_000, 8.0},
+		{"world-33", 1500, 2.3},
+	} {
+		scenario := check.Must(sim.LoadScenario(c.scenario))
+		scenario.Nodes = c.nodes
+
+		got := float64(PeakMemory(check.Must(scenario.Plan(true)), 20*GiB)) / GiB
+		if ratio := got / c.measuredGiB; ratio < 0.98 || ratio > 1.4 {
+			t.Errorf("%s with %d nodes is estimated at %.1f GiB, want %v GiB or a little more",
+				c.scenario, c.nodes, got, c.measuredGiB)
+		}
 	}
 }
 

@@ -34,9 +34,9 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 
 	if nodes := plan.NodesAlive(); nodes >= nodesSlow {
 		plan.LeaveRunning = true
-		neededGiB := float64(plan.MemoryNeeded()) / measure.GiB
+		peakGiB := float64(measure.PeakMemory(plan, free)) / measure.GiB
 		s.notef(cmd, "Simulating %d nodes (about %.1f GiB of memory). For a quick run, use --nodes 400.",
-			nodes, neededGiB)
+			nodes, peakGiB)
 		s.notef(cmd, "Press Ctrl-C to stop and print partial results.")
 	}
 
