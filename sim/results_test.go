@@ -137,6 +137,18 @@ func TestPairs_CountCertificateThatNeverArrived(t *testing.T) {
 	}
 }
 
+func TestReport_SaysWhenFaultHeldUpWorkload(t *testing.T) {
+	plan := planOf(t, "{nodes: 1, regions: 1, rate: 10, duration: 4s, faults: [{kind: leap, at: 1s}]}")
+	plan.Faults[0].Fault.begin = func(*Fault, *testbed) error {
+		<-time.After(2050 * time.Millisecond)
+		return nil
+	}
+
+	if got, want := simulate(t, plan).Ran(), "except for 19 proofs"; !strings.Contains(got, want) {
+		t.Errorf("the report says that it ran %q, want %q in it", got, want)
+	}
+}
+
 func TestReport_MapSkipsRestartedNodesLikeTable(t *testing.T) {
 	rep := simulate(t, planOf(t, `{nodes: 4, regions: 2, voters: 1, rate: 4, duration: 6s,
 		faults: [{kind: crash, target: read-replicas, for: 5s}]}`))

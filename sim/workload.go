@@ -360,11 +360,14 @@ func (k *work) addTo(rep *report.Report) {
 		}
 	}
 
+	calls := 0
 	for _, c := range k.agentGroups {
+		calls += c.tally.due
 		if c.worked {
 			rep.Working.Regions++
 		}
 	}
+	rep.Unsent = max(0, int(rep.WorkSeconds*float64(rep.Rate))-calls)
 
 	slices.Sort(k.atOnce)
 	rep.Working.AtOnce = report.Rank(k.atOnce, 0.5)

@@ -49,6 +49,7 @@ type Report struct {
 
 	Rate        int     `json:"rate"`         // proofs per virtual second, in each federation
 	WorkSeconds float64 `json:"work_seconds"` // virtual time in which agents submitted proofs
+	Unsent      int     `json:"unsent"`       // proofs that were due while the workload waited for a fault or an epoch
 
 	Certificates  int       `json:"certificates"`         // of honest regions, since the workload began
 	PropagationMS Quantiles `json:"propagation_ms"`       // see [TimingPropagation]

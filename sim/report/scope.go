@@ -23,6 +23,9 @@ func (r *Report) Ran() string {
 	if r.Tree != nil {
 		text += " in each federation"
 	}
+	if r.Unsent > 0 {
+		text += ", except for " + count(r.Unsent, "proof") + " skipped while the workload was paused"
+	}
 	return text
 }
 
