@@ -402,20 +402,20 @@ const (
 
 // updateFaults begins and ends the faults that are due.
 func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
-	for i, f := range r.plan.Faults {
+	for i, planned := range r.plan.Faults {
 		switch {
-		case r.phases[i] == faultPending && f.From <= at:
+		case r.phases[i] == faultPending && planned.From <= at:
 			// Lies that the plan keeps apart must not overlap.
-			if f.Fault.isByzantine() && r.hasOverdueLie(at) {
+			if planned.Fault.isByzantine() && r.hasOverdueLie(at) {
 				continue
 			}
 
 			r.phases[i] = faultActive
 			r.faults[i].From = at.Seconds()
-			r.event("begins: " + f.Fault.Name())
+			r.event("begins: " + planned.Fault.Name())
 			r.sample() // some faults take seconds to begin
 
-			err := f.Fault.Begin(r.world)
+			err := planned.Fault.Begin(r.world)
 			switch {
 			case errors.Is(err, errNoTarget):
 				r.phases[i] = faultOver
@@ -426,9 +426,9 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 			default:
 				r.prober.start(ctx, i)
 			}
-		case r.phases[i] == faultActive && f.Until != 0 && f.Until <= at:
+		case r.phases[i] == faultActive && planned.Until != 0 && planned.Until <= at:
 			// This goroutine also submits the workload, so it must not wait for the rest of a lie.
-			if f.Fault.isTelling() {
+			if planned.Fault.isTelling() {
 				continue
 			}
 			if err := r.endFault(i); err != nil {

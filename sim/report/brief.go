@@ -24,37 +24,37 @@ func (r *Report) Brief(w io.Writer) error {
 }
 
 // answer writes the last screen.
-func (t *table) answer(r *Report) {
-	t.wrapAt("", "", r.Summary())
+func (t *table) answer(run *Report) {
+	t.wrapAt("", "", run.Summary())
 
 	t.linef("")
-	t.scope(r)
-	t.faults(r)
-	t.timing(r.timing(TimingReceipt), "proof to receipt")
-	if timeouts := r.Timeouts(); timeouts != "" {
+	t.scope(run)
+	t.faults(run)
+	t.timing(run.timing(TimingReceipt), "proof to receipt")
+	if timeouts := run.Timeouts(); timeouts != "" {
 		t.wrap(indent, timeouts)
 	}
-	t.timing(r.timing(TimingAttestation), "proof to certificate")
-	switch waiting := r.Proofs.Committed - r.Proofs.Attested; {
-	case r.Regions == 1:
+	t.timing(run.timing(TimingAttestation), "proof to certificate")
+	switch waiting := run.Proofs.Committed - run.Proofs.Attested; {
+	case run.Regions == 1:
 		t.section(TimingAttestation, "none, because there is no other region to sign")
 	case waiting > 0:
 		t.wrap(indent, sprintf("%s never attested", format.Count(waiting, "proof was", "proofs were")))
 	}
-	t.timing(r.timing(TimingWaiting), "proof to attested receipt")
-	t.timing(r.timing(TimingPropagation), "certificate to each node")
-	t.timing(r.timing(TimingFailover), "leader crash to next receipt")
-	if outage := r.Outage(); outage != "" {
+	t.timing(run.timing(TimingWaiting), "proof to attested receipt")
+	t.timing(run.timing(TimingPropagation), "certificate to each node")
+	t.timing(run.timing(TimingFailover), "leader crash to next receipt")
+	if outage := run.Outage(); outage != "" {
 		t.section("outage", "%s", outage)
 	}
-	for i, late := range r.Stragglers {
+	for i, late := range run.Stragglers {
 		t.wrap(label(i, "stragglers"), late.String())
 	}
-	t.section("market", "%s", r.Market())
-	t.section("invariants", "%s", r.invariantSummary())
-	t.section("cost", "%s", r.cost())
+	t.section("market", "%s", run.Market())
+	t.section("invariants", "%s", run.invariantSummary())
+	t.section("cost", "%s", run.cost())
 
-	for i, target := range r.Targets() {
+	for i, target := range run.Targets() {
 		if i == 0 {
 			t.linef("")
 		}
