@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
@@ -34,34 +35,45 @@ func (r *run) availability() *report.Availability {
 	return result
 }
 
-// outages returns how long it took after each fault began until all regions served new proofs.
+// outages returns the longest outage that followed each fault. It returns none if no fault has tested a recovery.
 func (r *run) outages() (list []report.Outage) {
+	isTested := false
 	for i, fault := range r.faults {
-		if !fault.TookEffect {
+		var byProbe []report.Outage
+		for _, sent := range r.prober.probesOf(i) {
+			byProbe = append(byProbe, r.timeOutage(&sent))
+		}
+		if len(byProbe) == 0 {
 			continue
 		}
 
-		// An outage that never ended counts with the rest of the run.
-		at, recovered := r.recoveredAt(i)
-		if !recovered {
-			at = r.measure.ended
-		}
-
-		until := at.Sub(r.measure.began).Seconds()
-		outage := report.Outage{
-			Fault:             fault.Name,
-			Seconds:           until - fault.From,
-			AfterFaultSeconds: max(0, until-fault.Until),
-			Recovered:         recovered,
-		}
+		outage := report.WorstOutage(byProbe)
+		list = append(list, outage)
 
 		// Other faults, such as packet loss, usually leave nothing to recover from. If they are severe enough, they do.
-		disrupted := !recovered || outage.Seconds > report.CertificateTimeout.Seconds()
-		if disrupted || r.plan.Faults[i].Fault.interruptsVoters(r.world) {
-			list = append(list, outage)
-		}
+		isSevere := !outage.Recovered || outage.Seconds > report.CertificateTimeout.Seconds()
+		isTested = isTested || isSevere || (fault.TookEffect && r.plan.Faults[i].Fault.interruptsVoters(r.world))
+	}
+
+	if !isTested {
+		return nil
 	}
 	return list
+}
+
+// timeOutage returns the outage that one probe has seen.
+func (r *run) timeOutage(sent *probe) report.Outage {
+	fault := &r.faults[sent.fault]
+	at, recovered := r.recoveredAt(sent)
+	ended := r.measure.began.Add(time.Duration(fault.Until * float64(time.Second)))
+	endedWithRun := fault.CutShort || r.plan.Faults[sent.fault].Until == 0
+	return report.Outage{
+		Fault:             fault.Name,
+		Seconds:           at.Sub(sent.since).Seconds(),
+		AfterFaultSeconds: max(0, at.Sub(ended).Seconds()),
+		Recovered:         recovered,
+		CutShort:          endedWithRun && sent.since.Before(ended) && at.After(ended),
+	}
 }
 
 // interruptsVoters reports whether the fault has stopped honest voters or cut their links.

@@ -107,10 +107,15 @@ func (s *succession) choose(w *testbed, n *world.Node) error {
 	}
 
 	s.heir = w.Config.Key("heir of " + n.Name())
-	if s.fault.random.IntN(2) == 0 {
-		return n.Crash()
+	if s.fault.random.IntN(2) != 0 {
+		return nil
 	}
-	return nil
+
+	s.fault.effects.Add(1)
+	if s.fault.onLaterCrash != nil {
+		defer s.fault.onLaterCrash()
+	}
+	return n.Crash()
 }
 
 // voterProof returns an operator's proof that adds or removes a key, or that replaces n by it.

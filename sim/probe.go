@@ -22,6 +22,9 @@ type prober struct {
 	world *testbed
 	wg    sync.WaitGroup
 
+	// requestsCertificates is set if regions work in turns. Each then waits for its turn to create a periodic checkpoint.
+	requestsCertificates bool
+
 	mu     sync.Mutex                 // guards the agents and the probes
 	agents map[string]*fsmtest.Sender // by region
 	probes []*probe
@@ -29,8 +32,10 @@ type prober struct {
 
 // probe is repeated until its region accepts it.
 type probe struct {
+	number  int
 	fault   int // index in the plan
 	region  string
+	since   time.Time // when the fault began, or struck again
 	receipt time.Time // zero until it is accepted
 	index   int64     // of its entry
 }
@@ -49,12 +54,12 @@ func (p *prober) registerAgents(ctx context.Context) error {
 }
 
 // start probes all regions in the background, until each has accepted its probe or ctx ends.
-func (p *prober) start(ctx context.Context, fault int) {
+func (p *prober) start(ctx context.Context, fault int, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	for _, region := range p.world.Regions() {
-		sent := &probe{fault: fault, region: region}
+		sent := &probe{number: len(p.probes), fault: fault, region: region, since: since}
 		p.probes = append(p.probes, sent)
 		p.wg.Go(func() {
 			for attempt := 0; ctx.Err() == nil && !p.world.IsByzantine(region); attempt++ {
@@ -76,7 +81,7 @@ func (p *prober) submit(ctx context.Context, sent *probe, attempt int) error {
 	p.mu.Lock()
 	agent := p.agents[sent.region]
 	agent.NowMillis = p.world.WallMillis()
-	data := map[string]any{"region": sent.region, "session": fmt.Sprintf("probe-%d-%d", sent.fault, attempt)}
+	data := map[string]any{"region": sent.region, "session": fmt.Sprintf("probe-%d-%d", sent.number, attempt)}
 	proof := agent.Sign(action.SessionOpen, data, "")
 	p.mu.Unlock()
 
@@ -87,9 +92,13 @@ func (p *prober) submit(ctx context.Context, sent *probe, attempt int) error {
 		voters = spared
 	}
 
-	result, err := voters[attempt%len(voters)].Submit(ctx, proof.Canonical())
+	voter := voters[attempt%len(voters)]
+	result, err := voter.Submit(ctx, proof.Canonical())
 	if err := world.Refusal(result, err); err != nil {
 		return err
+	}
+	if running := voter.Running(); running != nil && p.requestsCertificates {
+		_, _ = running.RequestCertificate(result.Receipt.Index + 1) // if this fails, the outage only looks longer
 	}
 
 	p.mu.Lock()
@@ -112,14 +121,11 @@ func (p *prober) probesOf(fault int) (list []probe) {
 	return list
 }
 
-// recoveredAt returns when the last probe of a fault had both its receipt and a certificate.
-func (r *run) recoveredAt(fault int) (last time.Time, recovered bool) {
-	for _, sent := range r.prober.probesOf(fault) {
-		attested, ok := r.measure.attestedAt(sent.region, sent.index)
-		if sent.receipt.IsZero() || !ok {
-			return time.Time{}, false
-		}
-		last = slices.MaxFunc([]time.Time{last, sent.receipt, attested}, time.Time.Compare)
+// recoveredAt returns when a probe had both its receipt and a certificate, or else when the run ended.
+func (r *run) recoveredAt(sent *probe) (at time.Time, recovered bool) {
+	attested, ok := r.measure.attestedAt(sent.region, sent.index)
+	if sent.receipt.IsZero() || !ok {
+		return r.measure.ended, false
 	}
-	return last, true
+	return slices.MaxFunc([]time.Time{sent.receipt, attested}, time.Time.Compare), true
 }

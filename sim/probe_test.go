@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/sim/report"
@@ -65,5 +67,47 @@ func TestProbe_FindsOutageOnlyInSevereDelay(t *testing.T) {
 		if outages := rep.Availability.Outages; len(outages) != want {
 			t.Errorf("a delay of %s gave the outages %+v, want %d", delay, outages, want)
 		}
+	}
+}
+
+// With this seed, the replacement crashes a second voter of the region, which has no majority until the first returns.
+func TestProbe_TimesCrashDuringReplacement(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 12, regions: 4, voters: 3, rate: 2, duration: 30s, seed: 7, liveness: 2m, faults: [
+		{kind: crash, target: voters, position: 1, at: 1s, for: 25s}, {kind: replace-voters, position: 1, at: 5s}]}`))
+
+	if outage := report.WorstOutage(rep.Availability.Outages); outage.Seconds < 20 {
+		t.Errorf("the longest outage is %+v, want at least the 20 s without a majority", outage)
+	}
+}
+
+func TestProbe_ListsStallBesideShorterCrash(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 2, duration: 20s, liveness: 2m, faults: [
+		{kind: crash, position: 1, at: 1s, for: 1s}, {kind: silent, regions: 2, position: -1, at: 6s, for: 10s}]}`))
+
+	if outage := report.WorstOutage(rep.Availability.Outages); outage.Seconds < 10 {
+		t.Errorf("the longest outage is %+v, want at least the 10 s of silence", outage)
+	}
+}
+
+func TestProbe_GivesNoVerdictOnFaultThatRunEnded(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, rate: 2, duration: 4s, blueprint: true,
+		faults: [{kind: halves, at: 1s, for: 10m}]}`))
+
+	check.Equal(t, onlyOutage(t, rep).CutShort, true)
+	if slices.ContainsFunc(rep.Targets(), func(target report.Target) bool { return strings.Contains(target.Name, "Recovery") }) {
+		t.Errorf("the verdicts are %+v, want none on recovery", rep.Targets())
+	}
+}
+
+// A region's turn, and so its next periodic checkpoint, comes every 40 s.
+func TestProbe_DoesNotWaitForRegionsTurn(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 12, regions: 4, voters: 3, rate: 1, duration: 80s, turns: 2,
+		faults: [{kind: crash, target: leaders, position: 1, at: 1s, for: 2s}]}`))
+
+	if outage := onlyOutage(t, rep); outage.Seconds > 20 {
+		t.Errorf("the outage is %+v, want about the time of an election", outage)
 	}
 }

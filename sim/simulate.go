@@ -292,6 +292,7 @@ func (r *run) settle(ctx context.Context) (*work, error) {
 	}
 
 	r.prober.world = r.world
+	r.prober.requestsCertificates = !r.plan.Work.AtOnce
 	if len(r.plan.Faults) > 0 {
 		if err := r.prober.registerAgents(ctx); err != nil {
 			return nil, err
@@ -415,6 +416,7 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 			r.event("begins: " + planned.Fault.Name())
 			r.sample() // some faults take seconds to begin
 
+			planned.Fault.onLaterCrash = func() { r.prober.start(ctx, i, time.Now()) }
 			err := planned.Fault.Begin(r.world)
 			switch {
 			case errors.Is(err, errNoTarget):
@@ -424,7 +426,7 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 			case err != nil && !r.decided():
 				return err
 			default:
-				r.prober.start(ctx, i)
+				r.prober.start(ctx, i, r.measure.began.Add(at))
 			}
 		case r.phases[i] == faultActive && planned.Until != 0 && planned.Until <= at:
 			// This goroutine also submits the workload, so it must not wait for the rest of a lie.

@@ -83,8 +83,10 @@ func (c *catchUp) missing(ctx context.Context) (string, error) {
 	}
 
 	for i, fault := range c.faults {
-		if _, recovered := c.recoveredAt(i); !recovered {
-			return "all regions to recover from " + fault.What, c.checkQuorum()
+		for _, sent := range c.prober.probesOf(i) {
+			if _, recovered := c.recoveredAt(&sent); !recovered {
+				return "all regions to recover from " + fault.What, c.checkQuorum()
+			}
 		}
 	}
 

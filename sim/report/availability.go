@@ -39,6 +39,7 @@ type Outage struct {
 	Seconds           float64 `json:"seconds"`
 	AfterFaultSeconds float64 `json:"after_fault_seconds"` // the part of Seconds after the fault ended
 	Recovered         bool    `json:"recovered"`           // otherwise, the times end with the run
+	CutShort          bool    `json:"cut_short,omitempty"` // it lasted until the end of the workload ended the fault
 }
 
 // Count adds a request to the proofs that were served or attested in time.
@@ -66,7 +67,7 @@ func (a *Availability) availabilityTarget(faults int) Target {
 
 	percent := func(n int) string { return sprintf("%v%%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
-	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s, assuming the scenario's %s per day "+
+	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s, assuming the scenario's %s "+
 		"and no others", a.Due, receiptTimeout.Seconds(), count(faults, "fault"))
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
@@ -86,7 +87,7 @@ func (a *Availability) recoveryTarget() Target {
 		return Target{Name: name, Verdict: NotTested}
 	}
 
-	worst := a.worstOutage()
+	worst := WorstOutage(a.Outages)
 	limit := recoveryTimeout.Seconds()
 	scale := 1.1 * max(worst.Seconds, limit)
 	t := Target{
@@ -103,18 +104,21 @@ func (a *Availability) recoveryTarget() Target {
 	if !worst.Recovered {
 		t.Measured = "over " + duration(worst.Seconds)
 	}
-	if !worst.Recovered || worst.Seconds >= limit {
+	switch {
+	case !worst.Recovered || worst.Seconds >= limit:
 		t.Verdict = Missed
+	case slices.ContainsFunc(a.Outages, func(o Outage) bool { return o.CutShort }):
+		t.Verdict = NotTested // a longer run would have had a longer outage
 	}
 	return t
 }
 
-// worstOutage returns an outage that never ended, or else the longest one.
-func (a *Availability) worstOutage() Outage {
-	if i := slices.IndexFunc(a.Outages, func(o Outage) bool { return !o.Recovered }); i >= 0 {
-		return a.Outages[i]
+// WorstOutage returns the longest of the outages that never ended, or else the longest of all. There must be one.
+func WorstOutage(all []Outage) Outage {
+	if endless := slices.DeleteFunc(slices.Clone(all), func(o Outage) bool { return o.Recovered }); len(endless) > 0 {
+		all = endless
 	}
-	return slices.MaxFunc(a.Outages, func(x, y Outage) int { return cmp.Compare(x.Seconds, y.Seconds) })
+	return slices.MaxFunc(all, func(x, y Outage) int { return cmp.Compare(x.Seconds, y.Seconds) })
 }
 
 // ending says when service resumed, compared to the end of the fault.
@@ -122,6 +126,8 @@ func (o Outage) ending() string {
 	switch {
 	case !o.Recovered:
 		return "service had not resumed when the run ended"
+	case o.CutShort:
+		return "service resumed only after the end of the workload had ended the fault"
 	case o.AfterFaultSeconds == 0:
 		return "service resumed before the fault ended"
 	default:
@@ -135,7 +141,7 @@ func (r *Report) Outage() string {
 		return ""
 	}
 
-	worst := r.Availability.worstOutage()
+	worst := WorstOutage(r.Availability.Outages)
 	text := "lasted " + duration(worst.Seconds) + "; " + worst.ending()
 	if outages := len(r.Availability.Outages); outages > 1 {
 		text = sprintf("the longest of %d ", outages) + text

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
@@ -59,7 +60,10 @@ func NewRuns(runs []*Report) *Runs {
 	} {
 		var values []float64
 		for _, r := range runs {
-			values = append(values, metric.of(r))
+			// A time of 0 was not measured in that run, and would improve the minimum and the median.
+			if value := metric.of(r); value > 0 || !strings.HasSuffix(metric.name, " ms") {
+				values = append(values, value)
+			}
 		}
 		slices.SortFunc(values, cmp.Compare)
 
@@ -95,17 +99,17 @@ func (a *Runs) Table(w io.Writer) error {
 		p.Fprintf(&b, "%-34s %13.2f %13.2f %13.2f\n", v.Name, v.Least, v.Median, v.Most)
 	}
 
-	tested, met := map[string]int{}, map[string]int{}
+	// A run without a verdict may have failed, so it counts as not met.
+	verdicts := map[string][]string{}
 	for _, run := range a.Runs {
 		for _, target := range run.Targets() {
-			tested[target.Name]++
-			if target.Verdict == Met {
-				met[target.Name]++
-			}
+			name := strings.TrimSuffix(target.Name, " "+run.reach()) // the locations differ by seed
+			verdicts[name] = append(verdicts[name], target.Verdict)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(tested)) {
-		p.Fprintf(&b, "met in %d of %d: %s\n", met[name], tested[name], name)
+	for _, name := range slices.Sorted(maps.Keys(verdicts)) {
+		met := slices.DeleteFunc(verdicts[name], func(verdict string) bool { return verdict != Met })
+		p.Fprintf(&b, "met in %d of %d: %s\n", len(met), len(a.Runs), name)
 	}
 
 	_, err := b.WriteTo(w)

@@ -3,8 +3,11 @@ package report
 import (
 	"bytes"
 	"math"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestMeasure_ReportsMissedBenchmarks checks that missed benchmarks are reported.
@@ -61,4 +64,20 @@ func TestMeasure_ReportsMissedBenchmarks(t *testing.T) {
 			t.Errorf("copies as the logarithm to the power of %v: %+v", power, y)
 		}
 	}
+}
+
+func TestRuns_CountsFailedRunAsNotMet(t *testing.T) {
+	good, failed := fullReport(), fullReport()
+	good.Violations, good.Broken, good.Findings, good.Invariants[1].Violations = 0, nil, nil, 0
+	failed.PropagationMS = Quantiles{}
+
+	runs := NewRuns([]*Report{good, failed})
+	var out strings.Builder
+	check.NoError(t, runs.Table(&out))
+	if want := "met in 1 of 2: Gini"; !strings.Contains(out.String(), want) {
+		t.Errorf("the table lacks %q:\n%s", want, &out)
+	}
+
+	at := slices.IndexFunc(runs.Spread, func(v Varied) bool { return v.Name == "propagation p99 ms" })
+	check.Equal(t, runs.Spread[at].Least, good.PropagationMS.P99)
 }

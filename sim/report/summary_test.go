@@ -42,6 +42,9 @@ func TestSummary(t *testing.T) {
 			func(r *Report) { r.Lies = []Lie{lie} },
 			"Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-+",
 		},
+		"too many liars, one after another": {
+			func(r *Report) { r.Quorum, r.Lies = 99, []Lie{lie, {Regions: []string{"r008"}}} }, "Among 10,000 nodes", "+?-+",
+		},
 		"a last lie": {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-+"},
 		"no demand":  {func(r *Report) { r.Epochs[0].Licensed = 0.5 }, calm, "+?-?"},
 		"a stall": {func(r *Report) {

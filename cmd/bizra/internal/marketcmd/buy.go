@@ -130,7 +130,7 @@ func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client
 		case p.undecided > 0:
 			return fmt.Errorf("bought %d of the %d units, and may have bought %d more: run `bizra market holders` "+
 				"before you try again: %w", bought, wanted.Quantity, p.undecided, err)
-		case bought > 0:
+		case bought > 0 && bought < wanted.Quantity:
 			return fmt.Errorf("bought only %d of the %d units: %w", bought, wanted.Quantity, err)
 		default:
 			return err
@@ -268,12 +268,12 @@ func (p *purchase) plan(ctx context.Context) ([]market.Purchase, error) {
 // explainShortfall returns the denial of a purchase whose plan gets too few units.
 func explainShortfall(plan *market.Plan, wanted market.Issue) error {
 	reason := fmt.Sprintf("No more are free, and a recall gets you only up to your floor. To pay a holder's declared "+
-		"price instead, choose a license from `bizra market licenses --resource %v`, and run "+
-		"`bizra market buy LICENSE --units %d --price CREDITS`.", wanted.Resource, wanted.Quantity-plan.Units)
+		"price for more, choose a license from `bizra market licenses --resource %v`, and run "+
+		"`bizra market buy LICENSE --units UNITS --price CREDITS`.", wanted.Resource)
 	reason = cmp.Or(plan.Obstacle.Explain(), reason)
 
-	return fmt.Errorf("the purchase was %w: you can get %s of %v at the region's price, but requested %d. %s",
-		cli.ErrDenied, format.Count(plan.Units, "unit", "units"), wanted.Resource, wanted.Quantity, reason)
+	return fmt.Errorf("the purchase of %s of %v was %w: you can get %d at the region's price. %s",
+		format.Count(wanted.Quantity, "unit", "units"), wanted.Resource, cli.ErrDenied, plan.Units, reason)
 }
 
 // readListing reads all owners and licenses of a market.

@@ -14,7 +14,7 @@ func TestExplainShortfall_NamesDailyLimit(t *testing.T) {
 	err := explainShortfall(plan, market.Issue{Resource: market.GPU, Quantity: 3})
 
 	check.ErrorIs(t, err, cli.ErrDenied)
-	for _, want := range []string{"you can get 1 unit of gpu", "requested 3", "Wait until 00:00 UTC"} {
+	for _, want := range []string{"3 units of gpu was denied", "you can get 1 at", "Wait until 00:00 UTC"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want %q in it", err, want)
 		}
