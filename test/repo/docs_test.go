@@ -30,7 +30,7 @@ func missingCommands(t *testing.T, root, document string) (findings []string) {
 			func(name string) bool { return strings.Contains(commands, "## "+name+"\n") },
 		},
 		{
-			"--scenario ([a-z-]+)",
+			"--scenario ([a-z0-9-]+)",
 			func(name string) bool { return slices.Contains(scenarios, "sim/scenarios/"+name+".yaml") },
 		},
 	} {
