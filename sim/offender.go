@@ -94,7 +94,10 @@ func actionGates() []gate {
 			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
 			fail: withField("resource", map[string]any{"type": "gpu", "quantity": 1}),
 		},
-		{name: gateFloor, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonFloor), fail: (*offender).buyOut},
+		{
+			name: gateFloor, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonFloor),
+			fail: (*offender).buyOut,
+		},
 	}
 }
 

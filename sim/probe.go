@@ -22,7 +22,7 @@ type prober struct {
 	world *testbed
 	wg    sync.WaitGroup
 
-	// requestsCertificates is set if regions work in turns. Each then waits for its turn to create a periodic checkpoint.
+	// requestsCertificates is set if regions work in turns, because periodic checkpoints are then rare.
 	requestsCertificates bool
 
 	mu     sync.Mutex                 // guards the agents and the probes
