@@ -34,6 +34,8 @@ type Load struct {
 	// usual [Workload].
 	Children     int `json:"children"`
 	ChildRegions int `json:"child_regions"`
+
+	trading bool // for tests; see [Workload.Trading]
 }
 
 // LoadRun is what a load cost one voter.
@@ -117,7 +119,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 		rate += rate/(badEvery-1) + 2 // bad proofs come on top
 	}
 
-	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}
+	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration, Trading: r.trading}
 	running := newWork(bed, Plan{Config: bed.Config, Work: workload})
 	send, err := r.prepare(ctx, running)
 	if err != nil {

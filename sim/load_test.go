@@ -38,7 +38,7 @@ func TestRunLoad(t *testing.T) {
 func TestRunLoad_KeepsUpDespiteDeclinedTrades(t *testing.T) {
 	check.E2E(t)
 
-	load := Load{Regions: 2, Rate: 200, Seconds: 3}
+	load := Load{Regions: 2, Rate: 200, Seconds: 3, trading: true}
 	r, err := RunLoad(t.Context(), load)
 	check.NoError(t, err)
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -118,7 +119,12 @@ func TestWait_GivesUpOnMissedPatternWithinSeconds(t *testing.T) {
 	}
 
 	const want = "waited 6s for node d-2 to list a pattern"
-	if timing.Count != 7 || took > 7*time.Second || len(r.stragglers) != 1 || r.stragglers[0].String() != want {
-		t.Errorf("%d deliveries were timed in %v, with the stragglers %v; want 7 and: %s", timing.Count, took, r.stragglers, want)
+	check.Equal(t, fmt.Sprint(r.stragglers), "["+want+"]")
+	if took > 7*time.Second {
+		t.Errorf("timing the patterns took %v, want at most 7s", took)
 	}
+
+	// The missed delivery counts at the limit.
+	check.Equal(t, timing.Count, 8)
+	check.Equal(t, timing.Took.Max, 6000)
 }

@@ -95,7 +95,7 @@ func (a *Availability) recoveryTarget() Target {
 		Verdict:  Met,
 		Measured: sprintf("%.0f s", math.Ceil(worst.Seconds)),
 		Of:       "for the longest outage",
-		Note:     format.Capitalize(worst.ending()) + ".",
+		Note:     format.Capitalize(worst.describeEnd()) + ".",
 		Value:    worst.Seconds / scale,
 		Goal:     limit / scale,
 		GoalText: "5 min",
@@ -121,8 +121,8 @@ func WorstOutage(all []Outage) Outage {
 	return slices.MaxFunc(all, func(x, y Outage) int { return cmp.Compare(x.Seconds, y.Seconds) })
 }
 
-// ending says when service resumed, compared to the end of the fault.
-func (o Outage) ending() string {
+// describeEnd says when service resumed, compared to the end of the fault.
+func (o Outage) describeEnd() string {
 	switch {
 	case !o.Recovered:
 		return "service had not resumed when the run ended"
@@ -142,7 +142,7 @@ func (r *Report) Outage() string {
 	}
 
 	worst := WorstOutage(r.Availability.Outages)
-	text := "lasted " + duration(worst.Seconds) + "; " + worst.ending()
+	text := "lasted " + duration(worst.Seconds) + "; " + worst.describeEnd()
 	if outages := len(r.Availability.Outages); outages > 1 {
 		text = sprintf("the longest of %d ", outages) + text
 	}

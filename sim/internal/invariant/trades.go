@@ -175,7 +175,9 @@ func (e *marketEvent) applyFloor(license *market.License, units int64) (isAllowe
 	left := e.before.holders[license.Owner].Units[resource] - units
 
 	isClaim := owned <= floor && left >= total/holders
-	return left >= floor || isClaim, isClaim && licensed == total && recalled <= floor && left >= owned
+	isAllowed = left >= floor || isClaim
+	isRecall = isClaim && licensed == total && recalled <= floor && left >= owned
+	return isAllowed, isRecall
 }
 
 // canAfford reports whether the event's actor offers and has the cost of a purchase, and room for another license.
