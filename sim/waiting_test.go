@@ -240,7 +240,12 @@ func TestByzantineOrigin_CannotDelayOtherRegions(t *testing.T) {
 		if got, most := flooded.Load(), 2*gaps+perSecond*int64(duration.Seconds())+burst; got < gaps/2 || got > most {
 			t.Errorf("b verified %d forgeries in %d gaps, want at most %d", got, gaps, most)
 		}
-		if got := votes.Load(); got < attest.VoteBatchMax/4 || got > gaps+attest.VoteBatchMax+1 {
+
+		// The flood can crowd out d's own real requests, so only gossip is certain to deliver a checkpoint of d.
+		if votes.Load() == 0 {
+			t.Error("b never voted for d")
+		}
+		if got := votes.Load(); got > gaps+attest.VoteBatchMax+1 {
 			t.Errorf("b voted %d times for d, want up to once in each of %d gaps, and one burst", got, gaps)
 		}
 	})
