@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 )
 
 const pollInterval = 5 * time.Millisecond
@@ -41,11 +43,13 @@ func NoError(t testing.TB, errs ...error) {
 	}
 }
 
-// Equal marks the test as failed, and prints both values, unless they are deeply equal.
+// Equal marks the test as failed, and prints the difference, unless the values are deeply equal. It also compares
+// unexported fields. A nil slice or map differs from an empty one.
 func Equal[T any](t testing.TB, got, want T) {
 	t.Helper()
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got %#v, want %#v", got, want)
+	allFields := cmp.Exporter(func(reflect.Type) bool { return true })
+	if diff := cmp.Diff(want, got, allFields); diff != "" {
+		t.Errorf("unexpected value (-want +got):\n%s", diff)
 	}
 }
 
