@@ -78,7 +78,7 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 		return err
 	}
 
-	// A merge may combine only tips, the steps that the session can continue from.
+	// A merge may combine only tips.
 	if err := current.CheckHeads(step); err != nil {
 		return err
 	}

@@ -19,15 +19,15 @@ const attestationVersion = 1
 
 // EncodeVote returns the Raft command that records this region's vote for note, a signed checkpoint of the region
 // origin. document is the version of the federation document. proof shows that the checkpoint extends this region's
-// lock: the size and root of that ledger that it last committed to.
+// lock.
 func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
 	return encodeAttestation(kindVote, &attestation.VoteCommand{
 		Origin: origin, Document: document, Note: note, Proof: proof,
 	})
 }
 
-// EncodeCertify returns the Raft command that records note as the certificate (the checkpoint signed by a quorum of
-// regions) of this region's seal with the given number. The caller must have verified the note.
+// EncodeCertify returns the Raft command that records note as the certificate of this region's checkpoint with the
+// given number. The caller must have verified the note.
 func EncodeCertify(number int64, note []byte) []byte {
 	return encodeAttestation(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
 }
@@ -39,16 +39,16 @@ func EncodeEvidence(origin string, evidence []byte) []byte {
 }
 
 // EncodeTakeLocks returns the Raft command by which the region, after a change of the federation document, takes over
-// the locks that a quorum of regions has reported. A lock is the size and root of a ledger that a region has committed
-// to. document is the active version, and pending lists the regions whose locks it cannot take over yet.
+// the locks that a quorum of regions has reported. document is the active version, and pending lists the regions whose
+// locks it cannot take over yet.
 func EncodeTakeLocks(document int64, moves []attestation.LockMove, pending ...string) []byte {
 	return encodeAttestation(kindLocks, &attestation.HandoverCommand{
 		Document: document, Moves: moves, Pending: pending,
 	})
 }
 
-// EncodeAdvanceLock returns the Raft command that advances a lock, the size and root of another region's ledger that
-// this region has committed to, to a certified checkpoint. document is the active version of the federation document.
+// EncodeAdvanceLock returns the Raft command that advances a lock to a certified checkpoint. document is the active
+// version of the federation document.
 func EncodeAdvanceLock(document int64, move attestation.LockMove) []byte {
 	return encodeAttestation(kindAdvance, &attestation.AdvanceCommand{Document: document, Move: move})
 }

@@ -249,8 +249,8 @@ func (m *Machine) replayDocumentStep(e *entry.Entry) error {
 func (v *View) Documents() documents.View { return documents.NewView(v.snap, v.region, v) }
 
 // NextLockReportDigest returns the digest of the lock report that the region would publish now, for the leader to sign.
-// After each change of the federation document, a region reports its locks: the size and root that it has committed to
-// for each ledger. It fails unless version is the active version of that document.
+// After each change of the federation document, a region reports its locks. It fails unless version is the active
+// version of that document.
 func (v *View) NextLockReportDigest(version int64) (digest [32]byte, err error) {
 	doc, err := v.Document()
 	if err != nil {

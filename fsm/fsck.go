@@ -23,14 +23,14 @@ type Rederived struct {
 	Entries  int64
 	Sessions int64
 	Agents   int64
-	Seals    int64    // number of seals that were compared
+	Seals    int64    // number of checkpoints that were compared
 	Root     [32]byte // of the ledger
 	State    [32]byte // commitment
 }
 
-// Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every seal
-// (unsigned checkpoint), and finally every record that the entries determine. It does not change st. The error
-// describes the first difference.
+// Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every
+// checkpoint, and finally every record that the entries determine. It does not change st. The error describes the first
+// difference.
 //
 // If scratch contains an imported snapshot, the replay starts there. A pruned ledger cannot be replayed without one.
 func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress Progress) (_ Rederived, err error) {
@@ -102,8 +102,8 @@ func (m *Machine) replayAndCompare(
 	return result, nil
 }
 
-// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored seal (an unsigned checkpoint
-// of the ledger and state) to compare it with the one that replayer computes, and counts it in r.Seals.
+// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored checkpoint to compare it
+// with the one that replayer computes, and counts it in r.Seals.
 func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
 	first, err := disk.SealCovering(replayer.Size())
 	if err != nil {
@@ -116,7 +116,7 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 			return err
 		}
 
-		// Seal numbers have gaps, because a voter discards seals that a later certified one covers.
+		// Checkpoint numbers have gaps, because a voter discards checkpoints that a later certified one covers.
 		number = s.Number
 		if s.Size < replayer.Size() || s.Size > r.Entries {
 			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
@@ -136,8 +136,7 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 }
 
 // compareWithReplayed compares the machine's records with those that a replay produced. If either store started from a
-// snapshot or was pruned, it lacks old records. Only those since the horizon, the oldest entry that execution may read,
-// must then be equal.
+// snapshot or was pruned, it lacks old records. Only those since the horizon must then be equal.
 func (m *Machine) compareWithReplayed(
 	ctx context.Context, v *View, replayedStore store.Reader, fromSnapshot bool,
 ) error {
@@ -154,15 +153,15 @@ func (m *Machine) compareWithReplayed(
 }
 
 // horizonFilter is a [store.Getter] that hides what lies before a machine's horizon, and which execution can therefore
-// no longer read. It also hides seals, which [Rederived.replayWithSeals] has already compared.
+// no longer read. It also hides checkpoints, which [Rederived.replayWithSeals] has already compared.
 type horizonFilter struct {
 	store.Getter
 	machine *Machine
 }
 
-// Get returns the record under key, or [ErrNotFound] if it belongs to an entry before the horizon, the oldest entry
-// that execution may read. Two correct stores may differ in such records, so a comparison must not see them. It also
-// hides seals (unsigned checkpoints), which are compared separately.
+// Get returns the record under key, or [ErrNotFound] if it belongs to an entry before the horizon. Two correct stores
+// may differ in such records, so a comparison must not see them. It also hides checkpoints, which are compared
+// separately.
 func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	horizon := f.machine.head.History.Horizon
 	value, err := f.Getter.Get(key)
@@ -196,7 +195,7 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 }
 
 // countSessionsAndAgents sets r.Sessions to the number of unexpired sessions, and r.Agents to the number of agents. A
-// session expires when its latest entry falls behind the horizon, the oldest entry that execution may read.
+// session expires when its latest entry falls behind the horizon.
 func (r *Rederived) countSessionsAndAgents(ctx context.Context, v *View) error {
 	countSession := func(_, value []byte) error {
 		index, err := kv.ParseIndex(value)

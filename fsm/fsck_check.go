@@ -21,7 +21,7 @@ type Progress func(stage string, done, total int64)
 // Check verifies that the records of a store are consistent, without replaying entries. It covers the ledger's hashes
 // and indexes, the state hash, the sessions, the latest checkpoint, the attestation records, the federation documents
 // and the market. A node uses it on a received snapshot. The error describes the first inconsistency. The store may be
-// pruned up to the horizon, the oldest entry that execution may read.
+// pruned up to the horizon.
 func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) error {
 	// The archive supplies pruned entries from the backup, and would hide that the store lacks them.
 	cfg.Archive = nil
@@ -260,8 +260,8 @@ func (*Machine) checkDocuments(ctx context.Context, v *View) error {
 	return v.Documents().Check(ctx, v.head.DocumentDigest)
 }
 
-// checkSeals verifies that the first retained seal (unsigned checkpoint) can be read, and that the root in the latest
-// one matches the ledger.
+// checkSeals verifies that the first retained checkpoint can be read, and that the root in the latest one matches the
+// ledger.
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.SealCount == 0 {
 		return nil

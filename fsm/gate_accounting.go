@@ -53,7 +53,7 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 }
 
 // chargeQuota charges the entry that was just appended to the sending agent's quota. The size includes the session's
-// record and the proof's attachments, the texts that voters store outside the ledger.
+// record and the proof's attachments.
 func (m *Machine) chargeQuota(eval *evaluation) error {
 	if !eval.sender.IsAgent() {
 		return nil

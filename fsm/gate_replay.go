@@ -123,9 +123,8 @@ func (m *Machine) checkReplay(eval *evaluation) error {
 		return nil
 	}
 
-	// Replicas may differ in the nonces that they hold from before the horizon (the oldest entry that execution may
-	// read) or from more than noncesMax entries ago, for example after a restart. Ignore those, so that all get the
-	// same result.
+	// Replicas may differ in the nonces that they hold from before the horizon or from more than noncesMax entries ago,
+	// for example after a restart. Ignore those, so that all get the same result.
 	index, found := m.nonces.find(hashedFingerprint(eval.env.Nonce[:]))
 	if !found || index < m.head.History.Horizon || m.log.Size()-index > noncesMax {
 		return nil

@@ -128,8 +128,8 @@ func (m *Machine) closeDaySpan(index, logTime int64) error {
 	return kv.Save(m.txn, key, &closed)
 }
 
-// expireOldDays moves the horizon, the oldest entry that execution may read, past the days beyond history_days, and
-// drops the sessions that expire with them. The horizon never moves backward, even if history_days has grown.
+// expireOldDays moves the horizon past the days beyond history_days, and drops the sessions that expire with them. The
+// horizon never moves backward, even if history_days has grown.
 func (m *Machine) expireOldDays() error {
 	h := &m.head.History
 	h.StalledUntilMillis = 0
@@ -170,10 +170,9 @@ func (m *Machine) advanceHashHorizon() error {
 	return nil
 }
 
-// expireOldestDay moves the horizon, the oldest entry that execution may read, forward by one day. Duplicates of that
-// day's proofs can then no longer be recognized. So for each policy that was active on that day, it raises the floor:
-// the timestamp up to which proofs are rejected. If that would block current proofs, it only records until when the
-// horizon must wait.
+// expireOldestDay moves the horizon forward by one day. Duplicates of that day's proofs can then no longer be
+// recognized. So for each policy that was active on that day, it raises the floor: the timestamp up to which proofs are
+// rejected. If that would block current proofs, it only records until when the horizon must wait.
 func (m *Machine) expireOldestDay() error {
 	history := &m.head.History
 	var spans []daySpan
@@ -265,8 +264,8 @@ type HorizonStatus struct {
 	FloorMillis int64
 }
 
-// HorizonStatus returns the position of the horizon, the oldest entry that execution may read, and whether wrong clocks
-// affect it. It reads nothing from the store.
+// HorizonStatus returns the position of the horizon and whether wrong clocks affect it. It reads nothing from the
+// store.
 func (v *View) HorizonStatus() HorizonStatus {
 	h := &v.head.History
 	return HorizonStatus{

@@ -12,13 +12,13 @@ const (
 	keyActivity  = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
 	keyRow       = 'R' // ‖ index: row of the entry
 	keyStep      = 'G' // ‖ session ID ‖ 0 ‖ n: index of the entry that created node 64·n of the session
-	keySeal      = 'Z' // ‖ number: seal
-	keyWithheld  = 'W' // ‖ number: withheld seal; not a function of the ledger
+	keySeal      = 'Z' // ‖ number: checkpoint
+	keyWithheld  = 'W' // ‖ number: withheld checkpoint; not a function of the ledger
 	keyEpoch     = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
 	keyImport    = 'I' // progress of a snapshot import, and its temporary records
 	keyVerified  = 'J' // the [Verifications] of an imported mirror
 	keyMeta      = 'M' // applied Raft index, and counters; not a function of the ledger
-	keyFirstSeal = 'Y' // number of the first seal that this replica has, unless it is 0
+	keyFirstSeal = 'Y' // number of the first checkpoint that this replica has, unless it is 0
 )
 
 // Prefixes of the machine's records in [kv.State], which the prefix tree covers. Sessions are not among them.

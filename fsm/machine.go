@@ -118,7 +118,7 @@ type activeRules struct {
 // currentCall holds values that are valid only while one command or entry is applied.
 type currentCall struct {
 	leaderClock      int64                // from the command or entry, in Unix milliseconds
-	newlyCertified   int64                // number of seals that the command's certificate covers, or 0
+	newlyCertified   int64                // number of checkpoints that the command's certificate covers, or 0
 	attachedDocument []byte               // canonical form of the document that it needs
 	replaying        bool                 // a ledger entry is being replayed, as opposed to a Raft command
 	nextDocument     *federation.Document // the document that the current proof adopts, if any
@@ -356,7 +356,7 @@ type Result struct {
 	Receipts      []Receipt           // one for each proof, in order
 	Seal          *entry.Seal         // created by this command; nil if the ledger has not grown since the last one
 	Withheld      *entry.Seal         // created instead of Seal, see [View.WithheldAt]
-	Sealed        int64               // of a seal command: size of the latest seal; below Size if withheld
+	Sealed        int64               // of a seal command: size of the latest checkpoint; below Size if withheld
 	VotersChanged bool                // an operator changed the voters
 	Transfer      *[32]byte           // node key of the voter to which an operator transfers leadership
 	Attested      *attestation.Result // result of an attestation command
@@ -385,8 +385,7 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 }
 
 // applyCommand executes one Raft command, and commits its changes atomically with its Raft index. If the command
-// created a seal (an unsigned checkpoint), it keeps a view of that state, from which the state of a session can be
-// proved later.
+// created a checkpoint, it keeps a view of that state, from which the state of a session can be proved later.
 func (m *Machine) applyCommand(c *Command, res *Result) error {
 	if err := m.dispatchCommand(c, res); err != nil {
 		return err
@@ -399,8 +398,8 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 
 	var err error
 	if res.Seal != nil || res.Withheld != nil {
-		// Computing a seal, even one that is withheld from signing, has brought the state hash up to date. No dirty
-		// keys are left to mark.
+		// Computing a checkpoint, even one that is withheld from signing, has brought the state hash up to date. No
+		// dirty keys are left to mark.
 		err = m.writeToStore(nil)
 	} else {
 		err = m.commitChanges()

@@ -264,8 +264,8 @@ func TestCommitment_BulkUpdateMatchesIncrementalUpdates(t *testing.T) {
 	rare.MustPassFsck()
 }
 
-// TestCommitment_IsIndependentOfCommandGrouping: the grouping of commands into calls changes neither seals nor state.
-// After a seal, no change is pending.
+// TestCommitment_IsIndependentOfCommandGrouping: the grouping of commands into calls changes neither checkpoints nor
+// state. After a checkpoint, no change is pending.
 func TestCommitment_IsIndependentOfCommandGrouping(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
 		fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)

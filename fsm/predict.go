@@ -139,7 +139,7 @@ func (p *Prediction) ToPass() []string {
 // own claims (its self-reported scores, policy hash and sender), or the given ones for a bare payload. It does not
 // verify the signature.
 func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
-	// Drop any attachments, the off-ledger texts that are sent along with a proof.
+	// Drop any attachments.
 	if text, _, err = attachment.Split(text); err != nil {
 		return "", data, claims, err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// pruneBatchSize limits the seals or index records in one pruning commit, which blocks Apply's commits.
+// pruneBatchSize limits the checkpoints or index records in one pruning commit, which blocks Apply's commits.
 const pruneBatchSize = 512
 
 // pruneState lets [Machine.Prune] run concurrently with Apply. Execution reads nothing that may be pruned, so only its
@@ -21,7 +21,7 @@ const pruneBatchSize = 512
 type pruneState struct {
 	mu           sync.Mutex // protects the fields below, and changes of the proof index
 	closed       bool
-	prunedBefore int64 // all seals and index records before this entry are deleted
+	prunedBefore int64 // all checkpoints and index records before this entry are deleted
 }
 
 func (p *pruneState) close() {
@@ -31,9 +31,9 @@ func (p *pruneState) close() {
 }
 
 // Prune deletes the entries before first, with their indexes, session records, checkpoints and certificates, and those
-// of their hashes that are before [View.HashHorizon]. It caps first at the horizon (the oldest entry that execution may
-// read) and at the last entry that a quorum of regions has certified, and rounds it down to a multiple of 256. No
-// argument can therefore affect execution. Open views can still read their entries by index.
+// of their hashes that are before [View.HashHorizon]. It caps first at the horizon and at the last entry that a quorum
+// of regions has certified, and rounds it down to a multiple of 256. No argument can therefore affect execution. Open
+// views can still read their entries by index.
 //
 // Any goroutine may call it. It works in small commits, and the next call finishes what an interrupted one has left.
 // Once the machine is closed, it returns [ErrNoState].
@@ -128,14 +128,15 @@ func truncateRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
-// pruneSeals returns a step that deletes, one batch per call, the seals (unsigned checkpoints) that end before the
-// entry first, and their certificates.
+// pruneSeals returns a step that deletes, one batch per call, the checkpoints that end before the entry first, and
+// their certificates.
 func pruneSeals(first int64) pruneStep {
 	return func(v *View, txn *kv.Tx) (bool, error) {
 		from, err1 := v.FirstSeal()
 		covering, err2 := v.SealCovering(first + 1)
 
-		// The last of these seals stays. It shows a search by size ([View.SealFrom]) that no later seal was pruned.
+		// The last of these checkpoints stays. It shows a search by size ([View.SealFrom]) that no later checkpoint was
+		// pruned.
 		firstRetained := covering - 1
 		if err := errors.Join(err1, err2); err != nil || from >= firstRetained {
 			return false, err
@@ -146,8 +147,8 @@ func pruneSeals(first int64) pruneStep {
 			return false, err
 		}
 
-		// Seal numbers have gaps. to ends up as the first seal that remains, which is why one more than a batch is
-		// listed.
+		// Checkpoint numbers have gaps. to ends up as the first checkpoint that remains, which is why one more than a
+		// batch is listed.
 		to := from
 		for i, number := range numbers {
 			to = number
@@ -186,12 +187,12 @@ func pruneIndex(prefix byte, first int64) pruneStep {
 	}
 }
 
-// FirstSeal returns the number of the first seal (unsigned checkpoint) that this replica has. It is 0 unless the
-// replica was pruned or started from a snapshot.
+// FirstSeal returns the number of the first checkpoint that this replica has. It is 0 unless the replica was pruned or
+// started from a snapshot.
 func (v *View) FirstSeal() (int64, error) { return loadFirstSealNumber(v.snap) }
 
-// loadFirstSealNumber returns the number of the oldest seal (unsigned checkpoint) in the store. Only pruning and
-// snapshot imports record that number, and otherwise it is 0.
+// loadFirstSealNumber returns the number of the oldest checkpoint in the store. Only pruning and snapshot imports
+// record that number, and otherwise it is 0.
 func loadFirstSealNumber(g store.Getter) (int64, error) {
 	record, err := g.Get([]byte{keyFirstSeal})
 	if errors.Is(err, ErrNotFound) {
@@ -208,8 +209,8 @@ func saveFirstSealNumber(txn *kv.Tx, number int64) {
 	txn.Set(record[:1], record[1:])
 }
 
-// translatePrunedError takes the error from reading the seal (unsigned checkpoint) with a number, or its certificate.
-// If it is [ErrNotFound] because that seal was pruned, it returns [merkle.ErrPruned] instead.
+// translatePrunedError takes the error from reading the checkpoint with a number, or its certificate. If it is
+// [ErrNotFound] because that checkpoint was pruned, it returns [merkle.ErrPruned] instead.
 func translatePrunedError(g store.Getter, number int64, readErr error) error {
 	if !errors.Is(readErr, ErrNotFound) {
 		return readErr

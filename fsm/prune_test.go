@@ -25,8 +25,8 @@ import (
 // expiredSessions is large enough that pruning takes several batches.
 const expiredSessions = 3*ledger.TileWidth + 10
 
-// newExpiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.
-// The first 600 entries have a seal each.
+// newExpiredRegion returns a region in which all but the last few entries are before the horizon, and its first
+// checkpoint. The first 600 entries have a checkpoint each.
 func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 	t.Helper()
 	r := testregion.NewShortHistory(t, "a")

@@ -13,14 +13,14 @@ import (
 
 func sealKey(number int64) []byte { return kv.Numbered(keySeal, number) }
 
-// WithheldKept is the number of latest withheld seals that a replica keeps.
+// WithheldKept is the number of latest withheld checkpoints that a replica keeps.
 const WithheldKept = 64
 
 func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) }
 
-// withholdSeal computes and stores a seal (the ledger's size, root and state hash) that will not be signed as a
-// checkpoint, and sets res.Withheld. The region's voters still compare it, so they detect diverging states even while
-// no regular seals are created. It does nothing if the ledger has not grown since the last withheld seal.
+// withholdSeal computes and stores a checkpoint that will not be signed, and sets res.Withheld. The region's voters
+// still compare it, so they detect diverging states even while no regular checkpoints are created. It does nothing if
+// the ledger has not grown since the last withheld checkpoint.
 func (m *Machine) withholdSeal(res *Result) error {
 	number := m.meta.WithheldCount
 	switch last, err := loadSealByKey(m.txn, withheldKey(number-1)); {
@@ -44,8 +44,8 @@ func (m *Machine) withholdSeal(res *Result) error {
 	return kv.Save(m.txn, withheldKey(number), s)
 }
 
-// createSeal applies a seal command. It records a seal: the ledger's size, root and state hash, which the region then
-// signs as a checkpoint. It does nothing before genesis, or if the ledger has not grown since the last seal.
+// createSeal applies a seal command. It records a checkpoint: the ledger's size, root and state hash, which the region
+// then signs. It does nothing before genesis, or if the ledger has not grown since the last checkpoint.
 func (m *Machine) createSeal(res *Result) error {
 	if m.doc == nil {
 		return nil
@@ -68,7 +68,7 @@ func (m *Machine) createSeal(res *Result) error {
 	}
 
 	// A region must not sign checkpoints while its keys await replacement, or while too many await the signatures of
-	// other regions. In both cases, compute a seal that is only compared between voters.
+	// other regions. In both cases, compute a checkpoint that is only compared between voters.
 	if needsKeys || backlogFull {
 		return m.withholdSeal(res)
 	}
@@ -84,24 +84,23 @@ func (m *Machine) createSeal(res *Result) error {
 		return err
 	}
 
-	// Each new seal pushes an old one out of the range in which all are kept.
+	// Each new checkpoint pushes an old one out of the range in which all are kept.
 	return m.discardIfSuperseded(s.Number - RecentSealsKept)
 }
 
-// RecentSealsKept is the number of latest seals that a voter never discards. At the highest seal rate, they cover 20 s.
-// A mirror that lags further has certificates for those that it misses.
+// RecentSealsKept is the number of latest checkpoints that a voter never discards. At the highest seal rate, they cover
+// 20 s. A mirror that lags further has certificates for those that it misses.
 const RecentSealsKept = 4096
 
-// discardIfSuperseded deletes a seal (unsigned checkpoint) and its certificate (the signatures of a quorum of regions)
-// if the next seal makes them redundant. That seal must have its own certificate, the same federation document, and a
-// time in the same second. The frequent seals that waiting clients trigger are thus thinned out to about one per
-// second.
+// discardIfSuperseded deletes a checkpoint and its certificate if the next checkpoint makes them redundant. That
+// checkpoint must have its own certificate, the same federation document, and a time in the same second. The frequent
+// checkpoints that waiting clients trigger are thus thinned out to about one per second.
 func (m *Machine) discardIfSuperseded(number int64) error {
 	if number < 0 {
 		return nil
 	}
 
-	// Only seals before the latest certified one may be deleted, because no result depends on them.
+	// Only checkpoints before the latest certified one may be deleted, because no result depends on them.
 	certificates := m.attestationView(m.txn)
 	certified, err := certificates.CertifiedSealCount()
 	if err != nil || number >= certified-1 {
@@ -133,8 +132,8 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 	return nil
 }
 
-// computeSeal brings the state hash up to date, and returns a seal: an unsigned checkpoint of the current ledger and
-// state. It does not store the seal.
+// computeSeal brings the state hash up to date, and returns a checkpoint of the current ledger and state. It does not
+// store the checkpoint.
 func (m *Machine) computeSeal() (*entry.Seal, error) {
 	state, err := m.updateCommitment()
 	if err != nil {
@@ -152,7 +151,7 @@ func (m *Machine) computeSeal() (*entry.Seal, error) {
 	}, nil
 }
 
-// putSeal stores a seal (unsigned checkpoint) as the latest one.
+// putSeal stores a checkpoint as the latest one.
 func (m *Machine) putSeal(s *entry.Seal) error {
 	m.meta.SealCount = s.Number + 1
 	return kv.Save(m.txn, sealKey(s.Number), s)
@@ -160,7 +159,7 @@ func (m *Machine) putSeal(s *entry.Seal) error {
 
 func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return loadSeal(m.txn, number) }
 
-// loadSeal returns the seal (unsigned checkpoint) with a number, [ErrNotFound], or [merkle.ErrPruned].
+// loadSeal returns the checkpoint with a number, [ErrNotFound], or [merkle.ErrPruned].
 func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("checkpoint %d: %w", number, ErrNotFound)
@@ -170,8 +169,8 @@ func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	return s, translatePrunedError(g, number, err)
 }
 
-// loadNextSeal returns the first stored seal (unsigned checkpoint) whose number is at least number, or [ErrNotFound].
-// Seal numbers can have gaps, because redundant seals are discarded.
+// loadNextSeal returns the first stored checkpoint whose number is at least number, or [ErrNotFound]. Checkpoint
+// numbers can have gaps, because redundant checkpoints are discarded.
 func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	seal, err := loadSealByKey(g, sealKey(number))
 	if !errors.Is(err, ErrNotFound) {
@@ -185,7 +184,7 @@ func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	return loadSealByKey(g, sealKey(numbers[0]))
 }
 
-// listSealNumbers returns the numbers of up to countMax stored seals (unsigned checkpoints), starting at from.
+// listSealNumbers returns the numbers of up to countMax stored checkpoints, starting at from.
 func listSealNumbers(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
 	err = g.Scan(sealKey(from), []byte{keySeal + 1}, func(key, _ []byte) error {
 		number, err := kv.ParseIndex(key[1:])
@@ -202,9 +201,9 @@ func loadSealByKey(g store.Getter, key []byte) (*entry.Seal, error) {
 	return kv.Get[entry.Seal](g, key, fmt.Sprintf("checkpoint %q", key))
 }
 
-// ApplySeal verifies and records a seal, the region's checkpoint of its ledger and state, on a replica that follows the
-// ledger without Raft. The machine must have applied exactly the entries that the seal covers. It returns [ErrDiverged]
-// if it computes a different seal.
+// ApplySeal verifies and records one of the region's checkpoints on a replica that follows the ledger without Raft. The
+// machine must have applied exactly the entries that the checkpoint covers. It returns [ErrDiverged] if it computes a
+// different checkpoint.
 func (m *Machine) ApplySeal(s *entry.Seal) error {
 	if m.stopErr != nil {
 		return m.stopErr
@@ -218,7 +217,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 		return m.stop(err)
 	}
 
-	// The caller chooses the number, because stored seal numbers can have gaps.
+	// Numbers are local to a replica, which may have only some of the region's checkpoints, so the caller assigns them.
 	computed.Number = s.Number
 	if string(computed.Body()) != string(s.Body()) {
 		diverged := fmt.Errorf("%w: checkpoint %d of size %d: recorded %q, replayed %q",

@@ -11,21 +11,20 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// UncertifiedSealsMax is the number of seals that may be awaiting certificates. Further seals are withheld, except for
-// one after each pause. Proofs do not wait.
+// UncertifiedSealsMax is the number of checkpoints that may be awaiting certificates. Further checkpoints are withheld,
+// except for one after each pause. Proofs do not wait.
 const UncertifiedSealsMax = 4
 
 const (
-	// sealPauseMillis is the first such pause, in log time. It doubles with each seal, so that a slow cosigner still
-	// catches up with one, and an isolated region makes only 20 in a year.
+	// sealPauseMillis is the first such pause, in log time. It doubles with each checkpoint, so that a slow cosigner
+	// still catches up with one, and an isolated region makes only 20 in a year.
 	sealPauseMillis       = 60_000
 	sealPauseDoublingsMax = 30 // prevents an overflow
 )
 
-// ApplyCertificate records a certificate, a checkpoint of this ledger that a quorum of regions has signed, on a replica
-// that follows the ledger without Raft. The caller must have verified it. The result is [attestation.RefusedSeal] if
-// this replica has no matching seal, its own record of that checkpoint. Call it from the same goroutine as
-// [Machine.ApplySeal].
+// ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
+// verified it. The result is [attestation.RefusedSeal] if this replica has no matching checkpoint. Call it from the
+// same goroutine as [Machine.ApplySeal].
 func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	if m.stopErr != nil {
 		return nil, m.stopErr
@@ -55,8 +54,8 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	return res, nil
 }
 
-// isSealBacklogFull reports whether [UncertifiedSealsMax] seals (the region's checkpoints) under the active federation
-// document are still awaiting their certificates, and the pause after the last one has not ended.
+// isSealBacklogFull reports whether [UncertifiedSealsMax] checkpoints under the active federation document are still
+// awaiting their certificates, and the pause after the last one has not ended.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).CertifiedSealCount()
 	if err != nil || m.meta.SealCount-certified < UncertifiedSealsMax {
@@ -70,7 +69,7 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 			return false, err
 		}
 
-		// Seals under an earlier document do not count. They will never get their own certificate, and the next
+		// Checkpoints under an earlier document do not count. They will never get their own certificate, and the next
 		// certificate covers them.
 		if seal.Document != m.head.DocumentVersion {
 			break
@@ -82,7 +81,7 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 		return false, nil
 	}
 
-	// Only the latest seal gets votes. A mirror that has missed it cannot vote, and needs another one.
+	// Only the latest checkpoint gets votes. A mirror that has missed it cannot vote, and needs another one.
 	pauseMillis := int64(sealPauseMillis) << min(waiting-UncertifiedSealsMax, sealPauseDoublingsMax)
 	return m.head.TimeMillis-latestMillis < pauseMillis, nil
 }
@@ -101,8 +100,8 @@ func (v *View) CertifiedSize() (int64, error) {
 	return s.Size, nil
 }
 
-// LatestCertificate returns the latest checkpoint of the ledger that a quorum of regions has signed: its values (the
-// seal), and the signed note (the certificate). The seal is nil if there is none.
+// LatestCertificate returns the latest checkpoint of the ledger that a quorum of regions has signed: its values and its
+// certificate. The checkpoint is nil if there is none.
 func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	certifiedCount, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certifiedCount == 0 {
@@ -126,9 +125,9 @@ func (v *View) AttestedSize() (int64, error) {
 	return seal.Size, nil
 }
 
-// Certificate returns the certificate of this region's seal (checkpoint) with a number: the note that a quorum of
-// regions has signed. The error is [ErrNotFound] if the seal has no certificate of its own, and [merkle.ErrPruned] if
-// it is before [View.FirstSeal]. See also [View.CertificatesFrom].
+// Certificate returns the certificate of this region's checkpoint with a number: the note that a quorum of regions has
+// signed. The error is [ErrNotFound] if the checkpoint has no certificate of its own, and [merkle.ErrPruned] if it is
+// before [View.FirstSeal]. See also [View.CertificatesFrom].
 func (v *View) Certificate(number int64) ([]byte, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, ErrNotFound)
@@ -140,14 +139,14 @@ func (v *View) Certificate(number int64) ([]byte, error) {
 	return b, nil
 }
 
-// SealCertificate is a seal with its own certificate.
+// SealCertificate is a checkpoint with its own certificate.
 type SealCertificate struct {
 	Seal entry.Seal
 	Note []byte
 }
 
 // CertificatesFrom lists up to countMax checkpoints that a quorum of regions has signed, in order, starting at the
-// checkpoint (seal) with a number.
+// checkpoint with a number.
 func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
 	err = v.Attestation().Certificates(number, countMax, func(number int64, signed []byte) error {
 		seal, err := v.SealAt(number)

@@ -66,8 +66,8 @@ func TestSealBacklog_AllowsOneSealAfterEachPause(t *testing.T) {
 	}
 }
 
-// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such seals can no longer be certified. A certificate under the next
-// document covers them.
+// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such checkpoints can no longer be certified. A certificate under the
+// next document covers them.
 func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {

@@ -14,16 +14,17 @@ import (
 // sealedViewsMax is the number of sealed states that are kept: the latest certified one, and the latest others.
 const sealedViewsMax = UncertifiedSealsMax + 1
 
-// sealedStates keeps views of the state at recent seals, so that a session can be proved at a seal after the state has
-// moved on. A certificate may still arrive for a seal that has been replaced, so several are kept.
+// sealedStates keeps views of the state at recent checkpoints, so that a session can be proved at a checkpoint after
+// the state has moved on. A certificate may still arrive for a checkpoint that has been replaced, so several are kept.
 type sealedStates struct {
 	mu             sync.Mutex     // protects views and certified
-	views          []*sealedView  // by seal, oldest first; at most sealedViewsMax
-	certifiedCount int64          // the seals below this number are certified or covered by a later certificate
+	views          []*sealedView  // by checkpoint, oldest first; at most sealedViewsMax
+	certifiedCount int64          // the checkpoints below this number are certified or covered by a later certificate
 	readers        sync.WaitGroup // close waits for them
 }
 
-// sealedView is a reference-counted view of the state at a seal. It is closed when the last reference is released.
+// sealedView is a reference-counted view of the state at a checkpoint. It is closed when the last reference is
+// released.
 type sealedView struct {
 	seal     *entry.Seal
 	view     *View
@@ -31,8 +32,8 @@ type sealedView struct {
 	activity func() (*activityMap, error) // loads the activity map and its tree, once
 }
 
-// add takes ownership of v, the view of the state at a checkpoint (seal), and evicts views that are no longer needed.
-// The views serve Merkle proofs of sessions, for which the activity map, the bitmap of each session's latest entry, is
+// add takes ownership of v, the view of the state at a checkpoint, and evicts views that are no longer needed. The
+// views serve Merkle proofs of sessions, for which the activity map, the bitmap of each session's latest entry, is
 // loaded on first use.
 func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	s.mu.Lock()
@@ -55,8 +56,8 @@ func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	return s.evictObsolete()
 }
 
-// setCertified records that a quorum of regions has certified the first count seals (checkpoints), and releases the
-// views of the state that are older than the last of them.
+// setCertified records that a quorum of regions has certified the first count checkpoints, and releases the views of
+// the state that are older than the last of them.
 func (s *sealedStates) setCertified(count int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +65,7 @@ func (s *sealedStates) setCertified(count int64) error {
 	return s.evictObsolete()
 }
 
-// evictObsolete releases the views of the state from before the latest seal (checkpoint) that a quorum of regions has
+// evictObsolete releases the views of the state from before the latest checkpoint that a quorum of regions has
 // certified. If there are still too many, it releases the oldest uncertified ones. The caller must hold mu.
 func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
@@ -76,7 +77,7 @@ func (s *sealedStates) evictObsolete() (err error) {
 	})
 
 	for len(s.views) > sealedViewsMax {
-		// Keep the view at the latest certified seal, which comes first if there is one.
+		// Keep the view at the latest certified checkpoint, which comes first if there is one.
 		oldest := 0
 		if s.views[0].seal.Number < s.certifiedCount {
 			oldest = 1
@@ -97,8 +98,8 @@ func (s *sealedStates) release(v *sealedView) error {
 	return v.view.Close()
 }
 
-// acquire returns a reference to the retained view of the state at the latest seal (checkpoint) that matches, or
-// [ErrNoSeal]. It calls match with mu held. The caller must call done to release the view.
+// acquire returns a reference to the retained view of the state at the latest checkpoint that matches, or [ErrNoSeal].
+// It calls match with mu held. The caller must call done to release the view.
 func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,8 +133,8 @@ func (s *sealedStates) close() error {
 	return err
 }
 
-// retainSealedState keeps a view of the current state, so that the state of a session at seal, a checkpoint, can be
-// proved after later commits. The seal must have just been committed.
+// retainSealedState keeps a view of the current state, so that the state of a session at a checkpoint can be proved
+// after later commits. The checkpoint must have just been committed.
 func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	v, err := m.View()
 	if err != nil {
@@ -146,8 +147,8 @@ func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	return m.sealedStates.add(v, seal)
 }
 
-// publishCertified runs after a commit. If that commit recorded a new certificate (a checkpoint signed by a quorum of
-// regions), it releases the retained views of the state at older checkpoints.
+// publishCertified runs after a commit. If that commit recorded a new certificate, it releases the retained views of
+// the state at older checkpoints.
 func (m *Machine) publishCertified() error {
 	if m.newlyCertified == 0 {
 		return nil
@@ -157,8 +158,8 @@ func (m *Machine) publishCertified() error {
 	return m.sealedStates.setCertified(count)
 }
 
-// restoreSealedState initializes m.sealedStates, the views of the state at recent seals (checkpoints), at startup.
-// Views do not survive a restart, so it can retain the state at the latest seal only if no entries were appended since.
+// restoreSealedState initializes m.sealedStates, the views of the state at recent checkpoints, at startup. Views do not
+// survive a restart, so it can retain the state at the latest checkpoint only if no entries were appended since.
 func (m *Machine) restoreSealedState() error {
 	certified, err := m.attestationView(m.st).CertifiedSealCount()
 	if err != nil {
@@ -179,25 +180,25 @@ func (m *Machine) restoreSealedState() error {
 	return m.retainSealedState(last)
 }
 
-// ErrNoSeal is returned if this replica does not have the state at the latest seal, or at the latest certified one. A
-// replica that has just started can lack it until the next seal.
+// ErrNoSeal is returned if this replica does not have the state at the latest checkpoint, or at the latest certified
+// one. A replica that has just started can lack it until the next checkpoint.
 var ErrNoSeal = errors.New("this node cannot prove a session yet because no checkpoint has been created or certified " +
 	"since it started; try again after the next checkpoint")
 
-// ProveSealed returns a Merkle proof of a session's state at the latest seal (checkpoint). It returns [ErrNotFound] if
-// there was no such session, and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
+// ProveSealed returns a Merkle proof of a session's state at the latest checkpoint. It returns [ErrNotFound] if there
+// was no such session, and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
 func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
 	return m.proveSession(sessionID, func(*entry.Seal) bool { return true })
 }
 
-// ProveCertified is like [Machine.ProveSealed], but proves the session's state at the latest seal (checkpoint) that a
-// quorum of regions has signed. [View.Certificate] returns the signatures.
+// ProveCertified is like [Machine.ProveSealed], but proves the session's state at the latest checkpoint that a quorum
+// of regions has signed. [View.Certificate] returns the signatures.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
-	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
+	// A certificate covers earlier entries too, but it certifies only the state at its own checkpoint.
 	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certifiedCount-1 })
 }
 
-// proveSession proves the state of a session at the latest seal (checkpoint) that matches. It calls match with
+// proveSession proves the state of a session at the latest checkpoint that matches. It calls match with
 // m.sealedStates.mu held.
 //
 // The session's latest entry contains the hash of its record. To show that this entry is the latest, the proof has the
@@ -230,7 +231,7 @@ func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (
 	proof.Path = activity.auditPath(proof.Index)
 	proof.Root = activity.root()
 
-	// The seal's state hash combines the root of the activity map with that of all other records.
+	// The checkpoint's state hash combines the root of the activity map with that of all other records.
 	if proof.Rest, err = prefixtree.Root(sealed.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
 	}

@@ -59,14 +59,14 @@ func verifySessionProof(r *fsmrig.Rig, p *entry.SessionProof, err error) *sessio
 	return s
 }
 
-// stepAndSeal advances session s and seals. It returns the seal and the sealed head.
+// stepAndSeal advances session s and seals. It returns the checkpoint and the sealed head.
 func stepAndSeal(r *fsmrig.Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
 	r.T.Helper()
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", state), head)).Head
 	return r.Apply(fsm.EncodeSeal()).Seal, head
 }
 
-// wantCertifiedTip checks that the certified state can be proven, and that it belongs to a seal.
+// wantCertifiedTip checks that the certified state can be proven, and that it belongs to a checkpoint.
 func wantCertifiedTip(r *fsmrig.Rig, seal *entry.Seal, head string) {
 	r.T.Helper()
 	p, err := r.Machine.ProveCertified("s")
@@ -107,7 +107,7 @@ func TestProveCertified(t *testing.T) {
 	wantCertifiedTip(r, seal, next)
 }
 
-// TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its seal.
+// TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its checkpoint.
 func TestProveCertified_AfterRestart(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
@@ -142,7 +142,7 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	wantCertifiedTip(r, seal, head)
 }
 
-// sealedHead is the head of session s that the last entry below a seal made.
+// sealedHead is the head of session s that the last entry below a checkpoint made.
 func sealedHead(r *fsmrig.Rig, s *entry.Seal) string {
 	r.T.Helper()
 	e, err := r.View().Entry(s.Size - 1)
@@ -152,7 +152,8 @@ func sealedHead(r *fsmrig.Rig, s *entry.Seal) string {
 	return e.Outcome.Head
 }
 
-// TestProveCertified_WhenSealFollowsInSameCall: a lagging voter applies a certificate and the next seal in one call.
+// TestProveCertified_WhenSealFollowsInSameCall: a lagging voter applies a certificate and the next checkpoint in one
+// call.
 func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")

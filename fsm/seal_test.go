@@ -43,7 +43,7 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 		t.Errorf("SealAt of a discarded seal returned %v, want ErrNotFound", err)
 	}
 
-	// Another seal of that size would be taken for a fork.
+	// Another checkpoint of that size would be taken for a fork.
 	if _, err := v.SealFrom(discarded.Size); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("SealFrom for a discarded seal returned %v, want ErrPruned", err)
 	}
@@ -69,7 +69,8 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 	}
 }
 
-// TestSeal_WithheldSealDescribesState: while no more seals may be made, replicas still compute the content of one.
+// TestSeal_WithheldSealDescribesState: while no more checkpoints may be made, replicas still compute the content of
+// one.
 func TestSeal_WithheldSealDescribesState(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 3))
 	var last *entry.Seal

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// A snapshot is the state at a certified seal. With it and the entries since its horizon, a replica can continue
+// A snapshot is the state at a certified checkpoint. With it and the entries since its horizon, a replica can continue
 // without replaying earlier entries. It holds only what the checkpoint covers. The receiver derives all other records.
 // Package snapshot defines the file format and verifies the certificate.
 
@@ -26,8 +26,8 @@ func (r SnapshotRecord) PermanentEntry() (text []byte, ok bool) {
 	return r.Value, bytes.HasPrefix(r.Key, statePermanentEntry.Key(""))
 }
 
-// WithCertifiedView calls read with the latest seal (checkpoint) that a quorum of regions has certified, and a view of
-// the state at that seal. read must not close that view. It returns [ErrNoSeal] if the machine no longer has that
+// WithCertifiedView calls read with the latest checkpoint that a quorum of regions has certified, and a view of the
+// state at that checkpoint. read must not close that view. It returns [ErrNoSeal] if the machine no longer has that
 // state, or if v does not know that certificate.
 func (v *View) WithCertifiedView(read func(sealed *View, seal *entry.Seal) error) error {
 	certified, err := v.Attestation().CertifiedSealCount()

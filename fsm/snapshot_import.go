@@ -79,9 +79,8 @@ func newImport(st store.Store) *Import {
 }
 
 // BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state hash in
-// certificate, a checkpoint signed by a quorum of regions. The caller must have verified the certificate. The
-// checkpoint is stored as the seal with the number sealNumber, which is local to each replica. After an error, such as
-// [ErrSnapshot] or a [*VersionError], discard the store.
+// certificate. The caller must have verified the certificate. Its checkpoint is stored under the number sealNumber,
+// which is local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
 func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
@@ -103,8 +102,8 @@ func BeginImport(
 
 	imp := newImport(st)
 
-	// The certificate does not cover the seal's number, so a peer can lie about it. A false 0 would make this replica
-	// believe that it has all earlier seals.
+	// The certificate does not cover the checkpoint's number, so a peer can lie about it. A false 0 would make this
+	// replica believe that it has all earlier checkpoints.
 	if point.Size > 1 {
 		sealNumber = max(sealNumber, 1)
 	}
@@ -271,8 +270,7 @@ func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 }
 
 // initActivityMap creates an empty activity map, the bitmap that marks each session's latest entry, unless there is
-// one. It covers the entries from the horizon (the oldest that execution may read) to the snapshot's checkpoint. No
-// state record may follow.
+// one. It covers the entries from the horizon to the snapshot's checkpoint. No state record may follow.
 func (l *stateLoader) initActivityMap() error {
 	if l.activity != nil {
 		return nil

@@ -239,8 +239,8 @@ func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	})
 }
 
-// commitSeal stores the snapshot's checkpoint as the store's first and only seal, along with its certificate. That
-// finishes the import.
+// commitSeal stores the snapshot's checkpoint as the store's only one, along with its certificate. That finishes the
+// import.
 func (imp *Import) commitSeal() error {
 	next := imp.position
 	next.Finished = true

@@ -15,12 +15,12 @@ import (
 // AnyVersion is the [Verification.Version] of a state that does not depend on signatures, and so never expires.
 const AnyVersion = math.MaxInt64
 
-// Verification records that the light client has verified the state of a mirror at a seal. It covers that seal and all
-// later ones. It does not cover earlier ones, because a later entry can overwrite a false record.
+// Verification records that the light client has verified the state of a mirror at a checkpoint. It covers that
+// checkpoint and all later ones. It does not cover earlier ones, because a later entry can overwrite a false record.
 type Verification struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // of the federation document that was active in this node's region
-	Size    int64    // of the seal
+	Size    int64    // of the checkpoint
 }
 
 // Verifications has the latest verifications of a mirror, oldest first.
@@ -40,9 +40,8 @@ func (list Verifications) VersionAt(size int64) (version int64) {
 	return version
 }
 
-// Verifications returns when the state of a mirror, this node's copy of another region's ledger, was verified against
-// signatures. That matters only if it was imported from a snapshot. One that was replayed from entry 0 relies on no
-// signatures, and has [AnyVersion].
+// Verifications returns when the state of a mirror was verified against signatures. That matters only if it was
+// imported from a snapshot. One that was replayed from entry 0 relies on no signatures, and has [AnyVersion].
 func (v *View) Verifications() (list Verifications, err error) {
 	_, err = v.snap.Get([]byte{keyImport})
 	if errors.Is(err, ErrNotFound) {
@@ -56,10 +55,9 @@ func (v *View) Verifications() (list Verifications, err error) {
 	return list, err
 }
 
-// VerifiedFrom returns the ledger size from which the state of a mirror (a copy of another region's ledger) can be
-// trusted under doc. A state that was imported from a snapshot rests on signatures, so it must be verified again after
-// each change of the regions' keys. If ok is false, use only self-verifying data from the mirror, such as a consistency
-// proof.
+// VerifiedFrom returns the ledger size from which the state of a mirror can be trusted under doc. A state that was
+// imported from a snapshot rests on signatures, so it must be verified again after each change of the regions' keys. If
+// ok is false, use only self-verifying data from the mirror, such as a consistency proof.
 func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err error) {
 	list, err := v.Verifications()
 	if err != nil {

@@ -29,7 +29,7 @@ type headRecord struct {
 }
 
 // latestTime returns the log time (the ledger's monotonic clock) and the leader's clock at the latest entry, along with
-// the horizon, the oldest entry that execution may read.
+// the horizon.
 func (h *headRecord) latestTime() module.Time {
 	return module.Time{
 		LogMillis:     h.TimeMillis,
@@ -42,13 +42,14 @@ func (h *headRecord) latestTime() module.Time {
 // nextTime returns the time of the next entry, given the leader's clock.
 func (h *headRecord) nextTime(clock int64) module.Time { return h.latestTime().Next(clock) }
 
-// replicaMeta holds what a replica stores outside the state commitment: its applied Raft index and its seal counters.
+// replicaMeta holds what a replica stores outside the state commitment: its applied Raft index and its checkpoint
+// counters.
 type replicaMeta struct {
 	_             struct{} `cbor:",toarray"`
 	Index         uint64
 	Term          uint64
-	SealCount     int64 // number of seals
-	WithheldCount int64 // number of withheld seals
+	SealCount     int64 // number of checkpoints
+	WithheldCount int64 // number of withheld checkpoints
 }
 
 // Errors of the machine.

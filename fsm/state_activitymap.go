@@ -33,8 +33,8 @@ type activityChunk struct {
 }
 
 // loadActivityMap reads the activity map, the bitmap that marks the latest entry of each session. Its stored chunks
-// must be contiguous from the one that contains horizon, the oldest entry that execution may read. The first call of
-// [activityMap.root] computes their Merkle tree.
+// must be contiguous from the one that contains horizon. The first call of [activityMap.root] computes their Merkle
+// tree.
 func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 	a := &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {

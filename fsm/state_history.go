@@ -37,7 +37,7 @@ func stepKey(id string, number uint64) []byte {
 }
 
 // loadSession reads a session and the index of the latest entry that changed it. rec is nil if there is no such
-// session, or if it has expired because that entry is before horizon, the oldest entry that execution may read.
+// session, or if it has expired because that entry is before horizon.
 func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
@@ -241,9 +241,9 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	return 0, noAncestor
 }
 
-// visitAncestor returns the entry at index if it is the session step whose head (proof digest) is wanted, and otherwise
-// nil. If the entry is another step that merges branches, it adds its parents to mergeParents. r is the entry's stored
-// summary, which usually saves reading the entry.
+// visitAncestor returns the entry at index if it is the session step whose head is wanted, and otherwise nil. If the
+// entry is another step that merges branches, it adds its parents to mergeParents. r is the entry's stored summary,
+// which usually saves reading the entry.
 func (er entryReader) visitAncestor(
 	index int64, r *row, wanted session.Hash, mergeParents map[shortHead]bool,
 ) (*entry.Entry, error) {
@@ -264,7 +264,7 @@ func (er entryReader) visitAncestor(
 	return nil, err
 }
 
-// addMergeParents adds the heads (proof digests) of all session steps that the entry merge combines to mergeParents.
+// addMergeParents adds the heads of all session steps that the entry merge combines to mergeParents.
 func addMergeParents(mergeParents map[shortHead]bool, merge *entry.Entry) error {
 	n, err := nodeOf(merge)
 	if err != nil {

@@ -43,7 +43,7 @@ func (r *sessionRecord) appendTo(b []byte) []byte {
 	return out.buf
 }
 
-// writeTip writes a session's tip, a step that the session can continue from, as an array of its three fields.
+// writeTip writes a session's tip as an array of its three fields.
 func (w *cborWriter) writeTip(t *session.Tip) {
 	w.writeHead(cborArray, 3)
 	w.writeBytes(t.Hash[:])

@@ -333,42 +333,42 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 	return entry.Parse(b)
 }
 
-// Seals returns the number of seals.
+// Seals returns the number of checkpoints.
 func (v *View) Seals() int64 { return v.meta.SealCount }
 
-// SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some seals before its
-// latest [RecentSealsKept], so use [View.NextSeal] to iterate.
+// SealAt returns the checkpoint with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some checkpoints
+// before its latest [RecentSealsKept], so use [View.NextSeal] to iterate.
 func (v *View) SealAt(number int64) (*entry.Seal, error) { return loadSeal(v.snap, number) }
 
-// NextSeal returns the first stored seal whose number is at least number, or [ErrNotFound].
+// NextSeal returns the first stored checkpoint whose number is at least number, or [ErrNotFound].
 func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal(v.snap, number) }
 
-// Withheld returns the number of seals that this replica has withheld.
+// Withheld returns the number of checkpoints that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.WithheldCount }
 
-// WithheldAt returns the withheld seal with a number. A seal (unsigned checkpoint) is withheld from signing if too many
-// others are awaiting certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare
-// it. Only the latest [WithheldKept] are kept; for others, the error is [ErrNotFound].
+// WithheldAt returns the withheld checkpoint with a number. A checkpoint is withheld from signing if too many others
+// are awaiting certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only
+// the latest [WithheldKept] are kept; for others, the error is [ErrNotFound].
 func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 	return loadSealByKey(v.snap, withheldKey(number))
 }
 
-// SealFrom returns the number of the first seal (unsigned checkpoint) that covers at least size entries, or else the
-// number of seals. It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
+// SealFrom returns the number of the first checkpoint that covers at least size entries, or else the number of
+// checkpoints. It returns [merkle.ErrPruned] if that may be a checkpoint which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
 	return findSealNumber(v.snap, v.meta.SealCount, size)
 }
 
-// SealCovering returns the number of the first stored seal (unsigned checkpoint) that covers at least size entries, or
-// else the number of seals. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can
-// use a later seal instead of a deleted one.
+// SealCovering returns the number of the first stored checkpoint that covers at least size entries, or else the number
+// of checkpoints. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can use a
+// later checkpoint instead of a deleted one.
 func (v *View) SealCovering(size int64) (int64, error) {
 	number, _, err := searchSeals(v.snap, v.meta.SealCount, size)
 	return number, err
 }
 
-// findSealNumber returns the number of the first seal (unsigned checkpoint) that covers at least size entries, or
-// sealCount if there is none. It returns [merkle.ErrPruned] if an earlier seal that was deleted may also have matched.
+// findSealNumber returns the number of the first checkpoint that covers at least size entries, or sealCount if there is
+// none. It returns [merkle.ErrPruned] if an earlier checkpoint that was deleted may also have matched.
 func findSealNumber(g store.Reader, sealCount, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, sealCount, size)
 	if err == nil && !certain {
@@ -377,8 +377,8 @@ func findSealNumber(g store.Reader, sealCount, size int64) (int64, error) {
 	return number, err
 }
 
-// searchSeals binary-searches for the first stored seal (unsigned checkpoint) that covers at least size entries. It
-// returns that seal's number, or sealCount if there is none. certain is false if an earlier seal that was pruned or
+// searchSeals binary-searches for the first stored checkpoint that covers at least size entries. It returns that
+// checkpoint's number, or sealCount if there is none. certain is false if an earlier checkpoint that was pruned or
 // discarded may also have matched.
 func searchSeals(g store.Reader, sealCount, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.Seal
@@ -399,7 +399,7 @@ func searchSeals(g store.Reader, sealCount, size int64) (number int64, certain b
 		return sealCount, true, readErr
 	}
 
-	// The seals from number from up to found.Number are missing. Sizes increase, so none of them matches if found has
-	// exactly the size.
+	// The checkpoints from number from up to found.Number are missing. Sizes increase, so none of them matches if found
+	// has exactly the size.
 	return found.Number, found.Size == size || found.Number == int64(from), nil
 }

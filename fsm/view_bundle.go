@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Bundle returns what an offline verifier needs for the entry at index: the entry, its inclusion proof in the
-// checkpoint seal, and the signatures of a quorum of regions on that checkpoint. The seal must cover the entry.
+// Bundle returns what an offline verifier needs for the entry at index: the entry, its inclusion proof in the given
+// checkpoint, and that checkpoint's certificate. The checkpoint must cover the entry.
 func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error) {
 	c, err := v.AnchorChain(seal)
 	if err != nil {
@@ -19,11 +19,11 @@ func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error
 	return c.Bundle(entry), err
 }
 
-// AnchorChain returns what lets an offline verifier trust a checkpoint (seal) of this ledger: the signatures of a
-// quorum of regions, and the federation documents that lead to their keys.
+// AnchorChain returns what lets an offline verifier trust a checkpoint of this ledger: the signatures of a quorum of
+// regions, and the federation documents that lead to their keys.
 //
-// In a tree of federations, such a chain continues with anchors: the entries in which each parent has recorded a
-// child's checkpoint. This chain starts and ends in the same ledger, so it has none.
+// In a tree of federations, such a chain continues with anchors. This chain starts and ends in the same ledger, so it
+// has none.
 func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err error) {
 	c = new(certificate.AnchorChain)
 	c.Certificate, err = v.Certificate(seal.Number)

@@ -35,7 +35,7 @@ func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err e
 	return value, err
 }
 
-// LastSeal returns the latest seal (unsigned checkpoint), or nil if there is none.
+// LastSeal returns the latest checkpoint, or nil if there is none.
 func (v *View) LastSeal() (*entry.Seal, error) {
 	if v.Seals() == 0 {
 		return nil, nil //nolint:nilnil // a ledger without a seal is normal

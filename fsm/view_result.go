@@ -104,7 +104,7 @@ func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error)
 	var parseErr error
 	head := []byte(call.Outcome.Head)
 	err = v.Ledger().VisitEntries(from, min(size, from+endSearchMax), func(text []byte) bool {
-		// That step references the call by its head (proof digest), so skip parsing the entries that do not contain it.
+		// That step references the call by its head, so skip parsing the entries that do not contain it.
 		if !bytes.Contains(text, head) {
 			return true
 		}

@@ -71,8 +71,8 @@ func (a *Access) isRetired(p peer.ID) bool {
 }
 
 // claimingRegions returns the other regions that list the peer as a voter, in their voter histories (the verified
-// changes of their voters) or in this node's mirrors (its copies of their ledgers). There can be several, because a
-// region can list any key. The caller must not modify the result.
+// changes of their voters) or in this node's mirrors. There can be several, because a region can list any key. The
+// caller must not modify the result.
 func (a *Access) claimingRegions(p peer.ID) []string {
 	directory := a.directory.Load()
 	regions := directory.votersFromHistories()[p].Regions
@@ -93,8 +93,8 @@ func (a *Access) claimingRegions(p peer.ID) []string {
 }
 
 // votersWithMirrors returns the sorted voters of each given region: those in the directory, and then those in mirrored,
-// which come from this node's mirrors (its copies of other regions' ledgers). The latter only fill free slots, up to
-// [federation.VotersMax]. The directory may be nil. The caller must not modify the lists.
+// which come from this node's mirrors. The latter only fill free slots, up to [federation.VotersMax]. The directory may
+// be nil. The caller must not modify the lists.
 func (d *Directory) votersWithMirrors(mirrored map[peer.ID]ForeignVoter, regions ...string) map[string][]peer.ID {
 	voters := make(map[string][]peer.ID, len(regions))
 	for _, region := range regions {

@@ -14,7 +14,7 @@ const (
 	ProtocolJoin      protocol.ID = "/bizra/join/1.0.0"    // the federation document and peers
 	ProtocolPending   protocol.ID = "/bizra/pending/1.0.0" // the pending join requests of a voter
 	ProtocolBootstrap protocol.ID = "/bizra/found/1.0.0"   // the first login, before a region exists
-	ProtocolStatus    protocol.ID = "/bizra/status/1.0.0"  // clock, applied index, seals, state of Raft
+	ProtocolStatus    protocol.ID = "/bizra/status/1.0.0"  // clock, applied index, checkpoints, state of Raft
 	ProtocolRead      protocol.ID = "/bizra/read/1.0.0"    // the log index for a linearizable read
 	ProtocolKeys      protocol.ID = "/bizra/keys/1.0.0"    // the region's keys
 	ProtocolAttest    protocol.ID = "/bizra/attest/1.0.0"  // checkpoints, cosignatures and certificates

@@ -83,7 +83,7 @@ func (a *Access) isKnownNode(p peer.ID) bool {
 func hasExpired(expiry time.Time) bool { return !expiry.IsZero() && !time.Now().Before(expiry) }
 
 // replicasToRecheck returns the cached read replicas that need another ledger lookup: the expired ones, or all of them
-// if the ledger's grants, its records of who has access, have changed.
+// if the ledger's grants have changed.
 func (a *Access) replicasToRecheck(grantsChanged bool) (ids []peer.ID) {
 	// Wait for a running lookup, which may be about to cache a result from before the change.
 	a.replicaLookupMu.Lock()
@@ -100,8 +100,8 @@ func (a *Access) replicasToRecheck(grantsChanged bool) (ids []peer.ID) {
 }
 
 // RecheckReadReplicas looks up read replicas in the ledger again, and disconnects those whose access has ended. That
-// ends their streams in both directions. version must change whenever one of the ledger's access records (grants) does,
-// and is 0 without a ledger. Call it soon after each change, and periodically.
+// ends their streams in both directions. version must change whenever one of the ledger's grants does, and is 0 without
+// a ledger. Call it soon after each change, and periodically.
 func (pm *PeerManager) RecheckReadReplicas(version int64) {
 	changed := pm.grantsVersion.Swap(version) != version
 	ids := pm.access.replicasToRecheck(changed)

@@ -8,6 +8,9 @@
 // [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong choice affects
 // only liveness, because package fsm enforces the rules. [Driver] runs them on the leader. After each change, it also
 // takes over the other regions' locks on checkpoints.
+//
+// The origin is the region whose ledger a checkpoint describes. A region's lock on an origin is the size and root that
+// all its future cosignatures of that ledger must extend. A mirror is this node's copy of another region's ledger.
 package amend
 
 import (
@@ -343,8 +346,7 @@ func (f *Federation) evaluateProposal(proposal *Proposal) {
 
 // proveReadmission checks whether this region may vote for next, if that federation document readmits a region after a
 // recovery. The origin, as that region is called, keeps a prefix of its old ledger. proveReadmission returns the
-// consistency proof between that prefix and this region's lock, a tree head that covers all it has cosigned of that
-// ledger. It returns nil if next readmits none.
+// consistency proof between that prefix and this region's lock. It returns nil if next readmits none.
 func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
 	origin := next.Readmitted()
 	if origin == nil {

@@ -78,8 +78,8 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	}
 	votes.TimedOut = d.hasRoundTimedOut(votes.Choices[votes.Region].Round())
 
-	// 1. Finish the last change with the handover, which is like a view change: the regions report their locks, the
-	// tree heads that cover all they have cosigned, and take over the largest.
+	// 1. Finish the last change with the handover, which is like a view change: the regions report their locks, and
+	// take over the largest.
 	mayVote, err := d.advanceHandover(ctx, raft, votes.Document)
 	if err != nil {
 		d.Log.Debug("cannot import the other regions' locks yet", "error", err)
@@ -110,9 +110,8 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 }
 
 // proveKept returns the consistency proof between keeps, the entries that the recovered region origin keeps, and this
-// region's lock, a tree head that covers all it has cosigned of that ledger. Unlike [Ledgers.ProveKept], it asks other
-// voters if this node's mirror of the ledger cannot supply the proof. Waiting for the mirror would not help, because
-// the missing entries may have been lost with the origin's disks.
+// region's lock. Unlike [Ledgers.ProveKept], it asks other voters if this node's mirror of the ledger cannot supply the
+// proof. Waiting for the mirror would not help, because the missing entries may have been lost with the origin's disks.
 func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	proof, err := d.Ledgers.ProveKept(origin, keeps)
 	unproven, ok := errors.AsType[*unprovenError](err)

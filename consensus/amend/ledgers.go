@@ -36,9 +36,9 @@ var (
 	errOtherChain = errors.New("the mirror has a different chain of federation documents")
 )
 
-// checkVerified returns an error unless the state of mirror, this node's copy of another region's ledger, can be
-// trusted under the federation document doc. If the mirror started from a snapshot, that must be verified under the
-// keys in doc, and its ledger must contain doc itself. Retired keys can forge both a snapshot and a chain of documents.
+// checkVerified returns an error unless the state of mirror can be trusted under the federation document doc. If the
+// mirror started from a snapshot, that must be verified under the keys in doc, and its ledger must contain doc itself.
+// Retired keys can forge both a snapshot and a chain of documents.
 func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	_, verified, err1 := mirror.VerifiedFrom(doc)
 	mirrored, err2 := mirror.Documents().ByVersion(doc.Version)
@@ -160,8 +160,7 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	return nil, err
 }
 
-// lockOn returns this region's lock on the region origin: the tree head of that ledger which all its future
-// cosignatures must extend.
+// lockOn returns this region's lock on the region origin.
 func (l Ledgers) lockOn(origin string) (checkpoint.TreeHead, error) {
 	lock, err := query(l, l.Region, func(v *fsm.View) (*attestation.Lock, error) {
 		return v.Attestation().Lock(origin)
@@ -190,9 +189,8 @@ func (e *unprovenError) Error() string {
 func (e *unprovenError) Unwrap() error { return e.cause }
 
 // ProveKept checks a federation document that readmits the region origin after a recovery, with the prefix keeps of its
-// old ledger. It returns the consistency proof between that prefix and this region's lock, a tree head that covers all
-// it has cosigned of that ledger. Without the proof, the region cannot vote for the document. The error tells operators
-// why there is none.
+// old ledger. It returns the consistency proof between that prefix and this region's lock. Without the proof, the
+// region cannot vote for the document. The error tells operators why there is none.
 func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) {
 		return v.Attestation().HandoverDoneFor(origin)

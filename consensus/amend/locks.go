@@ -33,8 +33,8 @@ type handoverProgress struct {
 }
 
 // readProgress reads from this region's state how far it has got with the handover to the federation document doc. In a
-// handover, it takes over the other regions' locks: the tree heads that cover all they have cosigned. Until it has done
-// so for a region, that one is pending, and gets no cosignatures.
+// handover, it takes over the other regions' locks. Until it has done so for a region, that one is pending, and gets no
+// cosignatures.
 func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
@@ -50,8 +50,8 @@ func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err
 }
 
 // advanceHandover takes the next step of the handover to the federation document doc, if one is left. In a handover,
-// this region takes over the other regions' locks: the tree heads that cover all they have cosigned. mayVote says
-// whether the region may vote on a further document, and is valid even with an error.
+// this region takes over the other regions' locks. mayVote says whether the region may vote on a further document, and
+// is valid even with an error.
 func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
 	progress, err := d.Ledgers.readProgress(doc)
 	if err != nil {
@@ -126,9 +126,9 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	return err
 }
 
-// proposeReport signs and proposes the region's report for the new federation document doc. The report lists its locks,
-// the tree heads that cover all it has cosigned, for the other regions to take over. If a lock moves meanwhile, the
-// signed digest no longer matches, the step has no effect, and the next poll repeats it.
+// proposeReport signs and proposes the region's report for the new federation document doc. The report lists its locks
+// for the other regions to take over. If a lock moves meanwhile, the signed digest no longer matches, the step has no
+// effect, and the next poll repeats it.
 func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
 		return v.NextLockReportDigest(doc.Version)
@@ -214,8 +214,8 @@ func claimsBootstrap(v *fsm.View, version int64) bool {
 }
 
 // provesBootstrap reports whether the ledger in v began with this version of the federation document, and its region
-// has confirmed that with a signed report that lists no lock (no tree head that it has committed to). A region that
-// adopted the document later would report at least its own last checkpoint.
+// has confirmed that with a signed report that lists no lock. A region that adopted the document later would report at
+// least its own last checkpoint.
 func provesBootstrap(v *fsm.View, version int64) bool {
 	report, err := v.Documents().LockReport()
 	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
@@ -245,9 +245,9 @@ func newHandover(before, doc *federation.Document) *handover {
 	return &handover{before: before, doc: doc, reporters: stay}
 }
 
-// readReports adds to h the reports in which the regions list their locks, the tree heads that cover all they have
-// cosigned. It reads them from this node's copies of their ledgers. It fails if there are too few, or if too few are
-// complete: from a region that had also finished the previous handover.
+// readReports adds to h the reports in which the regions list their locks. It reads them from this node's copies of
+// their ledgers. It fails if there are too few, or if too few are complete: from a region that had also finished the
+// previous handover.
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
@@ -270,8 +270,8 @@ func (l Ledgers) readReports(h *handover) error {
 	return nil
 }
 
-// addReport adds r, a region's report of its locks (the tree heads that cover all it has cosigned), if it was made for
-// this handover's version of the federation document. Otherwise, it ignores r.
+// addReport adds r, a region's report of its locks, if it was made for this handover's version of the federation
+// document. Otherwise, it ignores r.
 func (h *handover) addReport(r attestation.LockReport) {
 	// An earlier report lacks the latest cosignatures. A later one may lack the locks on a region that has left since.
 	// Skipping that does no harm, because this region adopts the later document next.
@@ -339,9 +339,9 @@ func (h *handover) hasSoundReport(complete int) bool {
 	return complete > byzantine+deceived
 }
 
-// selectLocks decides for each region in origins how this region's lock on it must move. A lock is the tree head of
-// that ledger which all future cosignatures must extend, and it must cover the locks that the other regions have
-// reported. selectLocks returns the moves, and the origins that stay pending because too few reports can be proven.
+// selectLocks decides for each region in origins how this region's lock on it must move. The lock must cover the locks
+// that the other regions have reported. selectLocks returns the moves, and the origins that stay pending because too
+// few reports can be proven.
 func (l Ledgers) selectLocks(
 	h *handover, origins []string,
 ) (moves []attestation.LockMove, pending []string, err error) {
@@ -372,10 +372,9 @@ func (l Ledgers) selectLocks(
 	return moves, pending, nil
 }
 
-// selectLock decides how to move lock, the tree head that covers all this region has cosigned for the region origin, so
-// that it extends the locks in enough of the other regions' reports. It returns the move with a consistency proof from
-// the mirror, this node's copy of the origin's ledger. ok is false if it cannot prove any such move, and the origin
-// then gets no cosignatures for now.
+// selectLock decides how to move lock, so that it extends the locks in enough of the other regions' reports. It returns
+// the move with a consistency proof from the mirror. ok is false if it cannot prove any such move, and the origin then
+// gets no cosignatures for now.
 func (l Ledgers) selectLock(
 	change *handover, origin string, lock checkpoint.TreeHead,
 ) (move attestation.LockMove, ok bool) {
@@ -410,9 +409,8 @@ func (l Ledgers) selectLock(
 	return move, ok
 }
 
-// lockByCertificate advances lock, the tree head that covers all this region has cosigned of another region's ledger,
-// if too few regions have reported theirs after a change of the federation document. It returns the larger of lock and
-// the latest certificate in mirror, the local copy of that ledger, which contains both. ok is false unless that
+// lockByCertificate advances lock if too few regions have reported theirs after a change of the federation document. It
+// returns the larger of lock and the latest certificate in mirror, which contains both. ok is false unless that
 // certificate was issued under doc. Its signers are then a quorum that has taken over the reported locks, so it extends
 // every earlier certificate.
 func lockByCertificate(
@@ -441,9 +439,8 @@ func lockByCertificate(
 	return lock, true
 }
 
-// sealedSize returns the size of the latest seal (unsigned checkpoint) in mirror, a copy of another region's ledger. It
-// returns 0 if there is none, or if it is from before a recovery of that region, which changes the ledger's name,
-// originLine.
+// sealedSize returns the size of the latest checkpoint in mirror. It returns 0 if there is none, or if it is from
+// before a recovery of that region, which changes the ledger's name, originLine.
 func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 	seal, err := mirror.LastSeal()
 	if err != nil || seal == nil || seal.Origin != originLine {
@@ -452,10 +449,10 @@ func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 	return seal.Size, nil
 }
 
-// largestLock returns the largest among lock, the tree head that covers all this region has cosigned for the region
-// origin, and the locks that the regions have reported for it. A report counts only if it has no lock on origin, the
-// same lock, or one that onLedger accepts. ok is false if too few reports count. onLedger must report whether a tree
-// head is provably on one ledger with lock and with all other heads that it accepts.
+// largestLock returns the largest among lock and the locks that the regions have reported for it. A report counts only
+// if it has no lock on origin, the same lock, or one that onLedger accepts. ok is false if too few reports count.
+// onLedger must report whether a tree head is provably on one ledger with lock and with all other heads that it
+// accepts.
 //
 // An honest origin has only one ledger. So once this node's copy has caught up, all honest reports count, whatever the
 // others contain.
@@ -489,9 +486,8 @@ func (h *handover) largestLock(
 
 // canRelyOnEarlierHandover reports whether 2f+1 of the reports are from regions that finished the same earlier handover
 // for origin, and have stayed since. f is the largest number of tolerated faults among the versions since then. In a
-// handover, which follows each change of the federation document, the regions take over each other's locks: the tree
-// heads that cover all they have cosigned for the region origin. Without this rule, an origin for which too many
-// regions missed the previous handover would never get cosignatures again.
+// handover, which follows each change of the federation document, the regions take over each other's locks. Without
+// this rule, an origin for which too many regions missed the previous handover would never get cosignatures again.
 //
 // At most f of these regions are Byzantine, and at most f were given forged reports in that handover. So one of them
 // has the locks from before it. They also include an honest member of every later quorum. All must have finished the

@@ -76,7 +76,7 @@ func TestHandover_IncludesVotesAfterCommit(t *testing.T) {
 	c.noMirror[[2]string{"a", "d"}] = true // so a has no more reports than it needs
 	c.mustAdopt(next)
 	certified = c.growOrigin(30)
-	c.regions["b"].Seal() // after its report, which would have the seal too
+	c.regions["b"].Seal() // after its report, which would have the checkpoint too
 	c.settle()
 	if refusal := c.vote("a", other, 30); refusal != attestation.RefusedConsistency {
 		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q",

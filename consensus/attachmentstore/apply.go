@@ -18,8 +18,8 @@ import (
 // covers them.
 const proposedEntryBase = 1 << 62
 
-// EncodeExtensions encodes attachments, the erasable texts that accompany proofs, as the extensions of a Raft entry.
-// attachments[i] belongs to the command's i-th proof.
+// EncodeExtensions encodes attachments as the extensions of a Raft entry. attachments[i] belongs to the command's i-th
+// proof.
 func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	size := 0
 	for _, ofProof := range attachments {
@@ -44,9 +44,8 @@ func ExtensionBytes(attachments []attachment.Attachment) (size int) {
 	return size
 }
 
-// Apply copies the attachments (erasable texts) of an applied Raft entry to the permanent store. receipts are the state
-// machine's results for its proofs, and say which ledger entry each belongs to. The copies are durable only after
-// [Store.Sync].
+// Apply copies the attachments of an applied Raft entry to the permanent store. receipts are the state machine's
+// results for its proofs, and say which ledger entry each belongs to. The copies are durable only after [Store.Sync].
 func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 	block, _ := assignLedgerEntries(log.Extensions, receipts)
 	l.recordEntryRange(log.Index, block)
@@ -136,8 +135,8 @@ func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byt
 	return block, dropped
 }
 
-// keepsAttachments reports whether the attachments (erasable texts) of the proof with this receipt are stored. It
-// refuses those that no quota limits, and those that the usual way of erasing them would miss.
+// keepsAttachments reports whether the attachments of the proof with this receipt are stored. It refuses those that no
+// quota limits, and those that the usual way of erasing them would miss.
 func keepsAttachments(receipt *fsm.Receipt) bool {
 	// Only a new ledger entry counts against a quota, so other proofs could fill the disk.
 	if !receipt.HasEntry || receipt.Repeated {

@@ -31,8 +31,8 @@ func (s *Store) LinkTo(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// A hard link would also show later appends, so link only sealed segments.
-	if err := s.sealActiveSegment(); err != nil {
+	// A hard link would also show later appends, so link only finalized segments.
+	if err := s.finalizeActiveSegment(); err != nil {
 		return fmt.Errorf("copy attachments: %w", err)
 	}
 

@@ -115,11 +115,11 @@ func scanRecords(file *os.File, start, end int64, visit recordVisitor) error {
 	return nil
 }
 
-// scanSegment is [scanRecords] for a whole segment, which must be sealed or come from [Store.listSegments]. If it finds
-// damage, it marks the segment, and returns [ErrDamaged].
+// scanSegment is [scanRecords] for a whole segment, which must be finalized or come from [Store.listSegments]. If it
+// finds damage, it marks the segment, and returns [ErrDamaged].
 func (s *Store) scanSegment(seg *segment, visit recordVisitor) error {
 	return s.withSegmentFile(seg.number, os.O_RDONLY, func(file *os.File) error {
-		if info, err := file.Stat(); err == nil && seg.sealed && info.Size() > seg.size {
+		if info, err := file.Stat(); err == nil && seg.finalized && info.Size() > seg.size {
 			return errBadRecord
 		}
 		return scanRecords(file, 0, seg.size, visit)
@@ -194,7 +194,7 @@ func verifyStore(dir string, erasures []entry.Erasure) error {
 	}
 
 	for _, seg := range store.segments {
-		if seg.sealed {
+		if seg.finalized {
 			continue
 		}
 		if err := store.measureOpenSegment(seg); err != nil {

@@ -89,19 +89,19 @@ func (d fileDamage) applyTo(t *testing.T, dir string) (path string) {
 	return path
 }
 
-// forEachDamage runs a test for each kind of damage, in an open and in a sealed segment.
-func forEachDamage(t *testing.T, test func(t *testing.T, d fileDamage, isSealed bool)) {
+// forEachDamage runs a test for each kind of damage, in an open and in a finalized segment.
+func forEachDamage(t *testing.T, test func(t *testing.T, d fileDamage, isFinalized bool)) {
 	t.Helper()
 	for name, damage := range fileDamages() {
 		t.Run(name+", open", func(t *testing.T) { test(t, damage, false) })
-		t.Run(name+", sealed", func(t *testing.T) { test(t, damage, true) })
+		t.Run(name+", finalized", func(t *testing.T) { test(t, damage, true) })
 	}
 }
 
-func newDamagedLog(t *testing.T, damage fileDamage, isSealed bool) (log *attachmentstore.Log, dir string) {
+func newDamagedLog(t *testing.T, damage fileDamage, isFinalized bool) (log *attachmentstore.Log, dir string) {
 	t.Helper()
 	log, dir = newFilledLog(t)
-	if isSealed {
+	if isFinalized {
 		check.NoError(t, log.Close())
 	}
 	damage.applyTo(t, dir)
@@ -127,16 +127,16 @@ func readFiles(t *testing.T, dir string) string {
 	return strings.Join(all, "\n")
 }
 
-// A crash leaves the last segment open, and a clean stop seals it. The test damages both.
+// A crash leaves the last segment open, and a clean stop finalizes it. The test damages both.
 func TestOpen_RejectsDamageOrFailsRead(t *testing.T) {
-	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
-		_, dir := newDamagedLog(t, damage, isSealed)
+	forEachDamage(t, func(t *testing.T, damage fileDamage, isFinalized bool) {
+		_, dir := newDamagedLog(t, damage, isFinalized)
 		before := readFiles(t, dir)
 		check.ErrorIs(t, verifyDir(dir), attachmentstore.ErrDamaged)
 
-		// Startup reads no sealed segment.
+		// Startup reads no finalized segment.
 		store, err := attachmentstore.Open(dir)
-		if damage.changesSize || (damage.hidesRecords && !isSealed) {
+		if damage.changesSize || (damage.hidesRecords && !isFinalized) {
 			check.ErrorIs(t, err, attachmentstore.ErrDamaged)
 			if readFiles(t, dir) != before {
 				t.Error("Verify or Open has changed the damaged store")
@@ -191,13 +191,13 @@ func TestOpenLog_LeavesStagedFilesUnchanged(t *testing.T) {
 }
 
 func TestStore_FailsOnlyReadsAfterDamage(t *testing.T) {
-	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
+	forEachDamage(t, func(t *testing.T, damage fileDamage, isFinalized bool) {
 		for _, isIndexed := range []bool{false, true} {
 			log, dir := newFilledLog(t)
 			store := log.Attachments
 			reports := 0
 			store.OnDamage = func(error) { reports++ }
-			if isSealed {
+			if isFinalized {
 				check.NoError(t, store.Close())
 			}
 			if isIndexed {
@@ -220,8 +220,8 @@ func TestStore_FailsOnlyReadsAfterDamage(t *testing.T) {
 }
 
 func TestErase_FailsIfDamageMayHideText(t *testing.T) {
-	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
-		log, dir := newDamagedLog(t, damage, isSealed)
+	forEachDamage(t, func(t *testing.T, damage fileDamage, isFinalized bool) {
+		log, dir := newDamagedLog(t, damage, isFinalized)
 		erasures := []entry.Erasure{{Index: recordCount, Session: "session-150."}}
 
 		_, countErr := log.Attachments.Count(t.Context(), erasures[0])
@@ -272,8 +272,8 @@ func TestErase_IgnoresDamagedCursor(t *testing.T) {
 }
 
 func TestPrune_KeepsDamagedSegmentWithMemory(t *testing.T) {
-	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
-		log, _ := newDamagedLog(t, damage, isSealed)
+	forEachDamage(t, func(t *testing.T, damage fileDamage, isFinalized bool) {
+		log, _ := newDamagedLog(t, damage, isFinalized)
 		keepMemory := func() (map[int64]bool, error) { return map[int64]bool{damagedEntry: true}, nil }
 
 		check.ErrorIs(t, log.PruneBefore(t.Context(), recordCount, keepMemory), attachmentstore.ErrDamaged)
@@ -299,8 +299,8 @@ func sendCopy(t *testing.T, from *attachmentstore.Store) (received string, err e
 }
 
 func TestCopy_NeverPassesDamageOn(t *testing.T) {
-	forEachDamage(t, func(t *testing.T, damage fileDamage, isSealed bool) {
-		log, _ := newDamagedLog(t, damage, isSealed)
+	forEachDamage(t, func(t *testing.T, damage fileDamage, isFinalized bool) {
+		log, _ := newDamagedLog(t, damage, isFinalized)
 
 		// The first attempt may find the damage only while it sends the file.
 		received, err := sendCopy(t, log.Attachments)

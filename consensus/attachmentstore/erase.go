@@ -97,7 +97,7 @@ func (s *Store) eraseInSegments(erasures []entry.Erasure) (count int, damage err
 		damage = cmp.Or(damage, err)
 
 		// The scan is incomplete if the segment is damaged, or if it can still grow.
-		if err == nil && seg.sealed {
+		if err == nil && seg.finalized {
 			s.mu.Lock()
 			s.segments[i].digestPrefixes = prefixes // no segment is pruned during an erasure
 			s.segments[i].erasedFor = due

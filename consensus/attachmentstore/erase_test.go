@@ -84,7 +84,7 @@ func TestErase_MemorySkipsUnrelatedSegments(t *testing.T) {
 	for _, r := range []*attachmentstore.Record{first, second, newRecord(3, "s", "a", "step"), newRecord(4, "s", "a", "unread")} {
 		mustAppend(t, s, r)
 		if s.Close() != nil { // the next attachment begins a new file
-			t.Fatal("the file cannot be sealed")
+			t.Fatal("the file cannot be finalized")
 		}
 	}
 

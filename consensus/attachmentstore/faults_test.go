@@ -82,7 +82,7 @@ func TestOpenLog_ReportsUnreadableFiles(t *testing.T) {
 	}
 }
 
-func TestStoppedReader_ReadsUnsealedSegment(t *testing.T) {
+func TestStoppedReader_ReadsUnfinalizedSegment(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "attachments")
 	mustAppend(t, openStore(t, dir), newRecord(7, "s", "a", "a reason"))
 
@@ -112,16 +112,16 @@ func TestLog_StoresNoEntryWithoutItsAttachments(t *testing.T) {
 	}
 }
 
-func TestStore_RejectsWritesAfterFailedSeal(t *testing.T) {
+func TestStore_RejectsWritesAfterFailedFinalize(t *testing.T) {
 	dir, backup := t.TempDir(), t.TempDir()
 	mustAppend(t, openStore(t, backup), newRecord(8, "s", "a", "later"))
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	mustAppend(t, log.Attachments, newRecord(7, "s", "a", "a reason"))
 
-	sealedPath := filepath.Join(dir, "00000001-7-7")
-	check.NoError(t, os.Mkdir(sealedPath, 0o700))
+	finalizedPath := filepath.Join(dir, "00000001-7-7")
+	check.NoError(t, os.Mkdir(finalizedPath, 0o700))
 	check.ErrorIs(t, log.Attachments.LinkTo(t.TempDir()), fs.ErrExist)
-	check.NoError(t, os.Remove(sealedPath))
+	check.NoError(t, os.Remove(finalizedPath))
 
 	check.ErrorIs(t, errorOf(log.Attachments.Append(encodeRecord(8, "later"))), fs.ErrExist)
 	check.ErrorIs(t, log.Attachments.CopyBefore(backup, 9, nil), fs.ErrExist)

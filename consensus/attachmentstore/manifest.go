@@ -21,7 +21,7 @@ const manifestName = "manifest"
 // manifestEntry describes a segment. The manifest maps segment numbers to these.
 type manifestEntry struct {
 	SyncedSize int64 `json:"synced"`
-	First      int64 `json:"first"` // with Last, the range of ledger entries that a sealed segment's name must have
+	First      int64 `json:"first"` // with Last, the range of ledger entries that a finalized segment's name must have
 	Last       int64 `json:"last"`
 	Damaged    bool  `json:"damaged,omitempty"` // so that a restart does not hide damage that a read has found
 }
@@ -70,13 +70,13 @@ func (s *Store) checkManifest() error {
 
 		// Only an open segment can have bytes that are not synced.
 		hasSyncedBytes := listed.SyncedSize >= 0 && seg.size >= listed.SyncedSize
-		if !hasSyncedBytes || (seg.sealed && seg.size > listed.SyncedSize) {
+		if !hasSyncedBytes || (seg.finalized && seg.size > listed.SyncedSize) {
 			return fmt.Errorf("%w: it has %d bytes instead of %d",
 				newDamageError(s.dir, seg.name()), seg.size, listed.SyncedSize)
 		}
 
 		// Reads select segments by the range in their names.
-		if seg.sealed && seg.size > 0 && (seg.first != listed.First || seg.last != listed.Last) {
+		if seg.finalized && seg.size > 0 && (seg.first != listed.First || seg.last != listed.Last) {
 			return fmt.Errorf("%w: it was renamed", newDamageError(s.dir, seg.name()))
 		}
 

@@ -11,8 +11,8 @@ import (
 // Open opens a voter's store, or creates it. It completes what a crash has interrupted.
 //
 // It returns [ErrDamaged], and changes nothing, if a file is missing or has the wrong size, or if a segment that a
-// crash has left open has lost synced records. It reads no sealed segment: damage inside one is found when it is read,
-// copied or erased, and by [Log.Verify].
+// crash has left open has lost synced records. It reads no finalized segment: damage inside one is found when it is
+// read, copied or erased, and by [Log.Verify].
 func Open(dir string) (*Store, error) {
 	store, err := load(dir)
 	if err == nil {
@@ -84,21 +84,21 @@ func readDir(dir string) ([]fs.DirEntry, error) {
 	return files, err
 }
 
-// recoverFromCrash seals the segments that the previous process left open, and removes those that it was removing.
+// recoverFromCrash finalizes the segments that the previous process left open, and removes those that it was removing.
 func (s *Store) recoverFromCrash() error {
 	for _, seg := range s.segments {
-		if seg.sealed {
+		if seg.finalized {
 			continue
 		}
-		if err := s.sealAfterCrash(seg); err != nil {
+		if err := s.finalizeAfterCrash(seg); err != nil {
 			return err
 		}
 	}
 	return s.removeTombstones()
 }
 
-// sealAfterCrash removes the torn tail of a segment that the previous process left open, and seals it.
-func (s *Store) sealAfterCrash(seg *segment) error {
+// finalizeAfterCrash removes the torn tail of a segment that the previous process left open, and finalizes it.
+func (s *Store) finalizeAfterCrash(seg *segment) error {
 	if err := s.measureOpenSegment(seg); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (s *Store) sealAfterCrash(seg *segment) error {
 	if err := s.writeManifest(); err != nil {
 		return err
 	}
-	return s.sealSegment(seg)
+	return s.finalizeSegment(seg)
 }
 
 // measureOpenSegment sets the size and the entry range of a segment that the previous process left open, so that they

@@ -60,8 +60,8 @@ func (l *Log) oldestNeededEntry() int64 {
 	return oldest
 }
 
-// prunableSegments returns the sealed segments that have only ledger entries before first, the pruning boundary, oldest
-// first. It omits those in which pruneSegment has found nothing to delete at this boundary.
+// prunableSegments returns the finalized segments that have only ledger entries before first, the pruning boundary,
+// oldest first. It omits those in which pruneSegment has found nothing to delete at this boundary.
 func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,22 +70,22 @@ func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	// could prune nothing until then.
 	if first > s.pruneBoundary {
 		s.pruneBoundary = first
-		if err := s.sealActiveSegment(); err != nil {
+		if err := s.finalizeActiveSegment(); err != nil {
 			return nil, fmt.Errorf("prune attachments: %w", err)
 		}
 	}
 
 	for _, seg := range s.segments {
-		if seg.sealed && seg.last < first && seg.skippedAt < first {
+		if seg.finalized && seg.last < first && seg.skippedAt < first {
 			due = append(due, seg)
 		}
 	}
 	return due, nil
 }
 
-// pruneSegment moves the attachments of the entries in keep from a sealed segment to the active one, and removes the
-// sealed segment. It leaves a segment that is in use, or that has nothing to delete. first is the pruning boundary, the
-// oldest ledger entry that stays.
+// pruneSegment moves the attachments of the entries in keep from a finalized segment to the active one, and removes the
+// finalized segment. It leaves a segment that is in use, or that has nothing to delete. first is the pruning boundary,
+// the oldest ledger entry that stays.
 func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) error {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Reader reads the sealed segments of a store that another process writes, such as that of an archive. Unlike [Open],
-// it changes nothing. It skips damaged records, because a backup is audited for those, and its
-// repair adds a second copy.
+// Reader reads the finalized segments of a store that another process writes, such as that of an archive. Unlike
+// [Open], it changes nothing. It skips damaged records, because a backup is audited for those, and its repair adds a
+// second copy.
 type Reader struct {
 	dir      string
 	segments []*segment // by first entry
@@ -21,8 +21,8 @@ type Reader struct {
 }
 
 // NewReader returns a Reader for the attachments in dir, where another process may be writing. It reads only the
-// segments that are sealed now. It omits the attachments that the ledger's erasures cover, because the writer may not
-// have overwritten them yet.
+// segments that are finalized now. It omits the attachments that the ledger's erasures cover, because the writer may
+// not have overwritten them yet.
 func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
@@ -31,7 +31,7 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 
 	reader := &Reader{dir: dir, erased: entry.NewErasureSet(erasures)}
 	for _, file := range files {
-		if seg, ok := parseSegmentName(file.Name()); ok && seg.sealed {
+		if seg, ok := parseSegmentName(file.Name()); ok && seg.finalized {
 			reader.segments = append(reader.segments, seg)
 		}
 	}
@@ -40,7 +40,7 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 }
 
 // NewStoppedReader is [NewReader] for a store that no process has open. It also reads the segment that a killed process
-// has left unsealed.
+// has left unfinalized.
 func NewStoppedReader(dir string) (*Reader, error) {
 	reader, err := NewReader(dir, nil)
 	if err != nil {
@@ -52,8 +52,8 @@ func NewStoppedReader(dir string) (*Reader, error) {
 		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 	for _, file := range files {
-		if seg, ok := parseSegmentName(file.Name()); ok && !seg.sealed {
-			// The name of an unsealed segment has no entry range, so it may contain any entry.
+		if seg, ok := parseSegmentName(file.Name()); ok && !seg.finalized {
+			// The name of an unfinalized segment has no entry range, so it may contain any entry.
 			seg.last = math.MaxInt64
 			reader.segments = append(reader.segments, seg)
 		}
@@ -102,7 +102,7 @@ func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64
 	return records, end
 }
 
-// FirstEntry returns the lowest ledger entry in a sealed segment, given its file name.
+// FirstEntry returns the lowest ledger entry in a finalized segment, given its file name.
 func FirstEntry(name string) int64 {
 	seg, _ := parseSegmentName(name)
 	return seg.first

@@ -11,21 +11,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// HasStaged reports whether any staged attachments, the copies that are written with Raft entries, are still on disk.
+// HasStaged reports whether any staged attachments are still on disk.
 func (l *Log) HasStaged() bool {
 	// The list of segments omits one whose removal is incomplete.
 	files, err := readDir(l.staged.dir)
 	return err != nil || len(files) > 0
 }
 
-// Release durably overwrites the staged attachments, the copies that are written with Raft entries, unless an entry
-// after the snapshot index refers to them. That includes the attachments of rejected proofs, of entries that another
-// leader has replaced, and of writes that a crash interrupted.
+// Release durably overwrites the staged attachments, unless an entry after the snapshot index refers to them. That
+// includes the attachments of rejected proofs, of entries that another leader has replaced, and of writes that a crash
+// interrupted.
 //
 // The permanent store, [Log.Attachments], must have been synced for that snapshot. Call Release from one goroutine at a
 // time.
 func (l *Log) Release(snapshot uint64) error {
-	segments, err := l.sealStagedSegments(snapshot)
+	segments, err := l.finalizeStagedSegments(snapshot)
 	if err != nil {
 		return err
 	}
@@ -51,10 +51,10 @@ func (l *Log) Release(snapshot uint64) error {
 	return nil
 }
 
-// sealStagedSegments prepares to overwrite the staged attachments, the copies that are written with Raft entries. It
-// stops reads of those up to the index snapshot, closes the active segment to appends, and returns all staged segments.
-// Every Raft entry that refers to one of them is already in the log, because stagingMu excludes [Log.StoreLogs].
-func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
+// finalizeStagedSegments prepares to overwrite the staged attachments. It stops reads of those up to the index
+// snapshot, closes the active segment to appends, and returns all staged segments. Every Raft entry that refers to one
+// of them is already in the log, because stagingMu excludes [Log.StoreLogs].
+func (l *Log) finalizeStagedSegments(snapshot uint64) ([]*segment, error) {
 	l.stagingMu.Lock()
 	defer l.stagingMu.Unlock()
 
@@ -67,7 +67,7 @@ func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
 
 	l.staged.mu.Lock()
 	defer l.staged.mu.Unlock()
-	return slices.Clone(l.staged.segments), l.staged.sealActiveSegment()
+	return slices.Clone(l.staged.segments), l.staged.finalizeActiveSegment()
 }
 
 // forgetTruncated forgets which ledger entries belong to the Raft entries that were compacted out of the log, so that
@@ -116,8 +116,8 @@ func (l *Log) forEachStagedEntry(first, last uint64, visit func(*raft.Log, Locat
 	return nil
 }
 
-// zeroExcept durably zeroes a sealed segment, except for the given locations, which must ascend. If there are none, it
-// removes the segment.
+// zeroExcept durably zeroes a finalized segment, except for the given locations, which must ascend. If there are none,
+// it removes the segment.
 func (s *Store) zeroExcept(seg *segment, locations []Location) error {
 	if len(locations) == 0 {
 		return s.removeSegment(seg)

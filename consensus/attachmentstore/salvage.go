@@ -29,7 +29,7 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	// The old manifest may be lost, so nothing says how much of an open segment was synced.
 	for _, seg := range store.segments {
 		seg.syncedSize = seg.size
-		if !seg.sealed {
+		if !seg.finalized {
 			seg.damage = newDamageError(dir, seg.name())
 		}
 	}

@@ -21,20 +21,20 @@ func TestRepair_KeepsEveryIntactRecord(t *testing.T) {
 		"cut in a record": damagedEntry,
 		"deleted":         0,
 	} {
-		for _, isSealed := range []bool{false, true} {
-			_, dir := newDamagedLog(t, fileDamages()[name], isSealed)
+		for _, isFinalized := range []bool{false, true} {
+			_, dir := newDamagedLog(t, fileDamages()[name], isFinalized)
 			check.NoError(t, attachmentstore.Repair(dir, nil, isNumberedRecord), verifyDir(dir))
 
 			store := openStore(t, dir)
 			records, _, err := store.ReadRange(0, recordCount, math.MaxInt64)
 			check.NoError(t, err, store.Damage())
 			if len(records) != want {
-				t.Errorf("%s, sealed %t: %d records are left, want %d", name, isSealed, len(records), want)
+				t.Errorf("%s, finalized %t: %d records are left, want %d", name, isFinalized, len(records), want)
 			}
 
 			checkErase(t, store, want, entry.Erasure{Index: recordCount, Agent: "agent"})
 			if dirContains(t, dir, "text-") {
-				t.Errorf("%s, sealed %t: a text is on the disk after the repair and an erasure", name, isSealed)
+				t.Errorf("%s, finalized %t: a text is on the disk after the repair and an erasure", name, isFinalized)
 			}
 		}
 	}

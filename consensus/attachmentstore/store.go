@@ -61,26 +61,26 @@ type Store struct {
 	pruneBoundary   int64      // the highest first entry that was passed to [Log.PruneBefore]
 }
 
-// segment is a file of records. When it is sealed, the range of its ledger entries is added to its name.
+// segment is a file of records. When it is finalized, the range of its ledger entries is added to its name.
 type segment struct {
 	number      uint32
 	first, last int64 // ledger entries
-	sealed      bool
+	finalized   bool
 	size        int64 // of its records, in bytes
 	syncedSize  int64
 	damage      error // nil unless a check has failed; matches ErrDamaged
 	skippedAt   int64 // the last pruning boundary at which all its attachments had to be kept
-	// erasedFor is the range of erasures that was last completed in the sealed segment. It keeps the retries of an
+	// erasedFor is the range of erasures that was last completed in the finalized segment. It keeps the retries of an
 	// erasure that fails on another segment from reading this one again.
 	erasedFor entryRange
 	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions, which may be memories.
-	// It is nil until an erasure has read the sealed segment.
+	// It is nil until an erasure has read the finalized segment.
 	digestPrefixes map[[4]byte]bool
 }
 
-// name returns the segment's file name: NUMBER while it is active, and NUMBER-FIRST-LAST once it is sealed.
+// name returns the segment's file name: NUMBER while it is active, and NUMBER-FIRST-LAST once it is finalized.
 func (s *segment) name() string {
-	if !s.sealed {
+	if !s.finalized {
 		return fmt.Sprintf("%08d", s.number)
 	}
 	return fmt.Sprintf("%08d-%d-%d", s.number, s.first, s.last)
@@ -90,7 +90,7 @@ func (s *segment) name() string {
 func parseSegmentName(name string) (s *segment, ok bool) {
 	s = &segment{}
 	if n, _ := fmt.Sscanf(name, "%d-%d-%d", &s.number, &s.first, &s.last); n == 3 {
-		s.sealed = true
+		s.finalized = true
 	}
 	return s, s.name() == name
 }
@@ -107,12 +107,12 @@ func entryRangeOf(block []byte) (first, last int64) {
 	return first, last
 }
 
-// sealSegment durably renames a segment's file to its sealed name, which includes its range of ledger entries. The
-// manifest must have its size. Nothing is appended to it afterward. The caller must hold mu, unless the store is still
-// being opened.
-func (s *Store) sealSegment(seg *segment) error {
+// finalizeSegment durably renames a segment's file to its finalized name, which includes its range of ledger entries.
+// The manifest must have its size. Nothing is appended to it afterward. The caller must hold mu, unless the store is
+// still being opened.
+func (s *Store) finalizeSegment(seg *segment) error {
 	oldPath := s.path(seg)
-	seg.sealed = true
+	seg.finalized = true
 
 	// A deleted file is damage. It must not stop the appends to other files.
 	err := os.Rename(oldPath, s.path(seg))
@@ -206,7 +206,7 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 
 	// Records behind a damaged header could not be read.
 	if seg := s.activeSegment(); seg != nil && (seg.size+int64(len(block)) > segmentBytesMax || seg.damage != nil) {
-		if err := s.sealActiveSegment(); err != nil {
+		if err := s.finalizeActiveSegment(); err != nil {
 			return Location{}, err
 		}
 	}
@@ -219,7 +219,7 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 
 	seg := s.activeSegment()
 	if _, err := s.active.WriteAt(block, seg.size); err != nil {
-		// A full disk takes a part of the block. In a sealed file, that would look like damage.
+		// A full disk takes a part of the block. In a finalized file, that would look like damage.
 		s.failure = zeroAndTruncate(s.active, seg.size)
 		return Location{}, err
 	}
@@ -265,14 +265,14 @@ func (s *Store) createSegment() error {
 	return nil
 }
 
-// sealActiveSegment syncs, closes and seals the active segment, if there is one. The caller must hold mu.
-func (s *Store) sealActiveSegment() error {
+// finalizeActiveSegment syncs, closes and finalizes the active segment, if there is one. The caller must hold mu.
+func (s *Store) finalizeActiveSegment() error {
 	seg := s.activeSegment()
 	if seg == nil {
 		return s.failure
 	}
 
-	// After a failure, leave the segment unsealed, so that the next start checks its tail.
+	// After a failure, leave the segment unfinalized, so that the next start checks its tail.
 	if err := s.syncLocked(); err != nil {
 		return err
 	}
@@ -280,17 +280,17 @@ func (s *Store) sealActiveSegment() error {
 	s.failure = s.active.Close()
 	s.active = nil
 	if s.failure == nil {
-		s.failure = s.sealSegment(seg)
+		s.failure = s.finalizeSegment(seg)
 	}
 	return s.failure
 }
 
-// Close seals the active segment. It may be called more than once.
+// Close finalizes the active segment. It may be called more than once.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	err := s.sealActiveSegment()
+	err := s.finalizeActiveSegment()
 	if s.active != nil { // it could not be synced
 		err = errors.Join(err, s.active.Close())
 		s.active = nil
@@ -458,7 +458,7 @@ func (s *Store) withSegmentFile(number uint32, flag int, fn func(file *os.File) 
 		return nil
 	}
 
-	// Open the file under mu, because sealing renames it.
+	// Open the file under mu, because finalizing renames it.
 	file, err := os.OpenFile(s.path(seg), flag, fileMode)
 	s.mu.Unlock()
 

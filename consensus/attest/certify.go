@@ -12,9 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// loadCertified reads this region's latest applied certificate, a checkpoint that a quorum of regions has signed, and
-// drops the checkpoint in flight if it covers that. Seals are the region's checkpoints before they are signed, numbered
-// from 0.
+// loadCertified reads this region's latest applied certificate, and drops the checkpoint in flight if it covers that.
+// The region's checkpoints are numbered from 0.
 func (m *Machine) loadCertified(v *fsm.View) error {
 	certified, err := v.Attestation().CertifiedSealCount()
 	if err != nil || certified <= m.own.certifiedSeals {
@@ -37,8 +36,8 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	return nil
 }
 
-// signLatestSeal signs the latest seal on which a majority of the voters agrees, unless it is already certified. The
-// result becomes the checkpoint in flight. Every voter signs it, but only the leader publishes it.
+// signLatestSeal signs the latest checkpoint on which a majority of the voters agrees, unless it is already certified.
+// The result becomes the checkpoint in flight. Every voter signs it, but only the leader publishes it.
 func (m *Machine) signLatestSeal() error {
 	var signed *ownCheckpoint
 	err := m.readOwnState(func(v *fsm.View) (err error) {
@@ -62,9 +61,9 @@ func (m *Machine) signLatestSeal() error {
 	return m.publishCheckpoint()
 }
 
-// signSeal turns one of this region's seals, the ledger root that its voters recorded, into a signed checkpoint. It
-// returns nil if the seal was made under another federation document, whose keys this node doesn't have. It also
-// returns nil if the signature is not ready; the next tick then retries.
+// signSeal signs one of this region's checkpoints. It returns nil if the checkpoint was made under another federation
+// document, whose keys this node doesn't have. It also returns nil if the signature is not ready; the next tick then
+// retries.
 func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	s, err := v.SealAt(number)
 	if err != nil {
@@ -220,7 +219,7 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 		return true, nil
 	}
 
-	// It is not for the checkpoint in flight, so compare with the checkpoints (seals) that Raft has applied.
+	// It is not for the checkpoint in flight, so compare with the checkpoints that Raft has applied.
 	var contradicts bool
 	err := m.readOwnState(func(v *fsm.View) (err error) {
 		contradicts, err = contradictsSeals(v, stmt.Checkpoint)
@@ -233,12 +232,12 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 }
 
 // contradictsSeals reports whether the applied state proves that c is not one of this region's checkpoints. It compares
-// c with the seal, the unsigned checkpoint, that the state has recorded for that size. It returns false if the state
-// cannot tell, for example because this voter has not reached that size.
+// c with the checkpoint that the state has recorded for that size. It returns false if the state cannot tell, for
+// example because this voter has not reached that size.
 func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	number, err := v.SealFrom(c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
-		match, err := compareWithView(v, c) // hashes are kept longer than seals
+		match, err := compareWithView(v, c) // hashes are kept longer than checkpoints
 		return match == matchConflict, err
 	}
 	if err != nil || number == v.Seals() {
@@ -247,8 +246,8 @@ func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 
 	seal, err := v.SealAt(number)
 
-	// A missing seal proves nothing: a region that was recovered from a read replica has only some of its earlier
-	// seals. For the others, only the root can be compared.
+	// A missing checkpoint proves nothing: a region that was recovered from a read replica has only some of its earlier
+	// checkpoints. For the others, only the root can be compared.
 	if err == nil && seal.Size != c.Size {
 		match, err := compareWithView(v, c)
 		return match == matchConflict, err

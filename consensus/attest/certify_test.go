@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// A region that was recovered from a read replica lacks some of its earlier seals, but may get their certificates.
+// A region that was recovered from a read replica lacks some of its earlier checkpoints, but may get their
+// certificates.
 func TestOwnCertificate_WithoutSealIsComparedByRoot(t *testing.T) {
 	tests := []struct {
 		name       string
@@ -77,7 +78,7 @@ func TestOwnCertificate_FollowerLearnsFromGossipBeforeRaft(t *testing.T) {
 	}
 }
 
-// TestOwnCertificate_CoversSealsOfPreviousDocument: the next certificate covers the seals that waited under the
+// TestOwnCertificate_CoversSealsOfPreviousDocument: the next certificate covers the checkpoints that waited under the
 // previous document.
 func TestOwnCertificate_CoversSealsOfPreviousDocument(t *testing.T) {
 	w := newWorld(t, 1, 1)
@@ -124,7 +125,8 @@ func TestOwnCertificate_IsReportedIfStateIsAheadOfEvents(t *testing.T) {
 	}
 }
 
-// A follower learns late that its region agrees on a seal. Gossip does not repeat the cosignatures that came before.
+// A follower learns late that its region agrees on a checkpoint. Gossip does not repeat the cosignatures that came
+// before.
 func TestCertify_NewLeaderUsesCosignaturesThatCameBeforeItsCheckpoint(t *testing.T) {
 	w := newWorld(t, 4, 3)
 	late := w.nodes["a-3"]

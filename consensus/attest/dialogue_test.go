@@ -166,7 +166,7 @@ func (d *dialogue) grow(args []string) {
 	z.applyAll()
 }
 
-// seal REGION[/FORK] makes a seal, and for a fork also its checkpoint.
+// seal REGION[/FORK] applies a seal, and for a fork also signs its checkpoint.
 func (d *dialogue) seal(args []string) {
 	z, fork := d.lookupRegion(args[0])
 	if fork != "" {
@@ -296,7 +296,7 @@ func (d *dialogue) rewrite(args []string) {
 	d.w.publishCheckpoint(z, d.w.createForgedFork(z, args[1], int64(d.intOrDefault(argValue(args, "size"), 0)), change).Checkpoint())
 }
 
-// lie REGION size=SIZE state|time makes the region sign a second, false checkpoint for a seal.
+// lie REGION size=SIZE state|time makes the region sign a second, false checkpoint for a size.
 func (d *dialogue) lie(args []string) {
 	z, fork := d.lookupRegion(args[0])
 	src := z.servedLedger(d.w, fork)
@@ -453,7 +453,7 @@ func (d *dialogue) repropose(args []string) {
 	z.proposed = append(z.proposed, d.w.lastCommands[args[0]+" "+args[1]])
 }
 
-// oldvote REGION ORIGIN makes a vote for the latest seal under the previous document.
+// oldvote REGION ORIGIN makes a vote for the latest checkpoint under the previous document.
 func (d *dialogue) oldVote(args []string) {
 	z, _ := d.lookupRegion(args[0])
 	origin, _ := d.lookupRegion(args[1])

@@ -10,10 +10,11 @@
 // # Terms
 //
 //   - The origin is the region whose ledger a checkpoint describes. "Own" refers to this voter's region.
-//   - A seal is a checkpoint before it is signed. A note is a signed checkpoint (C2SP signed-note).
+//   - A note is a signed checkpoint (C2SP signed-note).
 //   - A vote is a Raft command by which a region commits to cosigning a checkpoint. It is not a vote in a Raft
 //     election.
 //   - A region's lock on an origin is the size and root that its next vote must extend.
+//   - A mirror is this node's replay of another region's ledger.
 //   - Evidence is a pair of checkpoints that proves that their origin equivocated.
 //
 // # Use

@@ -48,8 +48,8 @@ type (
 	Tick struct{}
 	// Leading says whether this node leads its region's Raft.
 	Leading struct{ Leading bool }
-	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's
-	// seal Number and all before it.
+	// Agreed says that a majority of the voters, including this one, computed the same values for this region's
+	// checkpoint Number and all before it.
 	Agreed struct{ Number int64 }
 	// Awaited says that a client is waiting for a certificate that covers Size entries of this region.
 	Awaited struct{ Size int64 }
@@ -57,7 +57,7 @@ type (
 	Applied struct{ Result attestation.Result }
 	// Executed says that the mirror of a region's ledger has advanced.
 	Executed struct{ Origin string }
-	// Diverged says that the mirror of a region's ledger rejects the entries or seals that the region serves.
+	// Diverged says that the mirror of a region's ledger rejects the entries or checkpoints that the region serves.
 	Diverged struct {
 		Origin string
 		Code   string // a refusal code of package certificate

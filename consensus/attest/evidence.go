@@ -98,9 +98,9 @@ func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *che
 	return e, err
 }
 
-// findRewriteInView looks for a checkpoint of r that conflicts with the mirror, this node's copy of r's ledger, and a
-// larger one that the mirror contains. Together they are evidence of equivocation, because the mirror proves that the
-// second does not extend the first. It returns nil if there is no such pair. sorted must be ordered by size.
+// findRewriteInView looks for a checkpoint of r that conflicts with the mirror and a larger one that the mirror
+// contains. Together they are evidence of equivocation, because the mirror proves that the second does not extend the
+// first. It returns nil if there is no such pair. sorted must be ordered by size.
 func (r *regionState) findRewriteInView(mirror *fsm.View, sorted []signedCheckpoint) (*checkpoint.Evidence, error) {
 	size, err := mirror.Ledger().Size()
 	if err != nil {

@@ -338,8 +338,8 @@ func TestExchange_IsNotPostponedByReplayedCosignatures(t *testing.T) {
 }
 
 // TestExchange_ReturnsCertificateThatOriginLost: a leader is cut off from its own region but still reaches the others.
-// It gets its seals certified, announces that, and fails. The other regions must not assume that its region has the
-// certificate. With four waiting seals a region makes no further one, so it would never be attested again.
+// It gets its checkpoints certified, announces that, and fails. The other regions must not assume that its region has
+// the certificate. With four waiting checkpoints a region makes no further one, so it would never be attested again.
 func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 	check.E2E(t)
 

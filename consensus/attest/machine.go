@@ -78,8 +78,8 @@ type Counts struct {
 
 // ownState tracks the certification of this region's own ledger.
 type ownState struct {
-	agreedSeals             int64          // seals below this number may be signed
-	certifiedSeals          int64          // seals below this number are certified, or covered by a certificate
+	agreedSeals             int64          // checkpoints below this number may be signed
+	certifiedSeals          int64          // checkpoints below this number are certified, or covered by a certificate
 	reportedSeals           int64          // certifiedSeals at the start, or at the last [NewCertificate] from Raft
 	certifiedSize           int64          // entries covered by the latest applied certificate
 	certificate             []byte         // the latest applied certificate
@@ -217,9 +217,9 @@ func (m *Machine) resetRegions() {
 	}
 }
 
-// loadAppliedState reloads what this region's Raft has applied: for each region, the lock (the size and root that the
-// next vote for it must extend), the votes and any evidence of equivocation; and this region's latest certificate. If
-// the federation document has changed, it first replaces every element of m.regions, so pointers to them become stale.
+// loadAppliedState reloads what this region's Raft has applied: for each region, the lock, the votes and any evidence
+// of equivocation; and this region's latest certificate. If the federation document has changed, it first replaces
+// every element of m.regions, so pointers to them become stale.
 func (m *Machine) loadAppliedState(v *fsm.View) error {
 	doc, err := v.Document()
 	switch {
@@ -325,8 +325,8 @@ func (m *Machine) shiftTimersBack(millis int64) {
 	}
 }
 
-// handleEvent passes an event to its handler. [Executed] and [Diverged] come from a mirror, this node's replay of
-// another region's ledger, so they are ignored for this region and for unknown ones.
+// handleEvent passes an event to its handler. [Executed] and [Diverged] come from a mirror, so they are ignored for
+// this region and for unknown ones.
 func (m *Machine) handleEvent(ev Event) error {
 	switch ev := ev.(type) {
 	case Tick:
@@ -334,7 +334,7 @@ func (m *Machine) handleEvent(ev Event) error {
 	case Leading:
 		return m.handleLeadershipChange(ev.Leading)
 	case Agreed:
-		// A majority of the voters computed the same seals, or unsigned checkpoints, up to this one.
+		// A majority of the voters computed the same checkpoints up to this one.
 		m.own.agreedSeals = max(m.own.agreedSeals, ev.Number+1)
 		return m.signLatestSeal()
 	case Awaited:
@@ -415,8 +415,7 @@ func (m *Machine) handleTick() error {
 		r := m.regions[name]
 		unrecordedEvidence := r.evidence != nil && !r.evidenceRecorded
 		if len(r.pendingCheckpoints) > 0 || unrecordedEvidence {
-			// Reload the lock, the size and root that a vote for r must extend, because operators can replace it
-			// (region.confirm) without an [Applied] event.
+			// Reload the lock, because operators can replace it (region.confirm) without an [Applied] event.
 			if err := m.readOwnState(r.loadLock); err != nil {
 				return err
 			}
@@ -513,10 +512,9 @@ func (m *Machine) handleApplied(res *attestation.Result) error {
 	}
 }
 
-// handleAppliedLocks resumes voting for other regions' checkpoints after a lock handover. A lock is the size and root
-// of a ledger that a region has committed to. Under a new federation document, a region must not vote until it has
-// taken over the locks that the other regions report, or it could contradict an earlier certificate
-// (docs/spec/safety.md, invariant 6).
+// handleAppliedLocks resumes voting for other regions' checkpoints after a lock handover. Under a new federation
+// document, a region must not vote until it has taken over the locks that the other regions report, or it could
+// contradict an earlier certificate (docs/spec/safety.md, invariant 6).
 func (m *Machine) handleAppliedLocks() error {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err

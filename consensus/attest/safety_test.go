@@ -241,7 +241,7 @@ func (c *randomWorld) conflictingCosignatures() (found []string) {
 	return found
 }
 
-// mustBeAttested fails unless every honest region's last seal is certified.
+// mustBeAttested fails unless every honest region's last checkpoint is certified.
 func (c *randomWorld) mustBeAttested() {
 	c.t.Helper()
 	for _, name := range c.regionNames() {

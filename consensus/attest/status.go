@@ -3,7 +3,7 @@ package attest
 // MachineStatus describes a [Machine] for status reports and metrics.
 type MachineStatus struct {
 	Leading            bool
-	Certified          int64 // seals of this region that are certified or covered by a later certificate
+	Certified          int64 // checkpoints of this region that are certified or covered by a later certificate
 	Size               int64 // certified entries of this region
 	Waiting            int   // checkpoints of this region that wait for a certificate
 	Regions            []RegionStatus

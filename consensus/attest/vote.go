@@ -105,8 +105,8 @@ func (m *Machine) maybeVote(origin *regionState) error {
 	}
 
 	// Under a new federation document, votes are rejected until the handover has finished, in which this region takes
-	// over the other regions' locks, the ledger roots that they have committed to. If origin has forked, that may never
-	// happen, so check the state instead of filling the Raft log with attempts.
+	// over the other regions' locks. If origin has forked, that may never happen, so check the state instead of filling
+	// the Raft log with attempts.
 	if origin.awaitsHandover {
 		err := m.readOwnState(func(v *fsm.View) error {
 			taken, err := v.Attestation().HandoverDoneFor(origin.name)
@@ -161,8 +161,8 @@ func (m *Machine) proposeEvidence(r *regionState) {
 	})
 }
 
-// voteOnMirror evaluates the latest pending checkpoint of origin that the mirror, this node's replay of origin's
-// ledger, has reached. Earlier ones need no vote, because a certificate covers everything before it.
+// voteOnMirror evaluates the latest pending checkpoint of origin that the mirror has reached. Earlier ones need no
+// vote, because a certificate covers everything before it.
 func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
 	if err != nil {
@@ -175,7 +175,7 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	}
 
 	// A mirror that began with a snapshot can have a later certificate than this machine has received, and no earlier
-	// seal.
+	// checkpoint.
 	certified, err := mirror.CertifiedSize()
 	if err != nil {
 		return err
@@ -195,9 +195,9 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	return nil
 }
 
-// refuseIfDiverged publishes a refusal to cosign origin's latest pending checkpoint if the mirror, this node's replay
-// of origin's ledger, has rejected what origin serves. It is used while the snapshot that the mirror began with is
-// unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
+// refuseIfDiverged publishes a refusal to cosign origin's latest pending checkpoint if the mirror has rejected what
+// origin serves. It is used while the snapshot that the mirror began with is unverified. That usually lasts only
+// seconds, and is not by itself a reason to refuse.
 func (m *Machine) refuseIfDiverged(origin *regionState) error {
 	if origin.divergence == nil || len(origin.pendingCheckpoints) == 0 {
 		return nil
@@ -207,9 +207,9 @@ func (m *Machine) refuseIfDiverged(origin *regionState) error {
 	return m.publishRefusal(origin, &latest.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
 }
 
-// maybeAdvanceLock keeps this region's lock on origin, the size and root that its next vote must extend, from becoming
-// too old to prove. Votes move the lock, so it stays behind if a quorum always forms before this region votes. Once the
-// ledger's hashes at that size were pruned, operators would have to confirm a checkpoint by hand.
+// maybeAdvanceLock keeps this region's lock on origin from becoming too old to prove. Votes move the lock, so it stays
+// behind if a quorum always forms before this region votes. Once the ledger's hashes at that size were pruned,
+// operators would have to confirm a checkpoint by hand.
 //
 // So if the lock is older than the horizon, before which entries may be pruned, this proposes to move it to the latest
 // certificate in the mirror of origin's ledger. Hashes are kept far longer than entries, so the consistency proof is
@@ -244,9 +244,9 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	return nil
 }
 
-// voteOnCheckpoint compares next, a signed checkpoint of origin, with the seal that the mirror has computed at that
-// size. It proposes a vote if they are equal, and otherwise refuses. It reports false if the mirror has yet to reach
-// the checkpoint.
+// voteOnCheckpoint compares next, a signed checkpoint of origin, with the checkpoint that the mirror has computed at
+// that size. It proposes a vote if they are equal, and otherwise refuses. It reports false if the mirror has yet to
+// reach the checkpoint.
 func (m *Machine) voteOnCheckpoint(origin *regionState, mirror *fsm.View, next signedCheckpoint) (bool, error) {
 	// A vote must extend the lock. But under a new federation document, this region takes over the locks that other
 	// regions report, which can be at a checkpoint that has not arrived yet. The origin is at fault only if this one
@@ -274,8 +274,8 @@ func (m *Machine) voteOnCheckpoint(origin *regionState, mirror *fsm.View, next s
 		code = certificate.RefusedDiverged
 		detail = "replay produced a different root, state or time"
 	case next.Size < mirrorSize:
-		// The mirror has passed this size without a seal, so its state at this size can no longer be compared. The next
-		// checkpoint covers this one.
+		// The mirror has passed this size without computing a checkpoint, so its state at this size can no longer be
+		// compared. The next checkpoint covers this one.
 		code = refusedUnsealed
 		detail = "the ledger that this region received has no checkpoint of this size"
 	case next.Size > mirrorSize && origin.divergence != nil:
@@ -288,9 +288,9 @@ func (m *Machine) voteOnCheckpoint(origin *regionState, mirror *fsm.View, next s
 	return true, m.publishRefusal(origin, &next.Checkpoint, code, detail)
 }
 
-// findReplayedCheckpoint returns the checkpoint that a mirror has computed at a size, or nil if it has no seal there.
+// findReplayedCheckpoint returns the checkpoint that a mirror has computed at a size, or nil if it has none there.
 func findReplayedCheckpoint(mirror *fsm.View, size int64) (*checkpoint.Checkpoint, error) {
-	// The latest seal usually decides, which saves a search of all of them.
+	// The latest checkpoint usually decides, which saves a search of all of them.
 	last, err := mirror.LastSeal()
 	if err != nil || last == nil || last.Size < size {
 		return nil, err
@@ -311,15 +311,16 @@ func findReplayedCheckpoint(mirror *fsm.View, size int64) (*checkpoint.Checkpoin
 	return seal.Checkpoint(), nil
 }
 
-// refusedUnsealed is the refusal code for a checkpoint that the mirror has passed without receiving a seal of its size.
+// refusedUnsealed is the refusal code for a signed checkpoint whose size the mirror has passed without computing one
+// there.
 const refusedUnsealed = "unsealed"
 
 const notExtendingDetail = "the checkpoint does not extend this region's lock"
 
 // proposeVote proposes the Raft command by which this region commits to cosigning next, a checkpoint that its mirror of
-// origin's ledger has reproduced. The command has a consistency proof from the lock, the size and root that this region
-// last committed to. If next must not be cosigned, it publishes a refusal instead. It does nothing if a vote is
-// already pending, or if this one exceeds the rate limit; a later tick retries.
+// origin's ledger has reproduced. The command has a consistency proof from the lock. If next must not be cosigned, it
+// publishes a refusal instead. It does nothing if a vote is already pending, or if this one exceeds the rate limit; a
+// later tick retries.
 func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signedCheckpoint) error {
 	code, detail, err := origin.findRefusalReason(mirror, next)
 	if err != nil {
@@ -360,9 +361,9 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 }
 
 // findRefusalReason returns a refusal code and detail if this region must not cosign next, a checkpoint that the mirror
-// of r's ledger has reproduced. The code is empty if that ledger also contains r's latest certificate and the lock, the
-// size and root that this region has already committed to, and if the log time does not go backward. What the mirror
-// cannot prove counts as a contradiction (docs/spec/safety.md, invariant 7).
+// of r's ledger has reproduced. The code is empty if that ledger also contains r's latest certificate and the lock, and
+// if the log time does not go backward. What the mirror cannot prove counts as a contradiction (docs/spec/safety.md,
+// invariant 7).
 func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
 	case errors.Is(err, merkle.ErrPruned):

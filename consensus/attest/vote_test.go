@@ -246,7 +246,7 @@ func TestRefusal_UnsealedOnlyAfterMirrorPassesCheckpoint(t *testing.T) {
 		voter.syncMirror("a")
 	}
 
-	// The seal may still arrive, whatever is wrong with later entries.
+	// The checkpoint may still arrive, whatever is wrong with later entries.
 	growByOne()
 	received.Size++
 	voter.receiveCheckpoint(received)
@@ -408,7 +408,7 @@ func TestVote_IsForLatestCheckpointThatMirrorHasReached(t *testing.T) {
 }
 
 // TestVote_IsRateLimited: a region that seals after each entry, without waiting for certificates, cannot make others
-// commit a vote for each seal.
+// commit a vote for each checkpoint.
 func TestVote_IsRateLimited(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -671,7 +671,7 @@ func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
 	}
 	before := votes()
 
-	// The world lists the seals of each mirror from the first one on, which an import lacks.
+	// The world lists the checkpoints of each mirror from the first one on, which an import lacks.
 	mirror := testregion.NewImportedMirror(t, "a", origin.state)
 	w.sources[mirror] = sourceOf(w, voter.mirrors["a"].state)
 	w.sources[mirror].state = mirror
@@ -697,7 +697,7 @@ func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
 	}
 }
 
-// The backlog is full and d is down. A faulty peer has omitted the last seal from the mirror of b.
+// The backlog is full and d is down. A faulty peer has omitted the last checkpoint from the mirror of b.
 func TestVote_ResumesAfterMirrorMissedLastSealOfBacklog(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	w.nodes["d-1"].crash()
@@ -708,7 +708,7 @@ func TestVote_ResumesAfterMirrorMissedLastSealOfBacklog(t *testing.T) {
 	origin.appendAndSeal(w, 1) // withheld
 	b.followFork(origin, "")
 
-	// Only the mirror of b is fed by hand, with all seals but that one.
+	// Only the mirror of b is fed by hand, with all checkpoints but that one.
 	feed := func() {
 		served := origin.servedLedger(w, "")
 		seals := slices.Delete(slices.Clone(served.seals), fsm.UncertifiedSealsMax-1, fsm.UncertifiedSealsMax)

@@ -48,7 +48,8 @@ func (s *ledgerSource) apply(w *world, data []byte) fsm.Result {
 	return res[0]
 }
 
-// sealFork seals a fork. It also certifies the seal, so that the limit on uncertified seals is never reached.
+// sealFork seals a fork. It also certifies the checkpoint, so that the limit on uncertified checkpoints is never
+// reached.
 func (w *world) sealFork(z *testRegion, name string) *entry.Seal {
 	w.t.Helper()
 	f := z.forks[name]

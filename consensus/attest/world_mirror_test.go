@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// ledgerSource has the entries and seals that a region serves.
+// ledgerSource has the entries and checkpoints that a region serves.
 type ledgerSource struct {
 	entries     [][]byte
 	seals       []*entry.Seal
@@ -118,8 +118,8 @@ func (n *node) followFork(z *testRegion, fork string) {
 	n.mirrors[z.name] = &testMirror{state: m, fork: fork}
 }
 
-// replayInto replays the entries and seals of src that m lacks, and returns the number of new seals. It stops at an
-// entry that is too far ahead of the clock.
+// replayInto replays the entries and checkpoints of src that m lacks, and returns the number of new checkpoints. It
+// stops at an entry that is too far ahead of the clock.
 func replayInto(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
 	v, err := m.View()
 	if err != nil {

@@ -402,7 +402,7 @@ func (w *world) logApplied(n *node, a *attestation.Result) {
 	}
 }
 
-// reportAgreedSeals stands in for voters.Seals: once a majority has applied a seal, those voters may sign it.
+// reportAgreedSeals stands in for voters.Seals: once a majority has applied a checkpoint, those voters may sign it.
 func (n *node) reportAgreedSeals() {
 	n.w.t.Helper()
 	if !n.isUp() {

@@ -44,7 +44,7 @@ type Config struct {
 	Leading func() bool
 	// Leader returns the leader that this node's Raft knows, or "". It is called concurrently.
 	Leader func() peer.ID
-	// Alone says that this node never has peers. The driver then ticks rarely while no seal is waiting for its
+	// Alone says that this node never has peers. The driver then ticks rarely while no checkpoint is waiting for its
 	// certificate.
 	Alone bool
 	// Muted reports whether the region has lost entries. The driver then sends and proposes nothing, not even what it
@@ -93,8 +93,8 @@ type Driver struct {
 
 	// The goroutine of run owns the fields below.
 	leading       bool                   // as last reported to the machine
-	agreedSeal    int64                  // latest seal of this region that a majority agrees on, or -1
-	agreedAt      map[int64]time.Time    // when the majority agreed, by number of each uncertified seal
+	agreedSeal    int64                  // latest checkpoint of this region that a majority agrees on, or -1
+	agreedAt      map[int64]time.Time    // when the majority agreed, by number of each uncertified checkpoint
 	links         map[string]*regionLink // by region
 	proposalSlots chan struct{}          // semaphore for proposalsMax
 }
@@ -233,7 +233,7 @@ func (d *Driver) processInbox() error {
 
 	events := pending.raftResults
 
-	// A majority of the voters has computed the same seal, or unsigned checkpoint, so the machine may sign it.
+	// A majority of the voters has computed the same checkpoint, so the machine may sign it.
 	if pending.agreedSeal > d.agreedSeal {
 		d.recordAgreement(pending.agreedSeal)
 		events = append(events, attest.Agreed{Number: pending.agreedSeal})
@@ -271,8 +271,8 @@ func (d *Driver) restartMachine() error {
 	d.machine = machine
 	<-d.machineLock
 
-	// The new machine knows neither whether this node leads, nor up to which seal (unsigned checkpoint) the voters
-	// agree, so that it may sign. syncLeadership reports the former again.
+	// The new machine knows neither whether this node leads, nor up to which checkpoint the voters agree, so that it
+	// may sign. syncLeadership reports the former again.
 	d.leading = false
 	if d.agreedSeal >= 0 {
 		return d.stepMachine(attest.Agreed{Number: d.agreedSeal})
@@ -280,14 +280,14 @@ func (d *Driver) restartMachine() error {
 	return nil
 }
 
-// recordAgreement records that a majority of the voters has computed the same seals, or unsigned checkpoints, up to
-// number. It stores the current time for each newly agreed seal, because the metric for certificate latency starts
-// then. Only run may call it.
+// recordAgreement records that a majority of the voters has computed the same checkpoints up to number. It stores the
+// current time for each newly agreed checkpoint, because the metric for certificate latency starts then. Only run may
+// call it.
 func (d *Driver) recordAgreement(number int64) {
 	now := time.Now()
 	first := d.agreedSeal + 1
 	if first == 0 {
-		// This is the first agreement since the start. Do not measure the seals that were certified before.
+		// This is the first agreement since the start. Do not measure the checkpoints that were certified before.
 		first = d.machine.Status().Certified
 	}
 	for n := max(first, number-timedSealsMax+1); n <= number; n++ {
@@ -296,7 +296,7 @@ func (d *Driver) recordAgreement(number int64) {
 	d.agreedSeal = number
 }
 
-const timedSealsMax = 64 // seals that one call of recordAgreement adds to Driver.agreedAt
+const timedSealsMax = 64 // checkpoints that one call of recordAgreement adds to Driver.agreedAt
 
 func (d *Driver) wallMillis() int64 { return d.cfg.Wall().UnixMilli() }
 

@@ -398,8 +398,8 @@ func (f *testFederation) waitUntil(limit time.Duration, what string, condition f
 	return time.Since(begin)
 }
 
-// isCertified reports whether all voters of a region know that the given number of its seals is certified. The other
-// regions' leaders, or with gossip all their voters, must know the same of the given number of entries.
+// isCertified reports whether all voters of a region know that the given number of its checkpoints is certified. The
+// other regions' leaders, or with gossip all their voters, must know the same of the given number of entries.
 func (z *testRegion) isCertified(seals int64) bool {
 	size := int64(0)
 	for _, v := range z.voters {

@@ -26,7 +26,7 @@ type inbox struct {
 // pendingEvents is the part of the inbox that [Driver.run] drains at once.
 type pendingEvents struct {
 	raftResults       []attest.Event // Raft results
-	agreedSeal        int64          // latest seal of this region that a majority agrees on, or -1
+	agreedSeal        int64          // latest checkpoint of this region that a majority agrees on, or -1
 	awaitedSize       int64          // the most entries for whose certificate a client waits, or 0
 	mirrorEvents      []attest.Event // at most one Executed and one Diverged per region
 	responded         []*ownExchange // exchanges that have their responses
@@ -106,8 +106,8 @@ func (d *Driver) Restored() {
 	})
 }
 
-// Agreed must be called with each newer seal, or unsigned checkpoint, that a majority of this region's voters has
-// computed identically, so that it may be signed. See voters.SealsConfig.OnAgreed.
+// Agreed must be called with each newer checkpoint that a majority of this region's voters has computed identically, so
+// that it may be signed. See voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
 	d.inbox.update(func(w *pendingEvents) { w.agreedSeal = max(w.agreedSeal, number) })
 }
@@ -118,9 +118,8 @@ func (d *Driver) Awaited(size int64) {
 	d.inbox.update(func(w *pendingEvents) { w.awaitedSize = max(w.awaitedSize, size) })
 }
 
-// Executed must be called when the mirror, this node's replay of another region's ledger, has computed a new
-// checkpoint, which this region may then cosign. The mirror is no longer stuck, so this supersedes a pending
-// [Driver.Diverged] for that region.
+// Executed must be called when the mirror has computed a new checkpoint, which this region may then cosign. The mirror
+// is no longer stuck, so this supersedes a pending [Driver.Diverged] for that region.
 func (d *Driver) Executed(origin string) {
 	d.inbox.update(func(w *pendingEvents) {
 		w.removeDiverged(origin)
@@ -130,9 +129,8 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the mirror, this node's replay of another region's ledger, rejects what that region
-// serves. This region then refuses to cosign its checkpoints. It ignores what only a minority of that region's nodes
-// serves, because the others may be correct.
+// Diverged must be called when the mirror rejects what that region serves. This region then refuses to cosign its
+// checkpoints. It ignores what only a minority of that region's nodes serves, because the others may be correct.
 func (d *Driver) Diverged(r *follow.Refusal) {
 	if !r.HasMajority() {
 		return

@@ -95,12 +95,12 @@ func classifyStreamError(err error) *peerFault {
 	}
 }
 
-// newRequest returns the request for all entries and seals (unsigned checkpoints) that the replica lacks.
+// newRequest returns the request for all entries and checkpoints that the replica lacks.
 func (f *Follower) newRequest() *requestBody {
 	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, SealsFrom: max(f.pos.size, f.pos.sealedSize+1)}
 	req.PrefersSnapshot = f.prefersSnapshot()
 
-	// A sparse stream omits seals that follow each other closely, and carries certificates.
+	// A sparse stream omits checkpoints that follow each other closely, and carries certificates.
 	req.Sparse = f.cfg.OnCertificate != nil
 	if digest, ok := f.cfg.Replica.OwnDocumentDigest(); ok {
 		req.DocumentDigest = digest[:] // the server need not send this federation document
@@ -272,8 +272,8 @@ func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.pos.size, "peer_size", fr.Size)
 }
 
-// applyFrame dispatches a frame by its kind. It reports whether the replica gained an entry or a seal (an unsigned
-// checkpoint), which is possible even if it also returns an error.
+// applyFrame dispatches a frame by its kind. It reports whether the replica gained an entry or a checkpoint, which is
+// possible even if it also returns an error.
 func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error) {
 	fr := received.frame
 	if err := f.checkDocumentSequence(fr); err != nil {
@@ -493,16 +493,16 @@ func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) erro
 	return nil
 }
 
-// applySeal checks a seal from the peer: an unsigned checkpoint with the ledger's size, root and state hash. The
-// replica computes its own, and records it if they match. Otherwise, applySeal returns a fault with a claim, a digest
-// by which the follower counts the peers that sent the same seal.
+// applySeal checks an unsigned checkpoint from the peer. The replica computes its own, and records it if they match.
+// Otherwise, applySeal returns a fault with a claim, a digest by which the follower counts the peers that sent the same
+// checkpoint.
 func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.pos.size || w.Size <= f.pos.sealedSize {
 		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
 			w.Number, w.Size, f.pos.size, f.pos.sealedSize)
 	}
 
-	// Each replica numbers its own seals, because it may have only some of the peer's.
+	// Each replica numbers its own checkpoints, because it may have only some of the peer's.
 	seal := w.toSeal()
 	seal.Number = f.pos.seals
 	if err := f.cfg.Replica.ApplySeal(seal); err != nil {
@@ -524,6 +524,6 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 		return true, err
 	}
 
-	f.cfg.OnExecuted(seal) // the replica has computed the same seal
+	f.cfg.OnExecuted(seal) // the replica has computed the same checkpoint
 	return true, nil
 }

@@ -39,7 +39,7 @@ func tamperEntries(change func(f *frame)) func(*testing.T, *origin, *frame, io.W
 	}
 }
 
-// tamperSeal returns a tamper function that passes each seal frame to change.
+// tamperSeal returns a tamper function that passes each checkpoint frame to change.
 func tamperSeal(change func(f *frame)) func(*testing.T, *origin, *frame, io.Writer) (bool, bool) {
 	return func(_ *testing.T, _ *origin, f *frame, _ io.Writer) (bool, bool) {
 		if f.Kind != frameSeal {
@@ -342,7 +342,7 @@ func TestFollower_DoesNotBlamePeerForDiskFailure(t *testing.T) {
 }
 
 // TestFollower_ContinuesWithFewerSeals checks that a read replica that was restored from a backup, and so has only some
-// of the region's seals, can follow.
+// of the region's checkpoints, can follow.
 func TestFollower_ContinuesWithFewerSeals(t *testing.T) {
 	fed := openFed()
 	runInMesh(t, func(t *testing.T, n *mesh) {

@@ -16,21 +16,22 @@ import (
 )
 
 // A peer that serves another region's ledger is authenticated only by its node key, which may be that of a removed
-// voter. It can send old entries, send them slowly, omit seals, or forge a ledger from the region's proofs. Replay
-// detects none of that, but the checkpoints that the region signs do. So a mirror leaves a peer that does not reproduce
-// a signed checkpoint in time.
+// voter. It can send old entries, send them slowly, omit unsigned checkpoints, or forge a ledger from the region's
+// proofs. Replay detects none of that, but the checkpoints that the region signs do. So a mirror leaves a peer that
+// does not reproduce a signed checkpoint in time.
 //
 // An honest peer misses that deadline too if the mirror is far behind. So the peer is not avoided, but only demoted to
 // the end of the list. The peers then rotate, and each continues where the previous one stopped.
 
 const (
-	// reproduceTimeout is how long a peer may take to deliver the entries and the seal of a signed checkpoint.
+	// reproduceTimeout is how long a peer may take to deliver what reproduces a signed checkpoint: the entries and the
+	// unsigned checkpoint.
 	reproduceTimeout = 30 * time.Second
 	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it
 	// from its start.
 	documentTimeout = 4 * reproduceTimeout
 	// checkpointSilenceMax is how long a peer may send nothing at all while it owes a signed checkpoint. A voter sends
-	// each seal before the region signs it, so such a peer has probably lost power.
+	// each checkpoint before the region signs it, so such a peer has probably lost power.
 	checkpointSilenceMax = 300 * time.Millisecond
 )
 
@@ -80,8 +81,8 @@ func (m *Mirror) resetSilenceLimit() {
 	m.silenceLimit = checkpointSilenceMax
 }
 
-// lacksSignedCheckpoint reports whether the mirrored region has signed a checkpoint beyond the latest seal, which is
-// the last checkpoint that the mirror has reproduced. The caller must hold mu.
+// lacksSignedCheckpoint reports whether the mirrored region has signed a checkpoint beyond the last one that the mirror
+// has reproduced. The caller must hold mu.
 func (m *Mirror) lacksSignedCheckpoint() bool {
 	var sealed int64
 	if m.status.Seal != nil {
@@ -193,8 +194,8 @@ func (t *checkpointTracker) sortPeers(peers []peer.ID) []peer.ID {
 
 // checkSignedCheckpoints compares the replica with the checkpoints that the followed region has signed, and stops
 // waiting for those that it has reproduced. It returns a fault if the current peer has missed the deadline for one, or
-// has omitted its seal, the unsigned checkpoint that belongs in the stream at that size. inDocument is true if the last
-// frame was a part of a federation document, which extends the deadline.
+// has omitted the unsigned checkpoint that belongs in the stream at that size. inDocument is true if the last frame was
+// a part of a federation document, which extends the deadline.
 func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 	for signed := f.cfg.checkpoints.oldestPending(); signed != nil; signed = f.cfg.checkpoints.oldestPending() {
 		mayStillCome := f.pos.size <= signed.Size && f.pos.sealedSize < signed.Size
@@ -223,7 +224,7 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 			return f.checkReproduceDeadline(signed, inDocument)
 		}
 
-		// Stop waiting even if the seal is missing. No peer can add one to entries that the mirror has passed.
+		// Stop waiting even if the checkpoint is missing. No peer can add one to entries that the mirror has passed.
 		f.cfg.checkpoints.resolve(signed)
 		f.checkpointOwedSince = time.Time{}
 		if !sameSeal && len(f.peers()) > 1 {
@@ -260,15 +261,15 @@ func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocum
 	}
 }
 
-// compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it also has a seal (a
-// locally computed checkpoint) equal to c. The ledger must have at least c.Size entries.
+// compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it has also computed a
+// checkpoint equal to c. The ledger must have at least c.Size entries.
 func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSeal bool, err error) {
 	root, err := v.Ledger().Root(c.Size)
 	if err != nil || root != c.Root {
 		return false, false, err
 	}
 
-	// Find the first seal of at least that size. If there is none, number is the count of seals.
+	// Find the first checkpoint of at least that size. If there is none, number is the count of checkpoints.
 	number, err := v.SealFrom(c.Size)
 	if err != nil || number == v.Seals() {
 		return true, false, err

@@ -195,7 +195,7 @@ func TestMirror_ResetsSilenceLimitAfterSeal(t *testing.T) {
 		ahead := o.lastCheckpoint()
 		ahead.Size += 100
 
-		// Leaving a peer doubles the limit, and the seal from the next peer must undo that.
+		// Leaving a peer doubles the limit, and the checkpoint from the next peer must undo that.
 		for _, want := range []peer.ID{"a2", "a1"} {
 			o.grow(1).seal()
 			mirror.ExpectCheckpoint(ahead)

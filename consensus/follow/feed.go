@@ -2,7 +2,7 @@ package follow
 
 import "sync"
 
-// Feed notifies streams about new entries and seals. Its methods are safe for concurrent use.
+// Feed notifies streams about new entries and checkpoints. Its methods are safe for concurrent use.
 type Feed struct {
 	mu      sync.Mutex
 	size    int64
@@ -15,8 +15,8 @@ func NewFeed(size int64) *Feed {
 	return &Feed{size: size, senders: map[*sender]bool{}}
 }
 
-// Advance announces the new size of the ledger, and whether there may be a new seal (an unsigned checkpoint), to the
-// senders of all streams. Call it when the entries can be read. It doesn't block.
+// Advance announces the new size of the ledger, and whether there may be a new checkpoint, to the senders of all
+// streams. Call it when the entries can be read. It doesn't block.
 func (f *Feed) Advance(size int64, sealed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -29,8 +29,8 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.notifyLocked()
 }
 
-// NotifyCertificate announces that the ledger may have a new certificate (a checkpoint signed by a quorum of regions),
-// and wakes the senders that owe one to their follower. It doesn't block.
+// NotifyCertificate announces that the ledger may have a new certificate, and wakes the senders that owe one to their
+// follower. It doesn't block.
 func (f *Feed) NotifyCertificate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -52,7 +52,7 @@ func (f *Feed) notifyLocked() {
 	}
 }
 
-// subscribe reports new entries and seals to a sender until unsubscribe is called.
+// subscribe reports new entries and checkpoints to a sender until unsubscribe is called.
 func (f *Feed) subscribe(s *sender) (unsubscribe func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -71,16 +71,17 @@ type Config struct {
 	// signatures and log times. If the replica rejects what most peers send, the follower calls OnRefused instead of
 	// stopping.
 	Foreign bool
-	// OnRefused is called for every entry and seal of a foreign ledger that the replica rejects. Run calls it once for
-	// each peer, and again whenever that peer resends the data, which is a few times an hour. An error ends Run.
+	// OnRefused is called for every entry and checkpoint of a foreign ledger that the replica rejects. Run calls it
+	// once for each peer, and again whenever that peer resends the data, which is a few times an hour. An error ends
+	// Run.
 	OnRefused func(*Refusal) error
-	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
-	// replica's own seals.
+	// OnExecuted is called by Run with each checkpoint that the replica has also computed, in order. Its number counts
+	// the replica's own checkpoints.
 	OnExecuted func(*entry.Seal)
 	// OnCertificate, if set, makes the stream sparse; see sparse.go. Run calls it with the certificates that gossip may
 	// not deliver. It must verify them, and an error counts against the peer.
 	OnCertificate func(note []byte) error
-	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
+	// OnAdvance is called by Run with the new size after each commit, and after each checkpoint with sealed = true.
 	OnAdvance    func(size int64, sealed bool)
 	ParseEntries EntryParser      // [ParseEntries], or the same with a cache
 	Frames       *FrameCache      // shared with other nodes of this process; may be nil
@@ -102,7 +103,8 @@ type Config struct {
 	prepareLightClient func(ctx context.Context, client *certificate.Client, turn *cpuShare) error
 	// awaitOwnRegion is [MirrorsConfig.AwaitOwn]. It may be nil.
 	awaitOwnRegion func(context.Context) error
-	// afterFrame is called after each frame with the size of the last seal, and may change the replica. It may be nil.
+	// afterFrame is called after each frame with the size of the last checkpoint, and may change the replica. It may be
+	// nil.
 	afterFrame func(sealedSize int64) error
 	// singlePass makes Run return nil as soon as it has all entries of one peer, and blame no peer. Standby mirrors use
 	// it.
@@ -117,7 +119,7 @@ const (
 	retryMax    = 10 * time.Second
 	avoidFor    = 5 * time.Minute // how long a peer is avoided after it sent invalid data
 
-	// The rate at which a mirror reads frames without entries or a seal. The burst covers a federation document.
+	// The rate at which a mirror reads frames without entries or a checkpoint. The burst covers a federation document.
 	idleFramesPerSecond = 20
 	idleFramesBurst     = 64
 )
@@ -180,8 +182,8 @@ type Follower struct {
 // replicaPosition is how far the replica has got.
 type replicaPosition struct {
 	size       int64
-	seals      int64 // number of the next seal
-	sealedSize int64 // size of the last seal; 0 before the first
+	seals      int64 // number of the next checkpoint
+	sealedSize int64 // size of the last checkpoint; 0 before the first
 	timeMillis int64 // log time of the last entry
 }
 
@@ -208,8 +210,8 @@ func New(cfg Config) (*Follower, error) {
 	return f, nil
 }
 
-// readPosition reloads f.pos from the replica: its number of entries, and the number and last size of its seals
-// (unsigned checkpoints). Its error wraps [ErrReplica].
+// readPosition reloads f.pos from the replica: its number of entries, and the number and last size of its checkpoints.
+// Its error wraps [ErrReplica].
 func (f *Follower) readPosition() error {
 	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
 		f.pos = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}

@@ -21,7 +21,7 @@ const (
 	faultUnreachable
 	faultCut   // it breaks within a frame
 	faultStall // it stops
-	faultFlip  // one bit of an entry or a seal is changed
+	faultFlip  // one bit of an entry or a checkpoint is changed
 	faultKinds
 )
 
@@ -65,7 +65,7 @@ func (p *faultyPeer) serve(ctx context.Context, s Stream) error {
 			switch fr.Kind {
 			case frameEntries:
 				e := fr.Entries[f.at%len(fr.Entries)]
-				// Do not change the log time. Nobody signs the time of the bootstrap, so only the next seal would
+				// Do not change the log time. Nobody signs the time of the bootstrap, so only the next checkpoint would
 				// reveal the change.
 				e[f.at%bytes.LastIndex(e, []byte(`"time":`))] ^= p.mask
 			case frameSeal:

@@ -46,10 +46,10 @@ const (
 // fault, so the mirror reports no [Refusal]. It waits until this program is updated.
 const codeUnknownVersion = "version"
 
-// Refusal describes an entry or a seal of another region that a mirror has rejected.
+// Refusal describes an entry or a checkpoint of another region that a mirror has rejected.
 type Refusal struct {
 	Origin string // the region
-	Index  int64  // of the entry; for a seal, its size
+	Index  int64  // of the entry; for a checkpoint, its size
 	Code   string // one of the constants above
 	Detail string // at most 512 bytes
 	// Agreeing is how many of the region's Peers nodes have sent the same data since the mirror last advanced. A single

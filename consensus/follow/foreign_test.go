@@ -422,7 +422,7 @@ func TestForeignFollower_StopsOnMajorityFork(t *testing.T) {
 	})
 }
 
-// If a voter omits or adds seals, that must have no lasting effect.
+// If a voter omits or adds checkpoints, that must have no lasting effect.
 func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed, recorder := openFed(), &foreignRecorder{}
@@ -453,7 +453,7 @@ func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 
 		_ = r2.stop()
 		o.grow(3)
-		invented := o.fork(69).seal() // the same entries, but with a seal at another size
+		invented := o.fork(69).seal() // the same entries, but with a checkpoint at another size
 		n.add("v2", nil)
 		n.add("v3", handlerFor(invented.server()))
 		r2 = startFollowerWith(t, r.replica, n, recorder.configure)

@@ -48,7 +48,7 @@ type frameLookup struct {
 }
 
 // UnmarshalCBOR implements cbor.Unmarshaler. It sets l.found to the cached or newly decoded frame, and caches frames
-// that hold entries or a seal.
+// that hold entries or a checkpoint.
 func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	// The checksum only selects the slot. A hit requires identical bytes, or a forged frame could pass for a genuine
 	// one.

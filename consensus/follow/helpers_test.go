@@ -105,7 +105,7 @@ func (o *origin) grow(n int) *origin {
 	return o
 }
 
-// seal adds a seal at the current size, and certifies it.
+// seal adds a checkpoint at the current size, and certifies it.
 func (o *origin) seal() *origin {
 	o.t.Helper()
 	s := o.apply(fsm.EncodeSeal()).Seal
@@ -524,7 +524,7 @@ func (o *origin) adopt(change func(*federation.Document)) *origin {
 	return o
 }
 
-// lastCheckpoint returns the checkpoint of the origin's last seal.
+// lastCheckpoint returns the origin's last checkpoint.
 func (o *origin) lastCheckpoint() checkpoint.Checkpoint {
 	o.t.Helper()
 	seal, err := fsm.Query(o.machine, (*fsm.View).LastSeal)
@@ -553,7 +553,7 @@ func sealBodies(o *origin) (bodies []string) {
 	return bodies
 }
 
-// wantSameState fails unless the replica has the origin's entries. Their seals may differ.
+// wantSameState fails unless the replica has the origin's entries. Their checkpoints may differ.
 func wantSameState(t testing.TB, o *origin, replica *fsm.Machine) {
 	t.Helper()
 	want, err1 := o.machine.StateRoot()
@@ -568,7 +568,7 @@ func wantSameState(t testing.TB, o *origin, replica *fsm.Machine) {
 type foreignRecorder struct {
 	mu       sync.Mutex
 	refused  []*Refusal
-	executed []string // checkpoint bodies of the seals
+	executed []string // bodies of the checkpoints
 }
 
 func (r *foreignRecorder) configure(c *Config) {

@@ -29,7 +29,7 @@ const (
 	reasonRefused    = "refused"    // it does not serve this node, or not this region
 	reasonMalformed  = "malformed"  // it violated the format
 	reasonOrder      = "order"      // it sent something out of order
-	reasonEntry      = "entry"      // the replica rejected an entry or a seal that it sent
+	reasonEntry      = "entry"      // the replica rejected an entry or a checkpoint that it sent
 	reasonFork       = "fork"       // its ledger doesn't extend the replica's
 	reasonCheckpoint = "checkpoint" // its entries do not reproduce a checkpoint that its region signed, or not in time
 	reasonEarly      = "early"      // its next entry is too far ahead of this node's clock

@@ -29,7 +29,7 @@ func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 	}
 }
 
-// recordSent counts the entries, bytes and seal of a frame that was sent.
+// recordSent counts the entries, bytes and checkpoint of a frame that was sent.
 func (m *serverMetrics) recordSent(f *frame) {
 	m.entries.Add(float64(len(f.Entries)))
 	m.bytes.Add(float64(entryBytes(f.Entries)))

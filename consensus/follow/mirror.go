@@ -101,8 +101,8 @@ func (s *MirrorStatus) Staleness() time.Duration {
 	return min(s.Age, sinceCreated)
 }
 
-// newMirror returns a closed mirror, this node's copy of the ledger of another region. It registers the mirror's
-// metrics and starts the task that detects a silent peer, both of which [Mirrors.Close] undoes.
+// newMirror returns a closed mirror. It registers the mirror's metrics and starts the task that detects a silent peer,
+// both of which [Mirrors.Close] undoes.
 func newMirror(parent *Mirrors, region string) *Mirror {
 	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
 	m.cpu = parent.scheduler.shareOf(region)
@@ -341,10 +341,9 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	}
 }
 
-// certificateRecorder returns a [Config.afterFrame] hook that stores the region's certificates (checkpoints signed by a
-// quorum of regions) in replica, once that has computed the same checkpoints, its seals. The hook gets the size of the
-// last seal. A mirror needs certificates to write snapshots and to prune. It returns nil if replica cannot store
-// certificates, or if there is no source of them.
+// certificateRecorder returns a [Config.afterFrame] hook that stores the region's certificates in replica, once that
+// has computed the same checkpoints. The hook gets the size of the last checkpoint. A mirror needs certificates to
+// write snapshots and to prune. It returns nil if replica cannot store certificates, or if there is no source of them.
 func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int64) error {
 	stored, hasStore := replica.(*storedMirror)
 	if !hasStore || m.parent.cfg.Certificate == nil {
@@ -354,8 +353,8 @@ func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int6
 	var pendingSize, recordedSize int64
 	var note []byte
 	return func(sealedSize int64) error {
-		// Keep a pending certificate until its seal arrives. A lagging mirror that always switched to the latest one
-		// would never reach it.
+		// Keep a pending certificate until its checkpoint arrives. A lagging mirror that always switched to the latest
+		// one would never reach it.
 		if pendingSize <= recordedSize {
 			pendingSize, note = m.parent.cfg.Certificate(m.region)
 		}
@@ -521,8 +520,8 @@ func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.
 	m.replica = replica
 	m.replicaMu.Unlock()
 
-	// Read the latest seal, the last checkpoint that the replica has computed. After an error, last is nil, and the
-	// follower will report the error.
+	// Read the last checkpoint that the replica has computed. After an error, last is nil, and the follower will report
+	// the error.
 	last, _ := fsm.Query(replica, (*fsm.View).LastSeal)
 	m.mu.Lock()
 	m.follower = f
@@ -533,7 +532,7 @@ func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.
 	m.status.Size = replica.Size()
 	m.mu.Unlock()
 
-	// true tells the streams that serve this mirror that there may be a new seal.
+	// true tells the streams that serve this mirror that there may be a new checkpoint.
 	m.handleAdvance(replica, replica.Size(), true)
 	if last != nil {
 		m.parent.cfg.OnOpened(m.region)
@@ -559,9 +558,9 @@ func (m *Mirror) detachReplica(replica MirrorReplica) error {
 	return err
 }
 
-// handleAdvance is called after replica has committed entries or a seal (an unsigned checkpoint), and when it is
-// opened. It publishes the new size and any change of the mirrored region's voters. It also clears the blame, the alarm
-// that the region sends data that replay rejects.
+// handleAdvance is called after replica has committed entries or a checkpoint, and when it is opened. It publishes the
+// new size and any change of the mirrored region's voters. It also clears the blame, the alarm that the region sends
+// data that replay rejects.
 func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
@@ -580,8 +579,8 @@ func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.feed.Advance(size, sealed)
 }
 
-// handleSeal is called with each seal (unsigned checkpoint) of the mirrored region that replay has reproduced. It
-// records it as the latest one, and passes it on to [MirrorsConfig.OnExecuted].
+// handleSeal is called with each checkpoint of the mirrored region that replay has reproduced. It records it as the
+// latest one, and passes it on to [MirrorsConfig.OnExecuted].
 func (m *Mirror) handleSeal(s *entry.Seal) {
 	m.setStatus(func(st *MirrorStatus) { st.Seal = s })
 	m.resetSilenceLimit()

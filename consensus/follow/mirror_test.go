@@ -271,8 +271,8 @@ func TestMirror_BacksOffRebuildsAfterForks(t *testing.T) {
 	})
 }
 
-// Nobody signs the time of a region's bootstrap, and no later entry depends on it. If a voter changes it, the next seal
-// and the other voters reveal that the ledger is different.
+// Nobody signs the time of a region's bootstrap, and no later entry depends on it. If a voter changes it, the next
+// checkpoint and the other voters reveal that the ledger is different.
 func TestMirror_RebuildsAfterAlteredLogTime(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed, recorder := openFed(), &foreignRecorder{}

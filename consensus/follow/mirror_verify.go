@@ -72,8 +72,7 @@ func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop
 }
 
 // poll verifies the state that a mirror imported from a snapshot, unless that is verified under the federation's active
-// keys. It raises the alarm if vouchers, other regions' signed statements that the state is correct, stay missing. It
-// returns the delay until the next call.
+// keys. It raises the alarm if vouchers stay missing. It returns the delay until the next call.
 func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	err := catchPanic(func() error { return v.verify(ctx) })
 	if err == nil {
@@ -95,9 +94,8 @@ func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 }
 
 // verify makes sure that the state that a mirror imported from a snapshot is verified under the keys in this region's
-// active federation document. If it is not, verify checks a certificate, or else vouchers (other regions' signed
-// statements that the state is correct), and records the result in the mirror. It returns nil only if the state is
-// verified.
+// active federation document. If it is not, verify checks a certificate, or else vouchers, and records the result in
+// the mirror. It returns nil only if the state is verified.
 func (v *stateVerifier) verify(ctx context.Context) error {
 	cfg := &v.mirror.parent.cfg
 	doc, verified, err := v.mirror.isVerified(v.replica)
@@ -135,9 +133,9 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 	return nil
 }
 
-// verifySeal returns the size of a seal, a checkpoint that the mirror has computed, whose state is confirmed by
-// signatures under the keys in doc. It tries the seal of the latest certificate first. If the keys have changed since,
-// it needs vouchers instead: other regions' signed statements that the state is correct.
+// verifySeal returns the size of a checkpoint whose state is confirmed by signatures under the keys in doc. It tries
+// the checkpoint of the latest certificate first. If the keys have changed since, it needs vouchers instead: other
+// regions' signed statements that the state is correct.
 func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
 	var certified, last *entry.Seal
 	var note []byte
@@ -164,7 +162,7 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 	}
 
 	// The mirrors in other regions may start, or be verified, only after that certificate. They can then vouch only for
-	// a later seal.
+	// a later checkpoint.
 	if last.Size > certified.Size && client.VerifyState(last.Checkpoint()) == nil {
 		return last.Size, nil
 	}

@@ -31,7 +31,7 @@ func (v *syncingVoter) importThenChangeKeys() *testregion.Region {
 	return own
 }
 
-// vouchersFromAll returns the vouchers of both regions of a federation, for the seals from a size on.
+// vouchersFromAll returns the vouchers of both regions of a federation, for the checkpoints from a size on.
 func vouchersFromAll(fed *fsmtest.Federation, from int64) certificate.FetchVouchers {
 	return func(_ int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		if point.Size < from {
@@ -74,7 +74,7 @@ func TestVerifier_VerifiesAfterEachKeyChange(t *testing.T) {
 		}
 		v.stop()
 
-		// The others can vouch only for a seal after the certificate.
+		// The others can vouch only for a checkpoint after the certificate.
 		o.grow(1).apply(fsm.EncodeSeal())
 		v.vouchers = vouchersFromAll(own.Fed, o.machine.Size())
 		v.start(time.Minute)
@@ -179,7 +179,7 @@ func TestVerifier_RejectsBadSignatures(t *testing.T) {
 		if c.badCertificate {
 			o.certifyWith(fsmtest.ForgeNote)
 		}
-		o.grow(1).apply(fsm.EncodeSeal()) // vouchers for this later seal would do too
+		o.grow(1).apply(fsm.EncodeSeal()) // vouchers for this later checkpoint would do too
 
 		own := testregion.New(t, o.fed, "b")
 		if c.keysChanged {

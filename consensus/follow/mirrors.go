@@ -41,9 +41,9 @@ type MirrorReplica interface {
 	Close() error
 }
 
-// OpenMirror opens the replica of a mirror, a copy of another region's ledger, in st, and takes ownership of st: it
-// closes the store after an error, and otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the
-// state machine can't continue from the data.
+// OpenMirror opens the replica of a mirror in st, and takes ownership of st: it closes the store after an error, and
+// otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the state machine can't continue from the
+// data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	mirror := &storedMirror{yield: func() error { return nil }}
 	cfg.Yield = func() error { return mirror.yield() }
@@ -135,13 +135,14 @@ type MirrorsConfig struct {
 	// Vouchers is a [certificate.FetchVouchers] with a context.
 	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
-	// regions. A rebuilt mirror reports its seals again.
+	// regions. A rebuilt mirror reports its checkpoints again.
 	OnExecuted func(region string, seal *entry.Seal)
 	OnRefused  func(*Refusal)
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].
 	Pause func(region string) (why string)
-	// OnOpened is called when a mirror that contains a seal becomes readable, and again when its state is verified.
+	// OnOpened is called when a mirror that contains a checkpoint becomes readable, and again when its state is
+	// verified.
 	OnOpened func(region string)
 	// OnVoters is called when the voters in a mirror change. It must not block, and may be nil.
 	OnVoters func(region string, voters []registry.Voter)

@@ -36,7 +36,7 @@ func useOneCore(t *testing.T) {
 	t.Cleanup(func() { runtime.GOMAXPROCS(previous) })
 }
 
-// startCostlyFederation gives each costly region a backlog of 100 entries and a seal.
+// startCostlyFederation gives each costly region a backlog of 100 entries and a checkpoint.
 func startCostlyFederation(
 	t *testing.T, n *mesh, liars int, costs workCosts, change ...func(*MirrorsConfig),
 ) *costlyFederation {
@@ -121,7 +121,7 @@ func (r costlyReplica) Check(context.Context) error {
 	return nil
 }
 
-// timeToMirror adds a seal to the honest ledger, and returns how long its mirror takes to reproduce it.
+// timeToMirror adds a checkpoint to the honest ledger, and returns how long its mirror takes to reproduce it.
 func (f *costlyFederation) timeToMirror(limit time.Duration) time.Duration {
 	began := time.Now()
 	size := f.honest.grow(3).seal().machine.Size()

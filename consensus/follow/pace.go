@@ -38,10 +38,10 @@ type pacer struct {
 	periods []applyPeriod // the latest ones with proofs, oldest first
 
 	uncertified []timedSeal   // oldest first; the state machine limits their number
-	latency     time.Duration // the usual time from a seal to its certificate
+	latency     time.Duration // the usual time from a checkpoint to its certificate
 	checkedAt   time.Time
 	lateAt      time.Time     // when a certificate was last late
-	lastWait    time.Duration // of the latest certificate's oldest seal
+	lastWait    time.Duration // of the latest certificate's oldest checkpoint
 	halvings    int           // of the share; see [pacer.noteWait]
 }
 
@@ -158,7 +158,7 @@ func (p *pacer) noteWait(wait time.Duration) {
 	p.lastWait = wait
 }
 
-// isCertificateLate reports whether a seal has waited too long for its certificate. The caller must hold mu.
+// isCertificateLate reports whether a checkpoint has waited too long for its certificate. The caller must hold mu.
 func (p *pacer) isCertificateLate() bool {
 	limit := min(2*p.latency+lateMargin, lateMax)
 	return len(p.uncertified) > 0 && time.Since(p.uncertified[0].sealedAt) > limit

@@ -215,7 +215,7 @@ type pacedRegion struct {
 	name    string
 	mirrors *Mirrors
 	size    atomic.Int64
-	waitMax time.Duration // of a seal for its certificate
+	waitMax time.Duration // of a checkpoint for its certificate
 }
 
 // run commits the offered rate, or the pace if that is lower, until ctx ends. It seals once per second, and certifies

@@ -54,10 +54,9 @@ func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
 	return lock.Head, nil
 }
 
-// EntriesToKeep implements [MirrorsConfig.Keep]. It returns how many entries of mirror, this node's copy of the ledger
-// of region, must survive a rebuild. That is the largest prefix that is certified, that this node's region has voted
-// for (cosigned), or that is its lock: the tree head that all its future votes must extend. certified is the latest
-// certified checkpoint, and may be nil. readOwn reads the state of this node's region.
+// EntriesToKeep implements [MirrorsConfig.Keep]. It returns how many entries of mirror must survive a rebuild. That is
+// the largest prefix that is certified, that this node's region has voted for (cosigned), or that is its lock.
+// certified is the latest certified checkpoint, and may be nil. readOwn reads the state of this node's region.
 //
 // The lock counts even if it is beyond the certificate. If region ever rejoins with new keys, this region needs a
 // consistency proof that reaches the lock.

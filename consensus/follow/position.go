@@ -12,18 +12,18 @@ import (
 // streamPosition is the server's cursor in one stream: it determines which frame is sent next.
 type streamPosition struct {
 	nextEntry int64 // index of the next entry
-	nextSeal  int64 // number of the next seal
+	nextSeal  int64 // number of the next checkpoint
 	remaining int64 // how many entries may still be sent
 
 	documentOffset   int64  // bytes sent of the document that the next entry needs
 	followerDocument []byte // digest of the document that the follower has
-	sealSizeMin      int64  // minimum size of the first seal
+	sealSizeMin      int64  // minimum size of the first checkpoint
 	started          bool   // the first frame was built, and nextSeal is set
 	sparse           sparsePosition
 }
 
-// start initializes the position for the first frame of a stream. It finds the first seal (unsigned checkpoint) to
-// send, and returns the root of the entries that the follower has already.
+// start initializes the position for the first frame of a stream. It finds the first checkpoint to send, and returns
+// the root of the entries that the follower has already.
 func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 	if pos.nextSeal, err = v.SealCovering(pos.sealSizeMin); err != nil {
 		return nil, err
@@ -34,8 +34,8 @@ func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 }
 
 // checkPruned returns a refusal if the next entry has been pruned, which can also happen in the middle of a stream. It
-// then adds the first retained index to fr. Otherwise, it moves the position past pruned seals (unsigned checkpoints).
-// The follower sees no gap, because it numbers its own seals.
+// then adds the first retained index to fr. Otherwise, it moves the position past pruned checkpoints. The follower sees
+// no gap, because it numbers its own checkpoints.
 func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 	first, err := v.Ledger().First()
 	if err != nil {
@@ -69,16 +69,15 @@ func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 	return sameEntry && sameSeal && sameDocument && roomForFullFrame
 }
 
-// isAtEnd reports whether the stream has sent all entries and seals (unsigned checkpoints) that the server had when it
-// built f, and owes no certificate.
+// isAtEnd reports whether the stream has sent all entries and checkpoints that the server had when it built f, and owes
+// no certificate.
 func (pos *streamPosition) isAtEnd(f *frame) bool {
 	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.owesCertificate
 }
 
-// buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a certificate (a
-// checkpoint signed by a quorum) that the follower is owed, a seal (an unsigned checkpoint) whose entries have been
-// sent, a part of the federation document that the next entry needs, entries, or else a heartbeat. age is the staleness
-// of view.
+// buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a certificate that
+// the follower is owed, a checkpoint whose entries have been sent, a part of the federation document that the next
+// entry needs, entries, or else a heartbeat. age is the staleness of view.
 //
 // If the stream can't continue with this view, the error is a [*refusalError], and the frame has the server's status to
 // send with it.
@@ -118,7 +117,7 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 		return fr, nil
 	}
 
-	// A seal must directly follow the entry that completes its size, so the entries stop there.
+	// A checkpoint must directly follow the entry that completes its size, so the entries stop there.
 	end := fr.Size
 	if pos.nextSeal < fr.Seals {
 		seal, err := pos.findSeal(view)
@@ -156,8 +155,8 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 	return fr, nil
 }
 
-// findSeal returns the next seal (unsigned checkpoint) to send, and moves the position to it. That skips seals that
-// this node does not have. On a sparse stream, which a read replica requests because it needs few seals, it also skips
+// findSeal returns the next checkpoint to send, and moves the position to it. That skips checkpoints that this node
+// does not have. On a sparse stream, which a read replica requests because it needs few checkpoints, it also skips
 // those that another one follows closely.
 func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 	s, err := v.NextSeal(pos.nextSeal)
@@ -165,8 +164,8 @@ func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 		return nil, err
 	}
 
-	// Choose only once until the seal is sent. Otherwise, the target would keep moving, and a lagging follower would
-	// never reach a seal.
+	// Choose only once until the checkpoint is sent. Otherwise, the target would keep moving, and a lagging follower
+	// would never reach a checkpoint.
 	if pos.sparse.enabled && !pos.sparse.sealChosen {
 		pos.sparse.sealChosen = true
 		if s, err = skipSuperseded(v, s); err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestBuildNextFrame_OrdersEntriesAndSeals reads a ledger with seals frame by frame.
+// TestBuildNextFrame_OrdersEntriesAndSeals reads a ledger with checkpoints frame by frame.
 func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
 	o := newOrigin(t, openFed(), "a").grow(9).seal().grow(600).seal().grow(5)
 	v, err := o.machine.View()

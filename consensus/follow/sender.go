@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and
-// needs no goroutine while it waits.
+// sender sends entries and checkpoints to a follower. Most streams are idle most of the time, so it is a
+// [periodic.Task] and needs no goroutine while it waits.
 type sender struct {
 	srv                *Server
 	stream             Stream
@@ -29,7 +29,7 @@ type sender struct {
 	lastSendNanos      atomic.Int64  // when the last run that sent data began, in Unix nanoseconds
 	sentSize           atomic.Int64  // number of entries that the follower has
 	certificatePending atomic.Bool   // copy of pos.sparse.owesCertificate for [Feed.NotifyCertificate]
-	immediateLimiter   *rate.Limiter // limits undelayed runs for seals and certificates; may be nil
+	immediateLimiter   *rate.Limiter // limits undelayed runs for checkpoints and certificates; may be nil
 
 	// Owned by the task's function.
 	pos         streamPosition
@@ -73,30 +73,31 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 }
 
 // A busy region commits many times a second. Without a minimum interval, hundreds of followers would receive as many
-// frames with one or two entries each. Seals are sent at once, with all entries before them, because other regions must
-// cosign them. After a pause, entries are sent at once, too.
+// frames with one or two entries each. Checkpoints are sent at once, with all entries before them, because other
+// regions must cosign them. After a pause, entries are sent at once, too.
 const (
 	frameInterval        = 50 * time.Millisecond // within the region
 	foreignFrameInterval = time.Second           // to other regions
 	// foreignBacklogMax is the backlog at which entries for another region wait only for frameInterval, because they
-	// must be replayed before the next seal can be cosigned.
+	// must be replayed before the next checkpoint can be cosigned.
 	foreignBacklogMax = 32
 
-	// On a sparse stream, only this many seals and certificates are sent without delay. The others wait like entries.
+	// On a sparse stream, only this many checkpoints and certificates are sent without delay. The others wait like
+	// entries.
 	immediatePerSecond = 4
 	immediateBurst     = 4
 )
 
 // notify schedules the sender's next run after the ledger has changed. size is the ledger's new size, and sealed says
-// that there may be a new seal (unsigned checkpoint) or certificate. That is sent at once, within the stream's rate
-// limit, because other regions must cosign it. Entries are batched until the frame interval has passed since the last
-// send. notify does not block.
+// that there may be a new checkpoint or certificate. That is sent at once, within the stream's rate limit, because
+// other regions must cosign it. Entries are batched until the frame interval has passed since the last send. notify
+// does not block.
 func (s *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
 	case sealed && (s.immediateLimiter == nil || s.immediateLimiter.Allow()):
 		wait = 0
-	// Another region needs entries only to cosign the next seal, so a small backlog can wait longer.
+	// Another region needs entries only to cosign the next checkpoint, so a small backlog can wait longer.
 	case s.foreign && size-s.sentSize.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// TestSender_BatchesEntriesUnderLoad lets regions commit single entries, with votes between them. Followers must
-// get entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them
+// TestSender_BatchesEntriesUnderLoad lets regions commit single entries, with votes between them. Followers must get
+// entries at once after a pause or with a checkpoint. Otherwise, entries are sent together, and a small number of them
 // waits longer.
 func TestSender_BatchesEntriesUnderLoad(t *testing.T) {
 	for name, c := range map[string]batchingCase{

@@ -56,7 +56,7 @@ const (
 // Source is a ledger to serve.
 type Source struct {
 	Read func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
-	Feed *Feed                                // advanced after each commit and each seal
+	Feed *Feed                                // advanced after each commit and each checkpoint
 	// Age returns the staleness of this node's copy of the ledger: 0 for a voter with a leader, and
 	// [FollowerStatus.Age] for a read replica.
 	Age func() time.Duration

@@ -12,24 +12,24 @@ import (
 )
 
 // While clients wait for attestation, a region may seal 200 times a second. A read replica votes for none of these
-// seals, so it requests a sparse stream. In each frameInterval, a sparse stream carries only the latest certified seal
-// and the one in progress, with their certificates.
+// checkpoints, so it requests a sparse stream. In each frameInterval, a sparse stream carries only the latest certified
+// checkpoint and the one in progress, with their certificates.
 
-// A seal is omitted if the next one follows within supersedeMillis of log time.
+// A checkpoint is omitted if the next one follows within supersedeMillis of log time.
 const supersedeMillis = 100
 
 // sparsePosition is the part of a [streamPosition] that only a sparse stream uses.
 type sparsePosition struct {
 	enabled    bool
-	sealChosen bool  // the next seal is chosen, and its entries are being sent
-	lastSeal   int64 // number of the last seal that was sent
+	sealChosen bool  // the next checkpoint is chosen, and its entries are being sent
+	lastSeal   int64 // number of the last checkpoint that was sent
 
-	owesCertificate bool  // the follower lacks the certificate of a seal that was sent
-	owedFromSeal    int64 // the first such seal
+	owesCertificate bool  // the follower lacks the certificate of a checkpoint that was sent
+	owedFromSeal    int64 // the first such checkpoint
 }
 
-// skipSuperseded thins out the seals (unsigned checkpoints) for a read replica, because a busy region creates hundreds
-// a second. It starts at s, skips each seal whose successor follows within supersedeMillis, and returns the seal at
+// skipSuperseded thins out the checkpoints for a read replica, because a busy region creates hundreds a second. It
+// starts at s, skips each checkpoint whose successor follows within supersedeMillis, and returns the checkpoint at
 // which it stops.
 func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	certified, err := v.Attestation().CertifiedSealCount()
@@ -37,8 +37,7 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 		return nil, err
 	}
 
-	// Never skip the latest seal that has a certificate, the signatures of a quorum, because those after it may never
-	// get one.
+	// Never skip the latest checkpoint that has a certificate, because those after it may never get one.
 	for s.Number < certified-1 {
 		next, err := v.NextSeal(s.Number + 1)
 		if err != nil {
@@ -52,9 +51,9 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	return s, nil
 }
 
-// recordSealSent updates the position of a sparse stream, one that omits some seals (unsigned checkpoints) and carries
-// certificates, after the seal s was sent. Followers usually get a seal's certificate by gossip, but that is rate
-// limited. So if s follows the previous seal within one turn of gossip, the stream owes its certificate.
+// recordSealSent updates the position of a sparse stream, one that omits some checkpoints and carries certificates,
+// after the checkpoint s was sent. Followers usually get a checkpoint's certificate by gossip, but that is rate
+// limited. So if s follows the previous checkpoint within one turn of gossip, the stream owes its certificate.
 func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	if !pos.sparse.enabled {
 		return nil
@@ -81,9 +80,8 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	return nil
 }
 
-// takePendingCertificate returns the certificate (the signatures of a quorum) that the stream owes its follower for a
-// seal (an unsigned checkpoint) that it has sent, and marks it as sent. It returns nil if none is owed, or if it cannot
-// be sent yet.
+// takePendingCertificate returns the certificate that the stream owes its follower for a checkpoint that it has sent,
+// and marks it as sent. It returns nil if none is owed, or if it cannot be sent yet.
 func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	// No other frame may come between the parts of a federation document and the entry that needs it.
 	if !pos.sparse.owesCertificate || pos.documentOffset > 0 {
@@ -95,22 +93,21 @@ func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 		return nil, err
 	}
 
-	// If the seal has no certificate of its own, this one is for a later seal. It must wait until that seal and its
-	// entries have been sent.
+	// If the checkpoint has no certificate of its own, this one is for a later checkpoint. It must wait until that
+	// checkpoint and its entries have been sent.
 	certified := &list[0].Seal
 	if certified.Size > pos.nextEntry || certified.Number >= pos.nextSeal {
 		return nil, nil
 	}
 
-	// Further seals may have been sent while this certificate was missing. The last of them is pending next.
+	// Further checkpoints may have been sent while this certificate was missing. The last of them is pending next.
 	pos.sparse.owesCertificate = certified.Number < pos.sparse.lastSeal
 	pos.sparse.owedFromSeal = pos.sparse.lastSeal
 	return list[0].Note, nil
 }
 
-// receiveCertificate passes a certificate (a checkpoint signed by a quorum of regions) from the stream to
-// [Config.OnCertificate], which verifies it. It returns a fault if the certificate is unsolicited, out of order or
-// invalid.
+// receiveCertificate passes a certificate from the stream to [Config.OnCertificate], which verifies it. It returns a
+// fault if the certificate is unsolicited, out of order or invalid.
 func (f *Follower) receiveCertificate(note []byte) error {
 	if f.cfg.OnCertificate == nil {
 		return outOfOrder("unsolicited certificate")

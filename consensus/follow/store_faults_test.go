@@ -100,7 +100,7 @@ func (o *origin) readWithFault(fault *nthFault) func(func(*fsm.View) error) erro
 	}
 }
 
-// A server that skipped an unreadable entry or seal would look like a forger.
+// A server that skipped an unreadable entry or checkpoint would look like a forger.
 func TestBuildNextFrame_ReportsEachFailedRead(t *testing.T) {
 	o := newOrigin(t, openFed(), "a").grow(2).seal().grow(1).seal().grow(1).seal().grow(1)
 	var fault nthFault

@@ -114,8 +114,7 @@ func (f *Follower) syncPeers() []peer.ID {
 func (a *syncAttempt) run(ctx context.Context) (err error) {
 	a.isWorkDirRemoved = false
 
-	// The bounds are the prefixes that the new ledger must extend. One is this region's lock, the tree head that its
-	// cosignatures must extend.
+	// The bounds are the prefixes that the new ledger must extend. One is this region's lock.
 	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}
@@ -284,9 +283,8 @@ func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
 // fetchEdge fetches the first batch of hashes or entries for a snapshot import, unless that has one already. The batch
 // carries the edge of the Merkle tree before its first leaf, and so determines where the new store's hashes begin.
 //
-// This region must prove that the new ledger extends its lock, the tree head that its cosignatures must extend. A peer
-// could prevent that by withholding old hashes. So fetchEdge queries all peers, and prefers the batch that begins
-// earliest.
+// This region must prove that the new ledger extends its lock. A peer could prevent that by withholding old hashes. So
+// fetchEdge queries all peers, and prefers the batch that begins earliest.
 func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	want, more := a.importer.Next()
 	if !more || !want.Edge {

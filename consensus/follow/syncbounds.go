@@ -24,8 +24,7 @@ type syncBounds struct {
 }
 
 // readSyncBounds returns the prefixes that the ledger of a snapshot must extend: the certified or cosigned prefix of
-// the replica and, for another region's ledger, this region's lock, the tree head that all its future cosignatures must
-// extend.
+// the replica and, for another region's ledger, this region's lock.
 func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	b.region = f.cfg.Region
 	if f.cfg.attestationLock != nil {
@@ -59,23 +58,21 @@ func (b syncBounds) firstHash(wanted int64) int64 {
 	return wanted
 }
 
-// reachesLock reports whether a ledger whose hashes begin at the index firstHash can be compared with the lock, the
-// tree head that this region's cosignatures must extend.
+// reachesLock reports whether a ledger whose hashes begin at the index firstHash can be compared with the lock.
 func (b syncBounds) reachesLock(firstHash int64) bool {
 	return b.lock.Size == 0 || firstHash <= b.lock.Size
 }
 
 // lockUnprovenError returns [errLockUnproven] with advice for the operator. It means that a snapshot lacks the hashes
-// to be compared with the lock, the tree head that this region's cosignatures must extend.
+// to be compared with the lock.
 func (b syncBounds) lockUnprovenError() error {
 	return fmt.Errorf("%w, because no peer offers the hashes of entry %d; if this region was offline for months, "+
 		"see `bizra region lock %s`", errLockUnproven, b.lock.Size, b.region)
 }
 
-// check compares a ledger that was imported from a snapshot with two prefixes: the lock, the tree head that all future
-// cosignatures of this region must extend, and the certified or cosigned prefix of the current replica. It returns
-// [ErrContradicted] if the ledger has a different root at either of them, and [errLockUnproven] if it lacks the hashes
-// of the lock.
+// check compares a ledger that was imported from a snapshot with two prefixes: the lock and the certified or cosigned
+// prefix of the current replica. It returns [ErrContradicted] if the ledger has a different root at either of them, and
+// [errLockUnproven] if it lacks the hashes of the lock.
 //
 // A snapshot is usually shorter than the lock. That is safe to accept, because the lock moves only with a consistency
 // proof, so the region cosigns nothing until the new ledger has reached it.

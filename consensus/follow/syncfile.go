@@ -154,8 +154,7 @@ func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.
 }
 
 // beginImport verifies the snapshot in file, imports its state into a new, empty store, and sets a.importer. It returns
-// errOutdated if the snapshot's horizon, the oldest entry that its state can still read, is not beyond the end of the
-// replica. The caller must hold a turn.
+// errOutdated if the snapshot's horizon is not beyond the end of the replica. The caller must hold a turn.
 func (a *syncAttempt) beginImport(ctx context.Context, file io.Reader) error {
 	if err := a.closeStore(); err != nil {
 		return err

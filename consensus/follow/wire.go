@@ -51,18 +51,18 @@ type requestBody struct {
 	Region     string `cbor:"1,keyasint"`
 	From       int64  `cbor:"2,keyasint"` // index of the first entry
 	EntriesMax int64  `cbor:"4,keyasint"` // 0: unlimited
-	// SealsFrom is the minimum size of the first seal. It is not a seal number, because followers number their own
-	// seals: a restored one has only some of them.
+	// SealsFrom is the minimum size of the first checkpoint. It is not a checkpoint number, because followers number
+	// their own checkpoints: a restored one has only some of them.
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// DocumentDigest is the digest of the federation document that the follower has.
 	DocumentDigest []byte `cbor:"6,keyasint,omitempty"`
 	// PrefersSnapshot asks the server to respond as if it had pruned all entries that its latest snapshot replaces.
 	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
 
-	// Sparse lets the server omit seals that follow each other closely; see sparse.go.
+	// Sparse lets the server omit checkpoints that follow each other closely; see sparse.go.
 	Sparse bool `cbor:"10,keyasint,omitempty"`
 
-	// State sync requests one of these instead of entries and seals.
+	// State sync requests one of these instead of entries and checkpoints.
 	Snapshot *filePosition     `cbor:"8,keyasint,omitempty"`
 	Batches  *fsm.BatchRequest `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
 }
@@ -84,7 +84,7 @@ func (r *requestBody) check() error {
 		return fmt.Errorf("%w: invalid digest length %d", ErrMalformed, len(r.DocumentDigest))
 	}
 
-	// A seal (an unsigned checkpoint) is sent right after its last entry, so none can precede the first entry.
+	// A checkpoint is sent right after its last entry, so none can precede the first entry.
 	if r.SealsFrom < r.From {
 		return fmt.Errorf("%w: checkpoints of at least %d entries requested with entries from %d onward",
 			ErrMalformed, r.SealsFrom, r.From)
@@ -122,7 +122,7 @@ const (
 type frame struct {
 	Kind       uint8     `cbor:"1,keyasint"`
 	Size       int64     `cbor:"2,keyasint"`           // entries that the server has
-	Seals      int64     `cbor:"3,keyasint"`           // seals that it has
+	Seals      int64     `cbor:"3,keyasint"`           // checkpoints that it has
 	TimeMillis int64     `cbor:"4,keyasint"`           // log time of its last entry, Unix milliseconds; 0 without one
 	AgeMillis  int64     `cbor:"5,keyasint"`           // staleness of the server's copy of the ledger
 	First      int64     `cbor:"6,keyasint,omitempty"` // index of the first entry
@@ -164,7 +164,7 @@ func (f *frame) EncodedBytesMost() int {
 	return n
 }
 
-// wireSeal is a seal with its hashes as slices, so that their lengths can be checked. The CBOR decoder silently
+// wireSeal is a checkpoint with its hashes as slices, so that their lengths can be checked. The CBOR decoder silently
 // truncates or pads Go arrays.
 type wireSeal struct {
 	_              struct{} `cbor:",toarray"`
@@ -185,8 +185,7 @@ func newWireSeal(s *entry.Seal) *wireSeal {
 	}
 }
 
-// toSeal converts w from its wire form to a seal (an unsigned checkpoint). w must have passed check, because a short
-// hash would panic.
+// toSeal converts w from its wire form to a checkpoint. w must have passed check, because a short hash would panic.
 func (w *wireSeal) toSeal() *entry.Seal {
 	return &entry.Seal{
 		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),

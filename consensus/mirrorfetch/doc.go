@@ -9,4 +9,7 @@
 //
 // The package transfers no attachments, because mirrors have none, and it changes no mirror. "Recovery from mirrors" in
 // docs/spec/safety.md gives the safety argument.
+//
+// The origin is the region that is being recovered. A voucher is a region's signed statement that a checkpoint has the
+// correct state.
 package mirrorfetch

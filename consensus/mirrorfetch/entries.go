@@ -15,9 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// fetchEntries fetches, verifies and replays the entries up to the certificate (a checkpoint signed by a quorum of
-// regions) that a server offers, and then records that certificate. It returns nil early after turnDuration, so that a
-// slow server cannot hold up the others.
+// fetchEntries fetches, verifies and replays the entries up to the certificate that a server offers, and then records
+// that certificate. It returns nil early after turnDuration, so that a slow server cannot hold up the others.
 func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	target := &from.servedCheckpoint
 	for began := time.Now(); f.machine.Size() < target.Size; {
@@ -166,8 +165,8 @@ func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest 
 }
 
 // recordCertificate stores note, the verified certificate for the checkpoint point, in a ledger that has its entries. A
-// certificate attaches to a seal, the ledger's own record of a checkpoint. If the ledger ends exactly at point and has
-// no seal there yet, it first applies one, which compares the replayed state with the certified one.
+// certificate attaches to a stored checkpoint. If the ledger ends exactly at point and has no checkpoint there yet, it
+// first applies one, which compares the replayed state with the certified one.
 func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
 	if err != nil {
@@ -189,8 +188,8 @@ func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) e
 		}
 	}
 
-	// Ignore the result. The machine refuses a certificate if it has a later one or lacks its seal, and in both cases
-	// the ledger doesn't need it.
+	// Ignore the result. The machine refuses a certificate if it has a later one or lacks its checkpoint, and in both
+	// cases the ledger doesn't need it.
 	if _, err := f.machine.ApplyCertificate(note); err != nil {
 		return localError{err}
 	}

@@ -248,7 +248,7 @@ func recordTransferResult(s *remoteServer, err error) error {
 }
 
 // currentResult returns the result so far, with the ledger's size and one [Region] for each other region in the latest
-// verified federation document. It omits the origin, the region that is being recovered.
+// verified federation document. It omits the origin.
 func (f *fetcher) currentResult() Result {
 	result := f.result
 	result.Entries = f.machine.Size()

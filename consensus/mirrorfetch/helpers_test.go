@@ -276,7 +276,7 @@ func (d *recoveryFixture) growAndPrune(days int) {
 	check.NoError(d.t, d.origin.Machine.Prune(d.t.Context(), ledger.TileWidth))
 }
 
-// catchUpMirror brings a copy of the origin to a later certified seal.
+// catchUpMirror brings a copy of the origin to a later certified checkpoint.
 func (d *recoveryFixture) catchUpMirror(mirror *fsm.Machine, seal *entry.Seal) {
 	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), seal.Size, math.MaxInt)
 	check.NoError(d.t, err, mirror.ApplyEntries(entries))

@@ -146,7 +146,7 @@ func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) 
 }
 
 // authenticate returns the node key of the peer from, and an error unless an operator or the recovery key of the
-// credential's origin, the region that is being recovered, has signed for that key.
+// credential's origin has signed for that key.
 func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.Key, error) {
 	key, err := p2p.NodeKey(from)
 	if err != nil {
@@ -161,9 +161,9 @@ func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.
 	return key, credential.verify(s.Document(), key)
 }
 
-// buildOffer describes this node's mirror, its copy of the ledger of the region origin, to a peer that is recovering
-// that ledger. The peer has this key, and its ledger ends at head. If the mirror can extend that ledger and this
-// region's operators have not decided yet, it asks them for an approval with OnApprovalNeeded.
+// buildOffer describes this node's mirror to a peer that is recovering that ledger. The peer has this key, and its
+// ledger ends at head. If the mirror can extend that ledger and this region's operators have not decided yet, it asks
+// them for an approval with OnApprovalNeeded.
 func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.TreeHead) offer {
 	latestSize, latest := s.Certificate(origin)
 	offered := offer{
@@ -197,9 +197,8 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 	return offered
 }
 
-// latestServableCertificate returns the latest certificate whose entries mirror (this node's copy of another region's
-// ledger) has, and its tree head. That is either the mirror's own latest one, or known, which the node has received by
-// other means.
+// latestServableCertificate returns the latest certificate whose entries mirror has, and its tree head. That is either
+// the mirror's own latest one, or known, which the node has received by other means.
 func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
 	seal, note, err := mirror.LatestCertificate()
 	if err != nil {
@@ -219,10 +218,9 @@ func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, hea
 	return note, head, nil
 }
 
-// addLedgerDetails adds the index of the first unpruned entry of mirror, this node's copy of the ledger of origin, to
-// the offer for a peer that recovers that ledger. If the peer's ledger of size entries is shorter than the certified
-// size, it also adds the mirror's root at that size with a consistency proof, and the latest snapshot if the peer's
-// next entry is pruned.
+// addLedgerDetails adds the index of the first unpruned entry of mirror to the offer for a peer that recovers that
+// ledger. If the peer's ledger of size entries is shorter than the certified size, it also adds the mirror's root at
+// that size with a consistency proof, and the latest snapshot if the peer's next entry is pruned.
 func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
 	log := mirror.Ledger().Local()
 	if offered.First, err = log.First(); err != nil || size <= 0 || size >= certified {
@@ -273,8 +271,7 @@ func (s *Server) findAdoption(origin string, version int64) (data []byte, err er
 	return nil, errors.Join(fsm.ErrNotFound, err)
 }
 
-// vouchFor returns this region's voucher, its signed statement that the checkpoint in req has the correct state. origin
-// is the region that the caller is recovering.
+// vouchFor returns this region's voucher. origin is the region that the caller is recovering.
 func (s *Server) vouchFor(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {

@@ -75,8 +75,7 @@ func (s *remoteServer) recordFailure(err error) {
 }
 
 // addServer records that region lists the node id as its voter. It adds the node to the servers to query if it is new,
-// the region is within its limit, and that is not the origin, the region that is being recovered. It reports whether
-// region is the first to list the node.
+// the region is within its limit, and that is not the origin. It reports whether region is the first to list the node.
 //
 // A region can list any node, so listing one does not take it from another region. The node's own response decides; see
 // [fetcher.requestOffer].
@@ -398,9 +397,8 @@ func (f *fetcher) clientWithVouchers(ctx context.Context) *certificate.Client {
 	return client
 }
 
-// vouchersFor requests a voucher, a region's signed statement that a checkpoint has the correct state, from each
-// reachable server, and returns them unverified, with a zero value for each failure. It caches the result for the
-// round, because most servers offer the same certificate.
+// vouchersFor requests a voucher from each reachable server, and returns them unverified, with a zero value for each
+// failure. It caches the result for the round, because most servers offer the same certificate.
 func (f *fetcher) vouchersFor(ctx context.Context, key voucherKey) []certificate.Voucher {
 	if vouchers, isCached := f.voucherCache[key]; isCached {
 		return vouchers

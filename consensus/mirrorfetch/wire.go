@@ -55,7 +55,7 @@ func credentialMessage(doc *federation.Document, origin string, peerKey federati
 }
 
 // verify returns an error unless the credential is signed for peerKey, by an operator or the recovery key of its
-// origin, the region that is being recovered. doc is the active federation document, which lists those keys.
+// origin. doc is the active federation document, which lists those keys.
 func (c *Credential) verify(doc *federation.Document, peerKey federation.Key) error {
 	origin, isListed := doc.Region(c.Origin)
 	if !isListed {

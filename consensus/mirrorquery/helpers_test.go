@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// testVoter is a voter in region c, with a mirror of b that has three seals.
+// testVoter is a voter in region c, with a mirror of b that has three checkpoints.
 type testVoter struct {
 	*Service
 

@@ -3,6 +3,8 @@
 //
 // Peers are untrusted: proofs are self-verifying, and the light client checks the signatures. The package does not
 // transfer entries or modify mirrors.
+//
+// A voucher is a region's signed statement that a checkpoint has the correct state.
 package mirrorquery
 
 import (
@@ -82,9 +84,8 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	return p2p.Serve(s.Host, access, p2p.ProtocolMirror, limits, handle)
 }
 
-// handleRequest responds to another voter. If req has a checkpoint, it returns a voucher: this region's signed
-// statement that the checkpoint has the correct state. Otherwise, it returns a consistency proof between two tree
-// heads, from this node's copy of the ledger of the region req.Origin.
+// handleRequest responds to another voter. If req has a checkpoint, it returns a voucher. Otherwise, it returns a
+// consistency proof between two tree heads, from this node's copy of the ledger of the region req.Origin.
 func (s *Service) handleRequest(ctx context.Context, req *request) (*response, error) {
 	if len(req.Checkpoint) > 0 {
 		return s.signVoucher(ctx, req)

@@ -11,9 +11,8 @@ import (
 
 var errUnknownState = errors.New("this node cannot confirm that the checkpoint has the correct state")
 
-// Vouchers implements [certificate.FetchVouchers]. A voucher is a region's signed statement that the checkpoint point
-// has the correct state, under a version of the federation document. Vouchers passes this voter's own to take, if it
-// has one, and then those of all other voters until take has enough. take must verify them.
+// Vouchers implements [certificate.FetchVouchers]. Vouchers passes this voter's own to take, if it has one, and then
+// those of all other voters until take has enough. take must verify them.
 func (s *Service) Vouchers(
 	ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) (enough bool),
 ) {
@@ -34,8 +33,7 @@ func (s *Service) Vouchers(
 	s.queryAllVoters(ctx, req, takeResponse)
 }
 
-// Vouch returns this region's voucher, its signed statement that the checkpoint point has the correct state, under a
-// version of the federation document. It queries no other voter.
+// Vouch returns this region's voucher under a version of the federation document. It queries no other voter.
 func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
 	own, err := s.signVoucher(ctx, &request{Checkpoint: point.Body(), Version: version})
 	if err != nil {
@@ -44,10 +42,9 @@ func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Ch
 	return certificate.Voucher{Region: s.Region, Basis: own.Basis, Signature: own.Signature}, nil
 }
 
-// signVoucher signs a voucher, this region's statement that the checkpoint in req has the correct state. Other regions
-// need vouchers to trust a snapshot after the federation's keys have changed. It fails unless this region has verified
-// that state under the keys in the requested version of the federation document, or under the keys directly before
-// them. The voucher's basis says which.
+// signVoucher signs a voucher. Other regions need vouchers to trust a snapshot after the federation's keys have
+// changed. It fails unless this region has verified that state under the keys in the requested version of the
+// federation document, or under the keys directly before them. The voucher's basis says which.
 func (s *Service) signVoucher(ctx context.Context, req *request) (*response, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
@@ -85,10 +82,9 @@ func (s *Service) signVoucher(ctx context.Context, req *request) (*response, err
 	return &response{Signature: signature[:], Basis: basis}, err
 }
 
-// voucherBasis labels a voucher, this region's signed statement that a checkpoint has the correct state, with the
-// federation's keys under which it verified that state. That happened under verifiedVersion of the federation document,
-// and the active keys date from version keysSince. The result is the active keys, or those directly before them. For
-// any earlier keys, it returns errUnknownState.
+// voucherBasis labels a voucher with the federation's keys under which it verified that state. That happened under
+// verifiedVersion of the federation document, and the active keys date from version keysSince. The result is the active
+// keys, or those directly before them. For any earlier keys, it returns errUnknownState.
 func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.Basis, error) {
 	if verifiedVersion >= keysSince {
 		return certificate.ActiveKeys, nil
@@ -109,8 +105,7 @@ func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.
 }
 
 // verifiedVersion returns the latest version of the federation document under whose keys this region has verified the
-// state of the checkpoint point, or 0 if it has not. It consults the region's own state, and then its mirror: its copy
-// of the ledger that point belongs to.
+// state of the checkpoint point, or 0 if it has not. It consults the region's own state, and then its mirror.
 func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpoint) (version int64, err error) {
 	var readmitted bool
 	err = s.Read(s.Region, func(own *fsm.View) (err error) {
@@ -124,8 +119,8 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 		return version, err
 	}
 
-	// A mirror counts if it has computed the same checkpoint (a seal). One that cannot be read adds nothing, so its
-	// errors are ignored.
+	// A mirror counts if it has computed the same checkpoint. One that cannot be read adds nothing, so its errors are
+	// ignored.
 	fromMirror := func(mirror *fsm.View) error {
 		verifications, err := mirror.Verifications()
 		if err == nil && hasSeal(mirror, point) {
@@ -144,9 +139,9 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 }
 
 // verifiedVersionInOwnState returns the version of the federation document under whose keys this region has verified
-// the state of the checkpoint point, according to own, the region's state, or 0. Its own checkpoints (seals), and
-// states that its operators have confirmed by hand, depend on no keys and count under any version. A checkpoint that it
-// has voted for (cosigned) counts under the version that it names.
+// the state of the checkpoint point, according to own, the region's state, or 0. Its own checkpoints, and states that
+// its operators have confirmed by hand, depend on no keys and count under any version. A checkpoint that it has voted
+// for (cosigned) counts under the version that it names.
 func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
 	origin := point.Region()
 	if origin == s.Region && hasSeal(own, point) {
@@ -192,10 +187,9 @@ func isJustReadmitted(own *fsm.View, name string) (bool, error) {
 	return isListed && origin.Keeps.Entries > 0 && len(lock.Votes) == 0, nil
 }
 
-// hasSeal reports whether the ledger in v has a seal, a checkpoint that this node has computed itself, that equals
-// point. A read error counts as false.
+// hasSeal reports whether the ledger in v has a checkpoint that equals point. A read error counts as false.
 func hasSeal(v *fsm.View, point *checkpoint.Checkpoint) bool {
-	// Find the first seal of at least that size. If there is none, number is the count of seals.
+	// Find the first checkpoint of at least that size. If there is none, number is the count of checkpoints.
 	number, err := v.SealCovering(point.Size)
 	if err != nil || number == v.Seals() {
 		return false

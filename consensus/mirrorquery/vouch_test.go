@@ -66,7 +66,7 @@ func TestVouch_ExpiresAfterTwoKeyChanges(t *testing.T) {
 	wantBoth("under the same keys", certificate.ActiveKeys)
 	v.wantVoucher(t, "another state than the vote", withOtherState(voted), noVoucher)
 
-	// The verification of a later seal says nothing about the imported one.
+	// The verification of a later checkpoint says nothing about the imported one.
 	v.own.AdoptNewKeys("d")
 	verify(3, imported.Size+1)
 	wantBoth("after one change", certificate.PreviousKeys)

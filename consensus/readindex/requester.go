@@ -45,9 +45,9 @@ func (c *CertificateRequester) Close() error {
 	return nil
 }
 
-// Request asks the leader for a certificate, a checkpoint cosigned by a quorum of regions, that covers size ledger
-// entries. It returns a channel that is closed when this node's state gets another certificate, which may still cover
-// fewer. It returns nil if the state already has a sufficient one.
+// Request asks the leader for a certificate that covers size ledger entries. It returns a channel that is closed when
+// this node's state gets another certificate, which may still cover fewer. It returns nil if the state already has a
+// sufficient one.
 //
 // A request can be lost. The periodic checkpoint then covers the entries.
 func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err error) {

@@ -36,7 +36,7 @@ const (
 // State is a read replica's state machine. Only one goroutine at a time may change it, but any may read it.
 type State interface {
 	follow.Replica
-	// Certify records a verified certificate of the region if the state has its seal.
+	// Certify records a verified certificate of the region if the state has its checkpoint.
 	Certify(signed []byte) error
 	Close() error
 }
@@ -142,8 +142,8 @@ func (r *Replica) Expect(size int64) {
 	}
 }
 
-// RecordCertificate compares a verified certificate, a checkpoint signed by a quorum of regions, with the ledger. A
-// mismatch starts a rebuild. It stores the certificate if the state has computed the same checkpoint.
+// RecordCertificate compares a verified certificate with the ledger. A mismatch starts a rebuild. It stores the
+// certificate if the state has computed the same checkpoint.
 func (r *Replica) RecordCertificate(cert attest.NewCertificate) error {
 	if current := r.current.Load(); current != nil {
 		return current.recordCertificate(cert)

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// followedState is an open state with its follower. The follower adds entries and seals, and gossip adds certificates
-// from another goroutine, so mu serializes all changes. Each rebuild creates a new followedState.
+// followedState is an open state with its follower. The follower adds entries and checkpoints, and gossip adds
+// certificates from another goroutine, so mu serializes all changes. Each rebuild creates a new followedState.
 type followedState struct {
 	State
 	latestCertificate func() attest.NewCertificate // see Config.LatestCertificate
@@ -46,9 +46,8 @@ func (s *followedState) OfferDocument(canonical []byte) error {
 	return s.State.OfferDocument(canonical)
 }
 
-// ApplySeal implements [follow.Replica]. A seal is an unsigned checkpoint, and a certificate has a quorum's signatures
-// for one. Gossip may deliver the certificate first, when it cannot be stored yet, so ApplySeal records the latest one
-// after each seal.
+// ApplySeal implements [follow.Replica]. Gossip may deliver a certificate before its checkpoint, when it cannot be
+// stored yet, so ApplySeal records the latest one after each checkpoint.
 func (s *followedState) ApplySeal(seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,8 +69,8 @@ func (s *followedState) ApplyParsed(parsed []*entry.Entry, entries [][]byte) err
 	return err
 }
 
-// recordCertificate compares a verified certificate, a checkpoint signed by a quorum of regions, with the ledger. It
-// stores the certificate if the state has computed the same checkpoint.
+// recordCertificate compares a verified certificate with the ledger. It stores the certificate if the state has
+// computed the same checkpoint.
 func (s *followedState) recordCertificate(cert attest.NewCertificate) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,9 +35,9 @@ func (l *attachmentLog) WritesFirst() bool {
 
 func (l *attachmentLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
 
-// GetLog implements raft.LogStore. Once a snapshot covers an entry, the log's copy of its attachments (erasable texts)
-// is released. If they cannot be found elsewhere, GetLog returns a boundary entry: a stub with only the index and the
-// term, which Raft can compare, but which is never replicated.
+// GetLog implements raft.LogStore. Once a snapshot covers an entry, the log's copy of its attachments is released. If
+// they cannot be found elsewhere, GetLog returns a boundary entry: a stub with only the index and the term, which Raft
+// can compare, but which is never replicated.
 func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.Log.GetLog(index, log)
 	if errors.Is(err, attachmentstore.ErrReleased) {
@@ -74,8 +74,8 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attac
 	return attachmentstore.EncodeExtensions(ofNewProofs), nil
 }
 
-// isDecisionOnErasedCall reports whether a proof is an approver's decision on a tool call whose attachment, its
-// erasable text, was erased. A call's ID is the SHA-256 of that attachment.
+// isDecisionOnErasedCall reports whether a proof is an approver's decision on a tool call whose attachment was erased.
+// A call's ID is the SHA-256 of that attachment.
 func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 	if name := proof.Payload.Action; name != action.ApprovalGrant && name != action.ApprovalEnd {
 		return false
@@ -95,9 +95,8 @@ func (r *Region) storeAttachments(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.attachmentLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns the attachments (erasable texts) of the ledger entries from first to last, up to about
-// bytesMax bytes, and the entry at which to continue; see [attachmentstore.Store.ReadRange]. It returns ErrClosed
-// before Raft runs.
+// AttachmentsFrom returns the attachments of the ledger entries from first to last, up to about bytesMax bytes, and the
+// entry at which to continue; see [attachmentstore.Store.ReadRange]. It returns ErrClosed before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
@@ -105,8 +104,8 @@ func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore
 	return r.attachmentLog.Attachments.ReadRange(first, last, bytesMax)
 }
 
-// CountAttachments previews an erasure: it counts the attachments (erasable texts) that the erasure would overwrite on
-// this voter. See [attachmentstore.Store.Count].
+// CountAttachments previews an erasure: it counts the attachments that the erasure would overwrite on this voter. See
+// [attachmentstore.Store.Count].
 func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return attachmentstore.Count{}, err
@@ -161,7 +160,7 @@ func (r *Region) onStateOpened(state StateMachine) error {
 }
 
 // removeStateCopy removes a directory with a copy of the state, or a plain file. It first overwrites the copy's own
-// attachments (erasable texts), because no later erasure could reach the bytes of a deleted file.
+// attachments, because no later erasure could reach the bytes of a deleted file.
 func (s *snapshotStore) removeStateCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
 		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), attachmentsName), path)
@@ -169,9 +168,8 @@ func (s *snapshotStore) removeStateCopy(path string) (err error) {
 	return errors.Join(err, s.disk.remove(path))
 }
 
-// PruneAttachments deletes the attachments (erasable texts) of the ledger entries before first, except those of
-// permanent entries, such as agents' stored memories. See [attachmentstore.Log.PruneBefore]. It does nothing before
-// Raft runs.
+// PruneAttachments deletes the attachments of the ledger entries before first, except those of permanent entries, such
+// as agents' stored memories. See [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
 func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
 	case <-r.raftStarted:

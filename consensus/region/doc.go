@@ -12,8 +12,8 @@
 // Package submit queues proofs and verifies their signatures. Package fsm decides what a proof does. Package voters
 // decides when voters change.
 //
-// In the code for the log, the transport and snapshots, "entry" means a Raft entry, not a ledger entry. A "seal" is the
-// command that records the ledger's size and root for a checkpoint.
+// In the code for the log, the transport and snapshots, "entry" means a Raft entry, not a ledger entry. A seal is the
+// Raft command that makes every voter compute a checkpoint of the ledger, and to seal is to commit one.
 //
 // A data directory contains raft/ with the term and vote (bolt), the log (a write-ahead log) and their high-water
 // marks; state/ with the state machine's store; snapshots/ with the snapshot pointer and the snapshots that are being

@@ -42,8 +42,8 @@ func (e *pendingErasure) isCompletedBySnapshotAt(index uint64) bool {
 	return needed != 0 && index >= needed
 }
 
-// scheduleErasures wakes runMaintenance to overwrite attachments (erasable texts), if the receipts of an applied
-// command show that an operator has erased some, or that an agent has deleted a stored memory.
+// scheduleErasures wakes runMaintenance to overwrite attachments, if the receipts of an applied command show that an
+// operator has erased some, or that an agent has deleted a stored memory.
 func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
@@ -68,8 +68,8 @@ func (r *Region) scheduleErasureFrom(entry int64) {
 	}
 }
 
-// runScheduledErasures overwrites the attachments (erasable texts) that the scheduled erasures cover. After a failure,
-// they stay scheduled.
+// runScheduledErasures overwrites the attachments that the scheduled erasures cover. After a failure, they stay
+// scheduled.
 func (r *Region) runScheduledErasures() {
 	from := r.erasure.fromEntry.Swap(0)
 	if from == 0 {
@@ -82,9 +82,9 @@ func (r *Region) runScheduledErasures() {
 	}
 }
 
-// eraseStoredAttachments overwrites the attachments (erasable texts) that the ledger's erasures cover. The Raft log has
-// its own, staged copies of them, so it also schedules the snapshot after which those are overwritten. Erasures at or
-// after the ledger entry from are carried out even if they count as complete.
+// eraseStoredAttachments overwrites the attachments that the ledger's erasures cover. The Raft log has its own, staged
+// copies of them, so it also schedules the snapshot after which those are overwritten. Erasures at or after the ledger
+// entry from are carried out even if they count as complete.
 func (r *Region) eraseStoredAttachments(from int64) error {
 	erasures, err := r.readDurableErasures()
 	if err != nil || len(erasures) == 0 {
@@ -127,8 +127,8 @@ func (r *Region) readDurableErasures() (erasures []entry.Erasure, err error) {
 	return erasures, err
 }
 
-// releaseStagedAttachments overwrites the staged attachments, the Raft log's copies of erasable texts, for the entries
-// that the latest snapshot covers. If that completes an erasure, it reports so.
+// releaseStagedAttachments overwrites the staged attachments for the entries that the latest snapshot covers. If that
+// completes an erasure, it reports so.
 func (r *Region) releaseStagedAttachments() {
 	// The state itself is not needed. withState only waits for the installation of a received snapshot, which becomes
 	// the latest snapshot before its attachments are imported.

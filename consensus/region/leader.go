@@ -66,15 +66,15 @@ func (r *Region) startLeaderLoop() (stop func()) {
 }
 
 // runLeaderLoop does the leader's work until ctx ends. While its clock agrees with the other voters', it accepts proofs
-// and commits seals, the commands that record the ledger's size and root for other regions to certify. A full, slow or
-// damaged disk makes it hand over. With a skewed clock, it keeps trying to transfer leadership.
+// and commits seals. A full, slow or damaged disk makes it hand over. With a skewed clock, it keeps trying to transfer
+// leadership.
 func (r *Region) runLeaderLoop(ctx context.Context) {
 	defer r.proposalGate.reject(ErrNotLeader)
 
 	// Proposals wait until this leader has applied the entries of earlier terms and compared its clock.
 	r.proposalGate.hold()
-	// Forget that earlier seals were waiting for certificates, which delays new seals. The certificates may have come
-	// with a snapshot.
+	// Forget that earlier checkpoints were waiting for certificates, which delays new seals. The certificates may have
+	// come with a snapshot.
 	r.withheldSealRetryAt.Store(nil)
 	r.seals.setInFlight(nil)
 

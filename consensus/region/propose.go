@@ -42,7 +42,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // log. After ErrUnknownOutcome, it may be.
 //
 // decoded may hold the command's decoded proofs, so that this node's state machine need not decode them again.
-// attachments is nil, or holds the attachments (erasable texts) of each proof. They commit in the same Raft entry.
+// attachments is nil, or holds the attachments of each proof. They commit in the same Raft entry.
 func (r *Region) Propose(
 	command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
 ) {

@@ -198,9 +198,9 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 	return !slices.ContainsFunc(c.Servers, isOther), nil
 }
 
-// Replay applies the Raft entries that the recovered state lacks, and restores their attachments (erasable texts). The
-// entries include everything that this voter acknowledged, and perhaps entries that were never committed. In a damaged
-// log, it stops at the first unreadable entry.
+// Replay applies the Raft entries that the recovered state lacks, and restores their attachments. The entries include
+// everything that this voter acknowledged, and perhaps entries that were never committed. In a damaged log, it stops at
+// the first unreadable entry.
 func (r *Recovery) Replay(state StateMachine) error {
 	// The state may be ahead of the log, and would skip a next command whose index it has already applied.
 	applied, term := state.AppliedIndex()
@@ -281,8 +281,8 @@ func (r *Recovery) attachmentsDir() string {
 	return filepath.Join(filepath.Dir(r.snapshots.dir), attachmentsName)
 }
 
-// PrepareAttachments gives the data directory an attachment store with which a voter can start. It gives up the
-// damaged attachments (erasable texts), and copies those of a backup, except the erased ones. backup may be "".
+// PrepareAttachments gives the data directory an attachment store with which a voter can start. It gives up the damaged
+// attachments, and copies those of a backup, except the erased ones. backup may be "".
 //
 // erasures must list every erasure in the ledger. kept is the number of ledger entries that the recovery keeps. Only
 // their attachments are copied, because later indexes will be reused for other entries.

@@ -48,8 +48,8 @@ type Region struct {
 	removeAddedOnce sync.Once
 
 	sealedSize atomic.Int64 // ledger size at the last seal; -1 until one is applied
-	// withheldSealRetryAt is set while the state machine withholds seals because too many are waiting for certificates.
-	// Until that time, no seal is proposed unless the ledger grows.
+	// withheldSealRetryAt is set while the state machine withholds checkpoints because too many are waiting for
+	// certificates. Until that time, no seal is proposed unless the ledger grows.
 	withheldSealRetryAt  atomic.Pointer[time.Time]
 	sealAttemptSize      atomic.Int64                  // ledger size when a seal was last committed or withheld
 	snapshotDue          atomic.Bool                   // tells runMaintenance to take a snapshot
@@ -201,8 +201,8 @@ func (r *Region) checkMayVote(ctx context.Context) error {
 	return err
 }
 
-// openDataDir opens the snapshots, the Raft store, the attachments (erasable texts) and the state, and restores the
-// attachments that a crash may have lost.
+// openDataDir opens the snapshots, the Raft store, the attachments and the state, and restores the attachments that a
+// crash may have lost.
 func (r *Region) openDataDir() error {
 	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("create the data directory: %w", err)
@@ -420,9 +420,9 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 	periodic.Wake(r.maintenanceCh)
 }
 
-// onApplied updates the schedule of seals, the commands that record the ledger's size and root for other regions to
-// certify, with the result of an applied command. It also schedules the snapshots and erasures that have become
-// necessary, and then passes the result to Config.OnApplied. It runs on Raft's apply goroutine.
+// onApplied updates the schedule of seals with the result of an applied command. It also schedules the snapshots and
+// erasures that have become necessary, and then passes the result to Config.OnApplied. It runs on Raft's apply
+// goroutine.
 func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	// Only the result of a seal command has Sealed set. It is the ledger size at the latest seal.
 	if result.Sealed > 0 {
@@ -430,13 +430,13 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.sealAttemptSize.Store(result.Size)
 		r.withheldSealRetryAt.Store(nil)
 		if result.Sealed < result.Size {
-			// The state machine withheld the seal, because too many seals are waiting for certificates.
+			// The state machine withheld the checkpoint, because too many are waiting for certificates.
 			r.withheldSealRetryAt.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
 
-	// Announce seals and certificates immediately: other regions wait until the followers have applied a seal, and the
-	// followers' clients wait for its certificate.
+	// Announce checkpoints and certificates immediately: other regions wait until the followers have applied a seal,
+	// and the followers' clients wait for its certificate.
 	if result.Seal != nil {
 		r.seals.setInFlight(result.Seal)
 		r.announceCommit()
@@ -477,8 +477,8 @@ func (r *Region) announceCommit() {
 	}
 }
 
-// runMaintenance takes snapshots, erases attachments (the texts that are stored beside the ledger) and disconnects
-// removed peers, until the region closes. It runs on leaders and followers alike.
+// runMaintenance takes snapshots, erases attachments and disconnects removed peers, until the region closes. It runs on
+// leaders and followers alike.
 func (r *Region) runMaintenance() {
 	releaseTicker := time.NewTicker(releaseInterval)
 	defer releaseTicker.Stop()

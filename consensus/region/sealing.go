@@ -17,7 +17,7 @@ import (
 // for a certificate. Any two seals are at least [Config.SealGap] apart. See "Checkpoints on demand" in
 // docs/spec/protocol.md.
 //
-// A seal also waits for the certificate of the previous one, but at most for [Config.ResealTimeout]. Seals and
+// A seal also waits for the certificate of the previous checkpoint, but at most for [Config.ResealTimeout]. Seals and
 // certificates are not ledger entries, so they cause no further seal.
 type sealSchedule struct {
 	wake chan struct{} // wakes the leader
@@ -25,14 +25,13 @@ type sealSchedule struct {
 	mu            sync.Mutex // guards the fields below
 	isPeriodicDue bool
 	wantedSize    int64       // ledger size for which a client waits; 0 once a seal is proposed for it
-	inFlight      *entry.Seal // the last seal while it waits for its certificate, or nil
+	inFlight      *entry.Seal // the last checkpoint while it waits for its certificate, or nil
 	isProposing   bool        // a seal is claimed and being committed
 	proposedAt    time.Time   // of the last seal
 }
 
-// RequestCertificate tells this leader that a client is waiting for a certificate, a checkpoint cosigned by a quorum of
-// regions, that covers size ledger entries. The leader then commits a seal, the command that creates the checkpoint,
-// without waiting for the next interval. It does not block.
+// RequestCertificate tells this leader that a client is waiting for a certificate that covers size ledger entries. The
+// leader then commits a seal without waiting for the next interval. It does not block.
 func (r *Region) RequestCertificate(size int64) {
 	size = min(size, r.replica.ledgerSize.Load())
 	r.cfg.Hooks.Awaited(size)
@@ -47,9 +46,9 @@ func (r *Region) RequestCertificate(size int64) {
 	}
 }
 
-// SealAfterProposal proposes a seal, the command that creates a checkpoint of the ledger, right behind the proofs that
-// were just passed to [Region.Propose], so that both can share a disk write. It is for clients that wait until their
-// proofs are certified. It does nothing if no seal may begin now.
+// SealAfterProposal proposes a seal right behind the proofs that were just passed to [Region.Propose], so that both can
+// share a disk write. It is for clients that wait until their proofs are certified. It does nothing if no seal may
+// begin now.
 func (r *Region) SealAfterProposal() {
 	if claimed, _ := r.claimSeal(true /* forPendingProofs */); !claimed {
 		return
@@ -63,8 +62,8 @@ func (r *Region) SealAfterProposal() {
 	}()
 }
 
-// sealIfDue commits a seal, the command that creates a checkpoint of the ledger, if one is due. If the previous
-// seal is too recent for that, it returns a channel that fires when the wait ends. Otherwise it returns nil.
+// sealIfDue commits a seal if one is due. If the previous seal is too recent for that, it returns a channel that fires
+// when the wait ends. Otherwise it returns nil.
 func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	claimed, wait := r.claimSeal(false /* forPendingProofs */)
 	if wait > 0 {
@@ -78,16 +77,15 @@ func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	return nil
 }
 
-// claimSeal reports whether a seal, the command that creates a checkpoint of the ledger, is due now: periodically, or
-// on demand for a waiting client. If so, the caller alone must commit it, and then call [sealSchedule.releaseClaim]. If
-// only the previous seal is too recent for it, wait is the remaining time. forPendingProofs means that a client is
-// waiting for proofs that are proposed but not applied yet.
+// claimSeal reports whether a seal is due now: periodically, or on demand for a waiting client. If so, the caller alone
+// must commit it, and then call [sealSchedule.releaseClaim]. If only the previous seal is too recent for it, wait is
+// the remaining time. forPendingProofs means that a client is waiting for proofs that are proposed but not applied yet.
 func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Duration) {
 	schedule := &r.seals
 	schedule.mu.Lock()
 	defer schedule.mu.Unlock()
 
-	// While the state machine withholds seals, only the periodic ones are attempted.
+	// While the state machine withholds checkpoints, only periodic seals are attempted.
 	demanded := forPendingProofs || schedule.wantedSize > max(r.sealedSize.Load(), 0)
 	isWithheld := r.withheldSealRetryAt.Load() != nil
 	due := schedule.isPeriodicDue || (demanded && !isWithheld)
@@ -110,8 +108,8 @@ func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Durat
 	return true, 0
 }
 
-// releaseClaim records that the seal (checkpoint command) that [Region.claimSeal] reserved is no longer being
-// committed, and wakes the leader if another is pending.
+// releaseClaim records that the seal that [Region.claimSeal] reserved is no longer being committed, and wakes the
+// leader if another is pending.
 func (s *sealSchedule) releaseClaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,16 +118,15 @@ func (s *sealSchedule) releaseClaim() {
 	s.wakeIfPending()
 }
 
-// wakeIfPending wakes the leader if a seal (checkpoint command) is pending, because its interval has passed or a client
-// waits for it. The caller must hold mu.
+// wakeIfPending wakes the leader if a seal is pending, because its interval has passed or a client waits for it. The
+// caller must hold mu.
 func (s *sealSchedule) wakeIfPending() {
 	if s.isPeriodicDue || s.wantedSize > 0 {
 		periodic.Wake(s.wake)
 	}
 }
 
-// schedulePeriodicSeal makes a seal, the command that creates a checkpoint of the ledger, due if the ledger has entries
-// that the last seal does not cover.
+// schedulePeriodicSeal makes a seal due if the ledger has entries that the last seal does not cover.
 func (r *Region) schedulePeriodicSeal() {
 	s := &r.seals
 	s.mu.Lock()
@@ -138,7 +135,7 @@ func (r *Region) schedulePeriodicSeal() {
 	s.isPeriodicDue = r.replica.ledgerSize.Load() != r.sealedSize.Load()
 }
 
-// setInFlight records the seal that other regions have yet to certify, or nil if none is known.
+// setInFlight records the checkpoint that other regions have yet to certify, or nil if none is known.
 func (s *sealSchedule) setInFlight(seal *entry.Seal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,7 +144,7 @@ func (s *sealSchedule) setInFlight(seal *entry.Seal) {
 }
 
 // settleInFlight lets the next seal begin if an applied command has certified the one in flight. It also does so if the
-// command has adopted another federation document, because a seal under the old one is never certified.
+// command has adopted another federation document, because a checkpoint under the old one is never certified.
 func (s *sealSchedule) settleInFlight(certifiedSize, document int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,21 +155,21 @@ func (s *sealSchedule) settleInFlight(certifiedSize, document int64) {
 	}
 }
 
-// withheldSealInterval is the interval between attempts to seal while the state machine withholds seals and the ledger
-// does not grow.
+// withheldSealInterval is the interval between attempts to seal while the state machine withholds checkpoints and the
+// ledger does not grow.
 const withheldSealInterval = time.Minute
 
-// commitSeal commits a seal, the command that makes every voter record the ledger's size and root as a checkpoint, if
-// the ledger has entries that the last seal does not cover. It logs a failure, which the next periodic seal retries.
+// commitSeal commits a seal if the ledger has entries that the last seal does not cover. It logs a failure, which the
+// next periodic seal retries.
 func (r *Region) commitSeal(ctx context.Context) {
 	size := r.replica.ledgerSize.Load()
 	if size == 0 || size == r.sealedSize.Load() {
 		return
 	}
 
-	// The state machine withholds seals while too many wait for the other regions' certificates. Unless the ledger has
-	// grown since the last attempt, retry rarely: each attempt adds a Raft entry, and the log of an isolated region
-	// must not grow without bound.
+	// The state machine withholds checkpoints while too many wait for the other regions' certificates. Unless the
+	// ledger has grown since the last attempt, retry rarely: each attempt adds a Raft entry, and the log of an isolated
+	// region must not grow without bound.
 	retryAt := r.withheldSealRetryAt.Load()
 	withheld := retryAt != nil && size == r.sealAttemptSize.Load() && time.Now().Before(*retryAt)
 

@@ -82,7 +82,7 @@ var _ raft.BatchingFSM = (*replica)(nil)
 // loadState opens the state machine, at startup or after a snapshot has replaced it. The caller must hold mu for
 // writing.
 func (r *replica) loadState() error {
-	// Keep readers of attachments (erasable texts) waiting until onOpened has imported those of a received snapshot.
+	// Keep readers of attachments waiting until onOpened has imported those of a received snapshot.
 	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
 
@@ -220,8 +220,8 @@ func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// applyWithAttachments applies commands to the state machine, and then stores their attachments, the erasable texts
-// that travel in an entry's extensions and that the state machine never sees. The caller must hold mu and applyMu.
+// applyWithAttachments applies commands to the state machine, and then stores their attachments. The caller must hold
+// mu and applyMu.
 func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	commands := make([]fsm.Command, len(logs))
 	for i, log := range logs {
@@ -250,9 +250,9 @@ func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// awaitApply waits for the apply that is in progress, so that the attachments (erasable texts) of every ledger entry
-// that the caller has seen are stored. An entry is visible in the state slightly earlier. It returns a Raft index that
-// covers those entries, and the replica's failure, if any.
+// awaitApply waits for the apply that is in progress, so that the attachments of every ledger entry that the caller has
+// seen are stored. An entry is visible in the state slightly earlier. It returns a Raft index that covers those
+// entries, and the replica's failure, if any.
 func (r *replica) awaitApply() (applied uint64, err error) {
 	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
@@ -288,8 +288,8 @@ type replicaSnapshot struct {
 	applied uint64
 }
 
-// Persist implements raft.FSMSnapshot. It copies nothing. It syncs the state and its attachments (erasable texts), and
-// then writes the snapshot pointer, which records the Raft index that the state on disk has reached.
+// Persist implements raft.FSMSnapshot. It copies nothing. It syncs the state and its attachments, and then writes the
+// snapshot pointer, which records the Raft index that the state on disk has reached.
 func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 	sink, ok := to.(*snapshotSink)
 	if !ok {
@@ -327,8 +327,8 @@ func (r *replica) withState(fn func(StateMachine) error) error {
 	return fn(r.state)
 }
 
-// copyState writes a copy of the state and its attachments (erasable texts) into a new directory, to be sent as a
-// snapshot. The copy has applied at least the returned index.
+// copyState writes a copy of the state and its attachments into a new directory, to be sent as a snapshot. The copy has
+// applied at least the returned index.
 func (r *replica) copyState(dir string) (applied uint64, err error) {
 	err = r.withState(func(state StateMachine) error {
 		applied = r.appliedIndex.Load()

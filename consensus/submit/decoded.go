@@ -46,9 +46,8 @@ func DecodedFrom(ctx context.Context) DecodedProofs {
 	return proofs
 }
 
-// Add decodes a proof with its attachments, the texts that are stored outside the ledger, and caches it for
-// [DecodedProofs.Open]. The role check calls it, so that the queue need not decode the proof again. It fails with a
-// [*pci.Reject] if the envelope is malformed.
+// Add decodes a proof with its attachments and caches it for [DecodedProofs.Open]. The role check calls it, so that the
+// queue need not decode the proof again. It fails with a [*pci.Reject] if the envelope is malformed.
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	envelope, attachments, err := attachment.Open(submission)
 	if err != nil {

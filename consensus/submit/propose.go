@@ -112,8 +112,8 @@ func (q *Queue) proposeEntries() {
 			}
 		})
 
-		// If a client waits for other regions to certify its proof, propose a checkpoint (a seal) right behind it,
-		// which saves a Raft round trip.
+		// If a client waits for other regions to certify its proof, propose a seal right behind it, which saves a Raft
+		// round trip.
 		if wantsSeal && q.cfg.SealAfterProposal != nil {
 			q.cfg.SealAfterProposal()
 		}

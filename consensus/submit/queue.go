@@ -236,8 +236,8 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 type waitingClientKey struct{}
 
 // WithWaitingClient marks a submission whose sender will wait until other regions have certified it. If this node is
-// the leader, it proposes a seal, the command that creates a checkpoint, right after the proofs, which saves a Raft
-// round trip. The sender must still request the certificate.
+// the leader, it proposes a seal right after the proofs, which saves a Raft round trip. The sender must still request
+// the certificate.
 func WithWaitingClient(ctx context.Context) context.Context {
 	return context.WithValue(ctx, waitingClientKey{}, true)
 }

@@ -297,8 +297,8 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 	}
 }
 
-// TestRegion_DivergedLeaderStopsWithoutCertificates cuts off all other regions, so that no more seals are published.
-// A leader whose state differs from its voters' must still stop, and must not continue to return receipts.
+// TestRegion_DivergedLeaderStopsWithoutCertificates cuts off all other regions, so that no more checkpoints are
+// published. A leader whose state differs from its voters' must still stop, and must not continue to return receipts.
 func TestRegion_DivergedLeaderStopsWithoutCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
@@ -338,8 +338,8 @@ func TestRegion_DivergedLeaderStopsWithoutCertificates(t *testing.T) {
 	})
 }
 
-// A region of three accepts proofs on every node and agrees on its seals. One voter fails permanently. A new node gets
-// the region's keys over the network and replaces it. Leadership can be transferred to a chosen voter.
+// A region of three accepts proofs on every node and agrees on its checkpoints. One voter fails permanently. A new node
+// gets the region's keys over the network and replaces it. Leadership can be transferred to a chosen voter.
 func TestRegion_ReplacesVoterAndTransfersLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 1)

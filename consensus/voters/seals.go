@@ -19,19 +19,19 @@ import (
 )
 
 const (
-	sealsKept = 64 // latest seals that are compared
+	sealsKept = 64 // latest checkpoints that are compared
 
-	sealRetryMin = 10 * time.Millisecond // first backoff for a voter that lacks the latest seal
+	sealRetryMin = 10 * time.Millisecond // first backoff for a voter that lacks the latest checkpoint
 	sealRetryMax = 2 * time.Second
 
 	// followerInterval is the minimum time between two requests of a follower to one voter. Followers can afford to
-	// wait: only the leader's comparison delays a certificate, and a seal covers the earlier ones.
+	// wait: only the leader's comparison delays a certificate, and a checkpoint covers the earlier ones.
 	followerInterval = 500 * time.Millisecond
 )
 
-// Divergence means that a majority of the voters computed a different seal than this replica, which must stop.
+// Divergence means that a majority of the voters computed a different checkpoint than this replica, which must stop.
 type Divergence struct {
-	Number   int64 // of the seal
+	Number   int64 // of the checkpoint
 	Own      SealDigest
 	Majority SealDigest
 	With     []peer.ID // voters of the majority
@@ -59,30 +59,30 @@ type SealsConfig struct {
 	Voters func() []peer.ID
 	// Read reads this node's state, possibly stale.
 	Read Reader
-	// GetSeals requests seal digests from a voter; see [StatusClient.Seals]. It may return additional ones.
+	// GetSeals requests checkpoint digests from a voter; see [StatusClient.Seals]. It may return additional ones.
 	GetSeals func(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error)
 	// OnDiverged is called once if this replica must stop. Close waits for it.
 	OnDiverged func(*Divergence)
-	// OnAgreed is called with each newer seal that a majority agrees on.
+	// OnAgreed is called with each newer checkpoint that a majority agrees on.
 	OnAgreed func(number int64)
 	// Following reports whether another node is the leader. It may be nil.
 	Following func() bool
 	Logger    *slog.Logger
 }
 
-// Seals compares the seals of this replica with those of the other voters, to detect a state machine that has diverged.
-// The goroutine of run owns all fields except agreed.
+// Seals compares the checkpoints of this replica with those of the other voters, to detect a state machine that has
+// diverged. The goroutine of run owns all fields except agreed.
 type Seals struct {
 	cfg        SealsConfig
 	wake       chan struct{}
 	responses  chan sealResponse
-	agreedSeal atomic.Int64 // latest seal that a majority agrees on, or -1
+	agreedSeal atomic.Int64 // latest checkpoint that a majority agrees on, or -1
 
-	peerDigests    map[int64]map[peer.ID]SealDigest // of the other voters, by seal number
+	peerDigests    map[int64]map[peer.ID]SealDigest // of the other voters, by checkpoint number
 	ownDigests     map[int64]SealDigest             // of this replica, the last sealsKept
-	latestSeal     int64                            // number of this replica's latest seal, or -1
+	latestSeal     int64                            // number of this replica's latest checkpoint, or -1
 	peers          map[peer.ID]*sealPeer
-	lastWarnedSeal int64 // latest seal for which a disagreement without majority was logged
+	lastWarnedSeal int64 // latest checkpoint for which a disagreement without majority was logged
 	ctx            context.Context
 	cancel         context.CancelFunc
 	loop, requests sync.WaitGroup
@@ -91,7 +91,7 @@ type Seals struct {
 // sealPeer is the state of the requests to one other voter.
 type sealPeer struct {
 	inFlight      bool
-	requestedSeal int64 // the latest seal in the last request
+	requestedSeal int64 // the latest checkpoint in the last request
 	requestedAt   time.Time
 	retryAt       time.Time // earliest next request
 	backoff       time.Duration
@@ -103,8 +103,8 @@ type sealResponse struct {
 	err     error
 }
 
-// NewSeals starts comparing this replica's seals, its unsigned checkpoints of the ledger, with those of the other
-// voters, to detect a diverged state machine. Close ends it.
+// NewSeals starts comparing this replica's checkpoints with those of the other voters, to detect a diverged state
+// machine. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
 	s := &Seals{
 		cfg:            cfg,
@@ -130,21 +130,20 @@ func (s *Seals) Close() error {
 	return nil
 }
 
-// Sealed must be called when this replica has applied a seal, or unsigned checkpoint, or has become the leader. It
-// wakes the comparison with the other voters, and does not block.
+// Sealed must be called when this replica has applied a seal, or has become the leader. It wakes the comparison with
+// the other voters, and does not block.
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
-// Agreed returns the latest seal, or unsigned checkpoint, that a majority of the voters, including this one, has
-// computed identically since this node started. This node may sign checkpoints only up to that seal. ok is false if
-// there is none.
+// Agreed returns the latest checkpoint that a majority of the voters, including this one, has computed identically
+// since this node started. This node may sign checkpoints only up to that one. ok is false if there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
 	n := s.agreedSeal.Load()
 	return n, n >= 0
 }
 
-// run compares this replica's seals, its unsigned checkpoints, with those of the other voters, and requests the missing
-// ones, after every wakeup, response and timer. It returns on Close, or after it has reported that this replica differs
-// from the majority.
+// run compares this replica's checkpoints with those of the other voters, and requests the missing ones, after every
+// wakeup, response and timer. It returns on Close, or after it has reported that this replica differs from the
+// majority.
 func (s *Seals) run() {
 	defer s.requests.Wait()
 
@@ -178,9 +177,8 @@ func (s *Seals) run() {
 	}
 }
 
-// loadOwnSeals reads the digests of the seals, or unsigned checkpoints, that this replica has computed since the last
-// call, to compare them with the other voters'. It keeps only the last [sealsKept], and drops the other voters' digests
-// for older ones.
+// loadOwnSeals reads the digests of the checkpoints that this replica has computed since the last call, to compare them
+// with the other voters'. It keeps only the last [sealsKept], and drops the other voters' digests for older ones.
 func (s *Seals) loadOwnSeals() error {
 	return s.cfg.Read(s.ctx, func(v StateView) error {
 		latest := v.Seals() - 1
@@ -207,8 +205,8 @@ func (s *Seals) loadOwnSeals() error {
 	})
 }
 
-// handleResponse records another voter's digests of those seals, or unsigned checkpoints, that this replica has
-// computed too. If the requested seal is not among them, it backs off before the next request.
+// handleResponse records another voter's digests of those checkpoints that this replica has computed too. If the
+// requested checkpoint is not among them, it backs off before the next request.
 func (s *Seals) handleResponse(r sealResponse) {
 	voter, known := s.peers[r.from]
 	if !known {
@@ -230,8 +228,8 @@ func (s *Seals) handleResponse(r sealResponse) {
 		s.peerDigests[digest.Number][r.from] = digest
 	}
 
-	// Check the requested seal, not the latest. This replica may have a newer one by now, which is no reason to back
-	// off.
+	// Check the requested checkpoint, not the latest. This replica may have a newer one by now, which is no reason to
+	// back off.
 	if _, reported := s.peerDigests[voter.requestedSeal][r.from]; reported {
 		voter.backoff = 0
 		voter.retryAt = time.Time{}
@@ -242,11 +240,11 @@ func (s *Seals) handleResponse(r sealResponse) {
 	voter.retryAt = time.Now().Add(voter.backoff)
 }
 
-// sendDueRequests asks each voter for its digest of the latest seal, or unsigned checkpoint, unless it has reported
-// that, a request is in flight, or it is backing off. It returns the time until the next call.
+// sendDueRequests asks each voter for its digest of the latest checkpoint, unless it has reported that, a request is in
+// flight, or it is backing off. It returns the time until the next call.
 func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	if s.latestSeal < 0 {
-		return time.Minute // there is no seal yet, and Sealed wakes run
+		return time.Minute // there is no checkpoint yet, and Sealed wakes run
 	}
 
 	wait := sealRetryMax
@@ -291,8 +289,8 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	return wait
 }
 
-// requestSeals requests a voter's digests of seals, or unsigned checkpoints, in the background: the latest, and as many
-// earlier ones as fit on which no majority is known yet. The response goes to run.
+// requestSeals requests a voter's digests of checkpoints in the background: the latest, and as many earlier ones as fit
+// on which no majority is known yet. The response goes to run.
 func (s *Seals) requestSeals(id peer.ID) {
 	numbers := []int64{s.latestSeal}
 	for n := s.latestSeal - 1; n > s.agreedSeal.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
@@ -307,10 +305,10 @@ func (s *Seals) requestSeals(id peer.ID) {
 	})
 }
 
-// compareWithMajority compares this replica's seals, its unsigned checkpoints, with the digests that the other voters
-// have reported, from the latest back to the last agreed one. It advances agreedSeal, up to which this node may sign,
-// to the latest seal that a majority including this node shares. It returns a Divergence if a majority has a different
-// digest, so that this replica must stop.
+// compareWithMajority compares this replica's checkpoints with the digests that the other voters have reported, from
+// the latest back to the last agreed one. It advances agreedSeal, up to which this node may sign, to the latest
+// checkpoint that a majority including this node shares. It returns a Divergence if a majority has a different digest,
+// so that this replica must stop.
 func (s *Seals) compareWithMajority() *Divergence {
 	voters := s.cfg.Voters()
 	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.ownDigests))) {
@@ -332,7 +330,7 @@ func (s *Seals) compareWithMajority() *Divergence {
 				Number: n, Own: s.ownDigests[n], Majority: majority, With: supporters, OfVoters: len(voters),
 			}
 		case slices.Contains(supporters, s.cfg.Self):
-			// A non-voter is never among the supporters: it compares its seals, but must not sign them.
+			// A non-voter is never among the supporters: it compares its checkpoints, but must not sign them.
 			s.agreedSeal.Store(n)
 			s.cfg.OnAgreed(n)
 		}
@@ -341,8 +339,8 @@ func (s *Seals) compareWithMajority() *Divergence {
 	return nil
 }
 
-// mostCommonDigest returns the digest of seal n, an unsigned checkpoint, that the most voters have computed, and those
-// voters. disagree is true if any voter has reported a different one.
+// mostCommonDigest returns the digest of checkpoint n that the most voters have computed, and those voters. disagree is
+// true if any voter has reported a different one.
 func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, supporters []peer.ID, disagree bool) {
 	votersByDigest := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
@@ -363,8 +361,7 @@ func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, su
 	return best, supporters, len(votersByDigest) > 1
 }
 
-// Withheld requests a node's digests of withheld seals: unsigned checkpoints that were not published, because too many
-// others were waiting for certificates. See [WithheldReader].
+// Withheld requests a node's digests of withheld checkpoints. See [WithheldReader].
 func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.sendRequest(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
@@ -373,8 +370,7 @@ func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64)
 	return s.Withheld, nil
 }
 
-// Seals requests a node's digests of the seals, or unsigned checkpoints, with these numbers. The result also has its
-// latest ones.
+// Seals requests a node's digests of the checkpoints with these numbers. The result also has its latest ones.
 func (c *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.Status(ctx, p, numbers...)
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// fakeReplica is a voter with its own seals. It can be down.
+// fakeReplica is a voter with its own checkpoints. It can be down.
 type fakeReplica struct {
 	id           peer.ID
 	region       *fakeRegion
@@ -84,7 +84,7 @@ func (r *fakeRegion) close() {
 	}
 }
 
-// applySeal applies a seal on a replica. content determines the seal's root.
+// applySeal applies a checkpoint on a replica. content determines the checkpoint's root.
 func (x *fakeReplica) applySeal(content string) {
 	x.mu.Lock()
 	number := int64(len(x.applied))
@@ -328,7 +328,7 @@ func TestSeals_TolerateMinorityDown(t *testing.T) {
 	})
 }
 
-// A replica that returns far behind the latest seals is compared while it catches up.
+// A replica that returns far behind the latest checkpoints is compared while it catches up.
 func TestSeals_CompareLaggingReplica(t *testing.T) {
 	for _, what := range []string{"same", "different"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -368,7 +368,7 @@ func TestSeals_CompareLaggingReplica(t *testing.T) {
 	}
 }
 
-// A node without a vote compares its seals, but does not count.
+// A node without a vote compares its checkpoints, but does not count.
 func TestSeals_CompareButDoNotCountNonVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 5)
@@ -447,7 +447,7 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 }
 
 // Divergence is detected over the network, with the real state machine. One replica has applied another proof, and its
-// next seal shows it.
+// next checkpoint shows it.
 func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
@@ -498,7 +498,8 @@ func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 	})
 }
 
-// TestSeals_AgreeAfterPruning: in a quiet region, the seals that voters compare after a start reach into pruned ones.
+// TestSeals_AgreeAfterPruning: in a quiet region, the checkpoints that voters compare after a start reach into pruned
+// ones.
 func TestSeals_AgreeAfterPruning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 3)

@@ -24,22 +24,22 @@ import (
 
 // Limits of the messages of [p2p.ProtocolStatus].
 const (
-	statusLatestSeals      = 8 // latest seals, which are always in a status
-	SealsPerRequestMax     = 8 // requested seals
+	statusLatestSeals      = 8 // latest checkpoints, which are always in a status
+	SealsPerRequestMax     = 8 // requested checkpoints
 	statusTextBytesMax     = 64
 	statusOptionsBytesMax  = 256
 	statusProbeBytesMax    = 1 << 10
 	statusRequestBytesMax  = 4 << 10
 	statusResponseBytesMax = 8 << 10
 	statusTimeout          = 5 * time.Second
-	statusPerPeerPerSec    = 250                    // the leader sends one request per seal
-	sealWaitMax            = 100 * time.Millisecond // for a requested seal that is not applied yet
+	statusPerPeerPerSec    = 250                    // the leader sends one request per checkpoint
+	sealWaitMax            = 100 * time.Millisecond // for a requested checkpoint that is not applied yet
 	statusPerPeerBurst     = 200
 	probePerSecond         = 1 // test connections that other nodes can make this one open
 	probeBurst             = 8
 )
 
-// SealDigest is the digest of a seal that a replica computed.
+// SealDigest is the digest of a checkpoint that a replica computed.
 type SealDigest struct {
 	_      struct{} `cbor:",toarray"`
 	Number int64
@@ -63,7 +63,7 @@ type NodeStatus struct {
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
 	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
 	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // as leader, it would accept only operators' proofs
-	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld seals
+	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld checkpoints
 	// Recoveries is how often the region was recovered from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
 	StateVersion int64 `cbor:"13,keyasint,omitempty"` // latest that its program supports
@@ -97,8 +97,8 @@ type ProbeResult struct {
 }
 
 type statusRequest struct {
-	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested seals
-	Withheld []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld seals
+	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested checkpoints
+	Withheld []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld checkpoints
 	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
 	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [DuplicateDetector]
 	Stop     *stopRequest `cbor:"5,keyasint,omitempty"`
@@ -195,9 +195,8 @@ func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.L
 	return result
 }
 
-// buildStatus returns this node's status, with the digests of the requested and the latest seals: the unsigned
-// checkpoints that voters compare to detect a diverged replica. Withheld seals are those that were not published,
-// because too many others were uncertified. [ServeStatus] adds the fields that depend on the requesting peer.
+// buildStatus returns this node's status, with the digests of the requested and the latest checkpoints, published and
+// withheld. [ServeStatus] adds the fields that depend on the requesting peer.
 func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (*NodeStatus, error) {
 	if n := max(len(request.Seals), len(request.Withheld)); n > SealsPerRequestMax {
 		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
@@ -254,9 +253,8 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 	return status, nil
 }
 
-// awaitSeal waits up to [sealWaitMax] until this node has applied a seal, the Raft command that records an unsigned
-// checkpoint. The leader asks for this node's result as soon as the seal is committed, which this node learns at about
-// the same time.
+// awaitSeal waits up to [sealWaitMax] until this node has applied a seal. The leader asks for this node's result as
+// soon as the checkpoint is committed, which this node learns at about the same time.
 func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	ctx, cancel := context.WithTimeout(ctx, sealWaitMax)
 	defer cancel()
@@ -282,9 +280,8 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	}
 }
 
-// readSealDigests returns the digests of the requested seals, or unsigned checkpoints, and of the latest
-// [statusLatestSeals], sorted by number. Another voter compares them with its own. It omits seals that this node does
-// not have or has pruned.
+// readSealDigests returns the digests of the requested checkpoints and of the latest [statusLatestSeals], sorted by
+// number. Another voter compares them with its own. It omits checkpoints that this node does not have or has pruned.
 func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
 	count := v.Seals()
 	numbers := slices.Clone(requested)
@@ -316,8 +313,8 @@ type StatusClient struct {
 	OnStatus func(from peer.ID, s *NodeStatus) // called with every status received
 }
 
-// Status requests a node's status. seals are the numbers of unsigned checkpoints whose digests it should include, at
-// most [SealsPerRequestMax].
+// Status requests a node's status. checkpoints are the numbers of those whose digests it should include, at most
+// [SealsPerRequestMax].
 func (c *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
 	return c.sendRequest(ctx, p, &statusRequest{Seals: seals})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// newMachineWithSeals returns a machine with this many seals. Each covers one more session.
+// newMachineWithSeals returns a machine with this many checkpoints. Each covers one more session.
 func newMachineWithSeals(t testing.TB, n *testhosts.Region, seals int) *testMachine {
 	t.Helper()
 	m := newMachine(t, n.Fed)

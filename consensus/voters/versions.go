@@ -32,8 +32,8 @@ type VersionRaft interface {
 }
 
 // Versions activates the next state version when all nodes in Raft and a quorum of regions support it. The leader
-// learns the versions of the other nodes when it compares clocks, and the other voters when they compare seals. All
-// exported fields are required.
+// learns the versions of the other nodes when it compares clocks, and the other voters when they compare checkpoints.
+// All exported fields are required.
 type Versions struct {
 	Self    peer.ID
 	Region  string

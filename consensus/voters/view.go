@@ -25,15 +25,15 @@ type StateView interface {
 	DocumentAt(index int64) (*federation.Document, error)
 }
 
-// withheldView presents the withheld seals in place of the published ones. See [WithheldReader].
+// withheldView presents the withheld checkpoints in place of the published ones. See [WithheldReader].
 type withheldView struct{ StateView }
 
 func (v withheldView) Seals() int64                        { return v.Withheld() }
 func (v withheldView) SealAt(n int64) (*entry.Seal, error) { return v.WithheldAt(n) }
 
-// WithheldReader returns a reader that makes [Seals] compare the withheld seals instead of the published ones. A seal
-// is an unsigned checkpoint of the ledger. It is withheld while too many others wait for other regions to certify them.
-// Comparing those still stops a diverged replica while that is stalled.
+// WithheldReader returns a reader that makes [Seals] compare the withheld checkpoints instead of the published ones. A
+// checkpoint is withheld while too many others wait for other regions to certify them. Comparing those still stops a
+// diverged replica while that is stalled.
 func WithheldReader(read Reader) Reader {
 	return func(ctx context.Context, fn func(StateView) error) error {
 		return read(ctx, func(v StateView) error { return fn(withheldView{v}) })

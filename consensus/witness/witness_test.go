@@ -123,7 +123,7 @@ func newWitnessedRegion(t *testing.T) (*testregion.Region, *fakeWitness, *Client
 	return r, s, w
 }
 
-// certifyNextSeal makes the region certify one more seal.
+// certifyNextSeal makes the region certify one more checkpoint.
 func certifyNextSeal(t *testing.T, r *testregion.Region) *entry.Seal {
 	t.Helper()
 	seal := r.Seal()

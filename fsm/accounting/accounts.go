@@ -3,6 +3,8 @@
 //
 // All counters use log time and are bounded in size. Shared counters are never reset by a new key or instance. The
 // package only reports exhaustion; the machine's gates decide what to deny.
+//
+// The horizon is the oldest entry that execution may read.
 package accounting
 
 import (

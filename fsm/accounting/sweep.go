@@ -25,8 +25,8 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 	}
 }
 
-// sweepLimitUsage deletes the counter of a rule's limit if its period ended before the horizon, the ledger's retention
-// cutoff. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's changes.
+// sweepLimitUsage deletes the counter of a rule's limit if its period ended before the horizon. Like all sweepers, it
+// writes to [module.Exec.ParentTx], because it is not part of any proof's changes.
 func sweepLimitUsage(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.ParentTx, stateLimitUsage.Key(id), func(usage *limitUsage) bool {
 		_, end := usage.Per.Bounds(usage.StartMillis)
@@ -34,9 +34,8 @@ func sweepLimitUsage(ex *module.Exec, id string) error {
 	})
 }
 
-// sweepDenialCounts deletes a public key's per-minute denial counts if they are from before the horizon, the ledger's
-// retention cutoff. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's
-// changes.
+// sweepDenialCounts deletes a public key's per-minute denial counts if they are from before the horizon. Like all
+// sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's changes.
 func sweepDenialCounts(ex *module.Exec, key string) error {
 	return kv.DeleteIf(ex.ParentTx, stateDenialCounts.Key(key), func(counts *denialCounts) bool {
 		return counts.Minute < ex.Now.HorizonMillis/module.MinuteMillis
@@ -61,9 +60,8 @@ func sweepRuleDenials(ex *module.Exec, account string) error {
 }
 
 // sweepConduct deletes the proof counts ([conduct]) and spending totals of an instance, such as a pod, that has lost
-// its access and has sent nothing since the horizon, the ledger's retention cutoff. The agent stays in the registry,
-// because memories and old calls reference it. Like all sweepers, it writes to [module.Exec.ParentTx], because it is
-// not part of any proof's changes.
+// its access and has sent nothing since the horizon. The agent stays in the registry, because memories and old calls
+// reference it. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's changes.
 func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	ended, err := isEndedInstance(ex, id)
 	if err != nil || !ended {
@@ -84,10 +82,10 @@ func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	return nil
 }
 
-// sweepNumbering deletes the sequence numbers seen from an agent's machine if it has been silent since the horizon, the
-// ledger's retention cutoff. A machine that may still return gets [numberingRetentionMillis] longer, because its
-// earlier records would then be reported as missing. Like all sweepers, it writes to [module.Exec.ParentTx], because it
-// is not part of any proof's changes.
+// sweepNumbering deletes the sequence numbers seen from an agent's machine if it has been silent since the horizon. A
+// machine that may still return gets [numberingRetentionMillis] longer, because its earlier records would then be
+// reported as missing. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's
+// changes.
 func sweepNumbering(ex *module.Exec, id string) error {
 	key := stateNumbering.Key(id)
 	numbering, err := kv.Get[outcome.Numbering](ex.ParentTx, key, "numbering")

@@ -348,8 +348,7 @@ func Sweepers() []module.Sweeper {
 }
 
 // sweepRequest deletes an approval request that is no longer pending, approved or denied, once its entry is before the
-// horizon, the ledger's retention cutoff. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not
-// part of any proof's changes.
+// horizon. Like all sweepers, it writes to [module.Exec.ParentTx], because it is not part of any proof's changes.
 func sweepRequest(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.ParentTx, stateRequest.Key(id), func(req *request) bool {
 		return req.Entry < ex.Now.HorizonIndex && req.stateAt(ex.Now) == requestGone

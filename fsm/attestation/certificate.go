@@ -13,20 +13,20 @@ import (
 
 type certifiedRecord struct {
 	_    struct{} `cbor:",toarray"`
-	Next int64    // the seals below this number are certified or covered by a later certificate
+	Next int64    // the checkpoints below this number are certified or covered by a later certificate
 }
 
-// CertifyCommand records the certificate of one of this region's seals, which also covers the seals before it. The
-// caller must have verified it.
+// CertifyCommand records the certificate of one of this region's checkpoints, which also covers the checkpoints before
+// it. The caller must have verified it.
 type CertifyCommand struct {
 	_      struct{} `cbor:",toarray"`
-	Number int64    // of this region's seal
+	Number int64    // of this region's checkpoint
 	Note   []byte
 }
 
-// apply stores the certificate of one of this region's seals, which are its numbered checkpoints before signing. The
-// certificate's body must match the seal. It also covers all earlier seals, so one for an earlier seal counts as a
-// repeat. It does not verify signatures.
+// apply stores the certificate of one of this region's checkpoints. The certificate's body must match the checkpoint.
+// It also covers all earlier checkpoints, so one for an earlier checkpoint counts as a repeat. It does not verify
+// signatures.
 func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindCertificate
 	res.Number = cmd.Number
@@ -34,13 +34,13 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 		return RefusedNotBootstrapped, nil
 	}
 
-	// progress.Next is the number after that of the latest certified seal.
+	// progress.Next is the number after that of the latest certified checkpoint.
 	var progress certifiedRecord
 	if _, err := kv.LoadVersioned(ex.ParentTx, []byte{keyCertified}, &progress); err != nil {
 		return "", err
 	}
 
-	// Any seal before the latest certified one may be pruned, so the result must not depend on it.
+	// Any checkpoint before the latest certified one may be pruned, so the result must not depend on it.
 	if cmd.Number >= 0 && cmd.Number < progress.Next-1 {
 		res.Repeated = true
 		return "", nil
@@ -66,29 +66,30 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 	return "", PutCertificate(ex.ParentTx, cmd.Number, cmd.Note)
 }
 
-// PutCertificate stores the certificate of this region's seal (checkpoint) with a number, and records it as the latest
+// PutCertificate stores the certificate of this region's checkpoint with a number, and records it as the latest
 // certified one. It checks nothing.
 func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
 	tx.Set(certificateKey(number), signed)
 	return kv.SaveVersioned(tx, []byte{keyCertified}, &certifiedRecord{Next: number + 1})
 }
 
-// PruneCertificate deletes the certificate of a seal, which must not be the latest certified one.
+// PruneCertificate deletes the certificate of a checkpoint, which must not be the latest certified one.
 func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number)) }
 
-// CertifiedSealCount returns the number of this region's seals (its numbered checkpoints) that are certified or covered
-// by a later seal's certificate. The last of them has its own certificate.
+// CertifiedSealCount returns the number of this region's checkpoints that are certified or covered by a later
+// checkpoint's certificate. The last of them has its own certificate.
 func (v View) CertifiedSealCount() (int64, error) {
 	var progress certifiedRecord
 	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &progress)
 	return progress.Next, err
 }
 
-// Certificate returns the certificate of a seal, or [store.ErrNotFound] if the seal has none of its own or was pruned.
+// Certificate returns the certificate of a checkpoint, or [store.ErrNotFound] if the checkpoint has none of its own or
+// was pruned.
 func (v View) Certificate(number int64) ([]byte, error) { return v.state.Get(certificateKey(number)) }
 
 // Certificates visits at most countMax of this region's certificates in order, until visit fails. Each is stored under
-// the number of the seal (checkpoint) that it certifies, and the first has the number from or a later one.
+// the number of the checkpoint that it certifies, and the first has the number from or a later one.
 func (v View) Certificates(from int64, countMax int, visit func(number int64, signed []byte) error) error {
 	visited := 0
 	return v.state.Scan(certificateKey(max(from, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
@@ -105,8 +106,8 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 	})
 }
 
-// parseCertificateRecord returns the number of the certified seal (checkpoint) from a certificate's key, and a copy of
-// the certificate.
+// parseCertificateRecord returns the number of the certified checkpoint from a certificate's key, and a copy of the
+// certificate.
 func parseCertificateRecord(key, value []byte) (number int64, signed []byte, err error) {
 	if len(key) != 1+8 {
 		return 0, nil, fmt.Errorf("%w: malformed certificate record %q", kv.ErrDiverged, key)

@@ -38,8 +38,8 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 	})
 }
 
-// checkCertificates checks that each certificate has the body of its seal, the checkpoint that this region recorded
-// under the same number, and that the latest one agrees with the recorded number of certified seals.
+// checkCertificates checks that each certificate has the body of its checkpoint, and that the latest one agrees with
+// the recorded number of certified checkpoints.
 func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	next := int64(0)
 	if err := kv.ScanTable(ctx, v.state, keyCertificate, func(key, value []byte) error {

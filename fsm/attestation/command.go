@@ -17,7 +17,7 @@ type Own struct {
 	SealAt    SealFunc
 }
 
-// SealFunc returns the region's seal with a number, [store.ErrNotFound] or [merkle.ErrPruned].
+// SealFunc returns the region's checkpoint with a number, [store.ErrNotFound] or [merkle.ErrPruned].
 type SealFunc func(number int64) (*entry.Seal, error)
 
 // Apply applies a Raft command for attestation between regions. Commands are not proofs and are never rolled back, so
@@ -36,7 +36,7 @@ type Result struct {
 	Kind     Kind
 	Origin   string // the region that the command is about
 	Size     int64  // entries voted for, or certified
-	Number   int64  // of the certified seal
+	Number   int64  // of the certified checkpoint
 	Refusal  Refusal
 	Repeated bool // the command had been applied before, and changed nothing
 }
@@ -70,7 +70,7 @@ const (
 	RefusedOther           Refusal = "other"       // the lock or the last vote differs at the same size
 	RefusedConsistency     Refusal = "consistency" // the proof does not show that the checkpoint extends the lock
 	RefusedTime            Refusal = "time"        // log time decreases
-	RefusedSeal            Refusal = "seal"        // the region has no such seal, or its body differs
+	RefusedSeal            Refusal = "seal"        // the region has no such checkpoint, or its body differs
 	RefusedNoEvidence      Refusal = "no-evidence" // the evidence does not show contradicting checkpoints
 	RefusedLocks           Refusal = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            Refusal = "keys"        // this region needs new keys, see [Own]

@@ -19,8 +19,8 @@ type Confirmation struct {
 }
 
 // ReadConfirmation parses payload.data of region.confirm, by which operators accept something about another region, the
-// origin, that this region cannot verify. That is either its state, or a checkpoint that replaces this region's lock,
-// the tree head that its votes for the origin must extend. It reports errors with [pci.Object.Failf].
+// origin, that this region cannot verify. That is either its state, or a checkpoint that replaces this region's lock.
+// It reports errors with [pci.Object.Failf].
 func ReadConfirmation(data *pci.Object) Confirmation {
 	var confirm Confirmation
 	if !pci.DecodeHex(confirm.document[:], data.Text("document", 64)) {
@@ -53,8 +53,8 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 }
 
 // Confirm applies region.confirm, by which the operators accept a state or a checkpoint of another region, the origin,
-// that this region cannot verify (docs/spec/safety.md, invariant 5). A checkpoint replaces this region's lock, the
-// tree head that its votes for the origin must extend. replaying is true on a replica that only replays the ledger.
+// that this region cannot verify (docs/spec/safety.md, invariant 5). A checkpoint replaces this region's lock.
+// replaying is true on a replica that only replays the ledger.
 //
 // The action references the active federation document and the old lock, so that signatures collected for one situation
 // cannot be reused in a later one. Its denials create no entry. It writes to [module.Exec.ParentTx], which is never

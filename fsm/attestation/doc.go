@@ -6,4 +6,7 @@
 //
 // Its records are replicated by the region's Raft, but are not in the ledger or the state commitment. It does not
 // decide when to vote or sign anything; see package consensus/attest.
+//
+// The origin is the region whose ledger a checkpoint describes. A region's lock on an origin is the size and root that
+// all its future cosignatures of that ledger must extend.
 package attestation

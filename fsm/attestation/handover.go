@@ -58,8 +58,8 @@ func (r *LockReport) Finished(version int64, origin string) bool {
 	return origin == r.Region || slices.ContainsFunc(r.Earlier, isFinished)
 }
 
-// CompleteFor reports whether the report's lock on the region origin, the tree head that its author is bound to,
-// includes the locks that other regions handed over at all earlier changes of the federation document.
+// CompleteFor reports whether the report's lock on the region origin includes the locks that other regions handed over
+// at all earlier changes of the federation document.
 func (r *LockReport) CompleteFor(origin string) bool {
 	// For its own ledger, an honest region reports its last checkpoint, which extends all its certificates without any
 	// handover.
@@ -69,23 +69,22 @@ func (r *LockReport) CompleteFor(origin string) bool {
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 
-// saveOwnHead stores the size and root of the region's latest seal (checkpoint) when it adopts a federation document.
-// They go into its next [LockReport], the tree heads that it hands over to the other regions.
+// saveOwnHead stores the size and root of the region's latest checkpoint when it adopts a federation document. They go
+// into its next [LockReport], the tree heads that it hands over to the other regions.
 //
 // The region has no lock on itself, but it may be the only honest signer of one of its certificates, and turn Byzantine
 // later. For example, the initial region of a federation signs its first certificates alone.
 func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 	sealed := checkpoint.HeadOf(seal.Checkpoint())
 	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
-		// The seal predates the region's last recovery, so use the prefix of the ledger that the recovery kept.
+		// The checkpoint predates the region's last recovery, so use the prefix of the ledger that the recovery kept.
 		sealed = checkpoint.KeptHead(ex.Region.Keeps)
 	}
 	return kv.SaveVersioned(ex.ParentTx, ownHeadKey(), &sealed)
 }
 
 // ReportText returns the JSON of the [LockReport] that the region would publish now. After each change of the
-// federation document, the regions hand over their locks, the tree head that each is bound to for every other region
-// (origin). doc is the active document.
+// federation document, the regions hand over their locks. doc is the active document.
 func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	past, err := v.pastHandovers()
 	if err != nil {
@@ -145,8 +144,8 @@ func (v View) pastHandovers() (past []PastHandover, err error) {
 	return past[max(0, len(past)-PastHandoversMax):], errors.Join(err1, err2, err3)
 }
 
-// ParseReport parses the result of [View.ReportText]: a region's locks, the tree head that it is bound to for each
-// other region. version is that of the federation document. It leaves Region empty.
+// ParseReport parses the result of [View.ReportText]: a region's locks. version is that of the federation document. It
+// leaves Region empty.
 //
 // It rejects a report that an honest region cannot have written. Locks are not in the ledger, so a replay cannot check
 // a report, and a Byzantine region can publish any text.
@@ -253,9 +252,9 @@ func archiveHandover(ex *module.Exec) error {
 	return kv.SaveVersioned(ex.ParentTx, pastHandoversKey(), past)
 }
 
-// takeOverLock applies the command's move for one other region, the origin. That advances this region's lock, the tree
-// head that its votes must extend, to what a quorum has reported. It reports whether the handover is now finished for
-// the origin. It is not if the command lists the origin as pending, or if the move's consistency proof fails.
+// takeOverLock applies the command's move for one other region, the origin. That advances this region's lock to what a
+// quorum has reported. It reports whether the handover is now finished for the origin. It is not if the command lists
+// the origin as pending, or if the move's consistency proof fails.
 func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
 	if slices.Contains(c.Pending, origin) {
 		return false, nil
@@ -270,8 +269,8 @@ func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool
 	return refusal == "", err
 }
 
-// PendingOrigins returns the regions for which the handover is unfinished: this region could not yet extend its tree
-// head (lock) on their ledgers to those that the others reported. They get no votes from it.
+// PendingOrigins returns the regions for which the handover is unfinished: this region could not yet extend its lock on
+// their ledgers to those that the others reported. They get no votes from it.
 func (v View) PendingOrigins() (origins []string, err error) {
 	_, err = kv.LoadVersioned(v.state, pendingKey(), &origins)
 	return origins, err
@@ -297,15 +296,14 @@ func clearPending(ex *module.Exec, origin string) error {
 }
 
 // HandoverDone reports whether the region has done the handover under the active federation document: it has extended
-// its locks, the tree heads that its votes must extend, to those that a quorum reported. [View.PendingOrigins] may
-// remain.
+// its locks to those that a quorum reported. [View.PendingOrigins] may remain.
 func (v View) HandoverDone() (bool, error) {
 	version, err := v.lastHandoverVersion()
 	return version == v.document, err
 }
 
 // HandoverDoneFor reports whether this region may vote for the region origin under the active federation document. That
-// requires the handover, which extends its tree head (lock) on the origin's ledger to those that a quorum reported.
+// requires the handover, which extends its lock on the origin's ledger to those that a quorum reported.
 func (v View) HandoverDoneFor(origin string) (bool, error) {
 	taken, err1 := v.HandoverDone()
 	pending, err2 := v.PendingOrigins()

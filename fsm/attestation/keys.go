@@ -4,8 +4,8 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 
 // The tables of this module. Every Raft snapshot has them.
 const (
-	keyCertified   = 'A' // number of certified seals
-	keyCertificate = 'C' // ‖ number of a seal: its certificate
+	keyCertified   = 'A' // number of certified checkpoints
+	keyCertificate = 'C' // ‖ number of a checkpoint: its certificate
 	keyLock        = 'V' // ‖ region: this region's [Lock] on it
 	keyHandover    = 'O' // see pendingKey, pastHandoversKey, ownHeadKey and [View.lastHandoverVersion]
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints

@@ -34,8 +34,7 @@ type Lock struct {
 	FrozenUnder int64
 }
 
-// Lock returns this region's lock on another region, the origin: the tree head that its votes for the origin's
-// checkpoints must extend. It is the zero value if there is none.
+// Lock returns this region's lock on another region, the origin. It is the zero value if there is none.
 func (v View) Lock(origin string) (*Lock, error) {
 	lock := &Lock{}
 	_, err := kv.LoadVersioned(v.state, lockKey(origin), lock)
@@ -54,8 +53,8 @@ func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	return checkpoint.ParseUnverified(l.Votes[len(l.Votes)-1])
 }
 
-// extend moves the lock, the tree head that this region's votes for another region must extend, forward to next. It
-// returns a refusal unless the consistency proof shows that next extends it. It does not save the lock.
+// extend moves the lock forward to next. It returns a refusal unless the consistency proof shows that next extends it.
+// It does not save the lock.
 func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
 	switch {
 	case next.Size < l.Head.Size:
@@ -70,10 +69,10 @@ func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
 	return ""
 }
 
-// restartLock replaces this region's lock on the region origin, the tree head that its votes must extend, without a
-// consistency proof. Only an operator decision may cause that. An empty head deletes the lock. The earlier votes are
-// dropped, because nothing shows that the new head extends them. frozenUnder is the version of the federation document
-// under which voting for the origin stays suspended, or 0.
+// restartLock replaces this region's lock on the region origin without a consistency proof. Only an operator decision
+// may cause that. An empty head deletes the lock. The earlier votes are dropped, because nothing shows that the new
+// head extends them. frozenUnder is the version of the federation document under which voting for the origin stays
+// suspended, or 0.
 func restartLock(ex *module.Exec, origin string, head checkpoint.TreeHead, frozenUnder int64) error {
 	// The new lock supersedes those that other regions were still to hand over.
 	if err := clearPending(ex, origin); err != nil {
@@ -133,8 +132,8 @@ func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, 
 
 // FreezeForReadmission reports whether this region may cast a prepare vote for a readmission: a federation document
 // that lets a recovered region, origin, continue from a prefix of its ledger (origin.Keeps). proof must show that this
-// prefix is consistent with the lock, the tree head that this region is bound to for the origin; either may be longer.
-// It then freezes the lock, which stops all votes for the origin under the active document.
+// prefix is consistent with the lock; either may be longer. It then freezes the lock, which stops all votes for the
+// origin under the active document.
 //
 // The lock extends every certificate that this region has cosigned or learned of, and the freeze keeps it from
 // cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
@@ -158,9 +157,8 @@ func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog
 }
 
 // Adopt prepares this package's records for the next federation document, before it becomes active. For a region that
-// leaves, is replaced or was recovered, it resets the lock, the tree head that votes for it must extend. replaying is
-// true unless the adoption comes from this region's own Raft. latest is this region's latest seal (checkpoint), or nil
-// in a replay or if it has none.
+// leaves, is replaced or was recovered, it resets the lock. replaying is true unless the adoption comes from this
+// region's own Raft. latest is this region's latest checkpoint, or nil in a replay or if it has none.
 func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, replaying bool) error {
 	if latest != nil {
 		if err := saveOwnHead(ex, latest); err != nil {

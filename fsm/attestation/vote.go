@@ -21,8 +21,8 @@ type VoteCommand struct {
 }
 
 // apply records this region's vote for a checkpoint of another region, the origin. It verifies the origin's signature,
-// and the consistency proof from the lock, the tree head that all votes for the origin must extend. It then moves the
-// lock to the checkpoint, so the region never votes for a fork (docs/spec/safety.md, invariants 3 and 4).
+// and the consistency proof from the lock. It then moves the lock to the checkpoint, so the region never votes for a
+// fork (docs/spec/safety.md, invariants 3 and 4).
 func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindVote
 	res.Origin = cmd.Origin
@@ -85,9 +85,8 @@ func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region,
 		return nil, refusal, nil
 	}
 
-	// After a change of the federation document, this region must first take over the tree heads (locks) that the
-	// others are bound to. Otherwise its vote could contradict an earlier certificate (docs/spec/safety.md, invariant
-	// 6).
+	// After a change of the federation document, this region must first take over the locks that the others are bound
+	// to. Otherwise its vote could contradict an earlier certificate (docs/spec/safety.md, invariant 6).
 	if taken, err := ViewOf(ex).HandoverDoneFor(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}

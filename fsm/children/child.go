@@ -209,8 +209,8 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 		r := &doc.Regions[i]
 		keys[i] = regionKeys{Region: r.Name, Generation: r.Generation, Log: r.LogKey, Cosign: r.CosignKey}
 
-		// Each new region gets a record for its anchor, its last accepted checkpoint. A region beyond the limit still
-		// counts for quorums, but gets no record and no agent.
+		// Each new region gets a record for its anchor. A region beyond the limit still counts for quorums, but gets no
+		// record and no agent.
 		at, known := slices.BinarySearch(child.Regions, r.Name)
 		if !known && len(child.Regions) < RegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)

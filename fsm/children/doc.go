@@ -5,4 +5,6 @@
 // region of a child cannot exhaust another's share.
 //
 // It does not see the child's entries, so an anchor says nothing about their validity.
+//
+// A region's anchor is its last checkpoint that this ledger has accepted.
 package children

@@ -52,8 +52,7 @@ func (v View) List(after string, countMax int) ([]Child, error) {
 	return children, err
 }
 
-// describeChild returns the public form of a child federation's record, with each region's anchor, its last accepted
-// checkpoint.
+// describeChild returns the public form of a child federation's record, with each region's anchor.
 func (v View) describeChild(r *childRecord) (Child, error) {
 	c := Child{
 		Name:           r.Name,

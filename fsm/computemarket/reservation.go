@@ -60,9 +60,8 @@ func (x *Exchange) EndReservations(ex *module.Exec, step *session.Step) error {
 	return nil
 }
 
-// replacedTips returns the hashes of the session's tips that a step replaces. A tip is a step that others may extend. A
-// branch keeps the tip that it extends, a merge replaces all that it joins, and any other step replaces the one that it
-// extends.
+// replacedTips returns the hashes of the session's tips that a step replaces. A branch keeps the tip that it extends, a
+// merge replaces all that it joins, and any other step replaces the one that it extends.
 func replacedTips(step *session.Step) []session.Hash {
 	switch step.Type {
 	case session.Branch:

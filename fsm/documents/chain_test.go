@@ -98,7 +98,7 @@ func TestAdopt(t *testing.T) {
 		}
 	}
 
-	// A seal names the document.
+	// A checkpoint names the document.
 	if s := r.Apply(fsm.EncodeSeal()).Seal; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
 		t.Errorf("seal names document %d", s.Document)
 	}

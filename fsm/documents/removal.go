@@ -20,8 +20,7 @@ import (
 func removalsKey(digest [32]byte) []byte { return stateRemovals.Key(string(digest[:])) }
 
 // recordRemovals stores the proposal's choice for each operator that the federation document next removes: to keep or
-// to revoke the grants (access rights) that this operator has issued. It denies a choice to keep them that the signers
-// may not make.
+// to revoke the grants that this operator has issued. It denies a choice to keep them that the signers may not make.
 func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Document) error {
 	if err := registry.CheckRemovals(ex, next, proposal.Removals); err != nil || len(proposal.Removals) == 0 {
 		return err
@@ -60,9 +59,9 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 	return kv.Save(ex.Tx, removalsKey(proposal.Digest), proposal.Removals)
 }
 
-// mayKeepWhileLeaving reports whether a proposed federation document may keep the grants (access rights) that removed
-// operators have issued, although it removes its own sender, whose key may be stolen. For federation.approve, that
-// requires a cosigner who stays an operator. after is this region in that document.
+// mayKeepWhileLeaving reports whether a proposed federation document may keep the grants that removed operators have
+// issued, although it removes its own sender, whose key may be stolen. For federation.approve, that requires a cosigner
+// who stays an operator. after is this region in that document.
 func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.Region) bool {
 	// Whoever can adopt a document alone could as well add an operator who stays, so a denial would protect nothing.
 	payload := &proposal.Envelope.Payload

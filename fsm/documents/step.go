@@ -24,8 +24,8 @@ type StepCommand struct {
 }
 
 // Apply applies a step in the regions' Tendermint-style vote on the next federation document, from this region's own
-// Raft log. It first checks the step against the region's locks, the tree heads of other ledgers that it is bound to. A
-// replay cannot do that, because locks are not in the ledger. The results are those of [Chain.TakeStep].
+// Raft log. It first checks the step against the region's locks. A replay cannot do that, because locks are not in the
+// ledger. The results are those of [Chain.TakeStep].
 func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *federation.Document, err error) {
 	if ex.Doc == nil {
 		return false, nil, nil
@@ -52,8 +52,8 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 
 // mayPrepare reports whether the region may cast a prepare vote for a federation document. Unless the step cites the
 // quorum of an earlier round, the document must be a valid successor. It may readmit another region after a recovery,
-// with only a prefix of its ledger. That prefix must be consistent with this region's lock, the tree head of that
-// ledger to which it is bound, and mayPrepare then freezes the lock.
+// with only a prefix of its ledger. That prefix must be consistent with this region's lock, and mayPrepare then freezes
+// the lock.
 func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	// A quorum has prepared the document in the earlier round Seen, and has checked it. A region whose lock is on a
 	// fork must be able to join a later round, or the regions that committed to the document would block all further

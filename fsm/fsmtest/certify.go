@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Certify returns the command that records a region's seal as certified, so that the region can make further seals. It
-// contains only the checkpoint note, because Apply does not verify the other regions' signatures.
+// Certify returns the command that records a region's checkpoint as certified, so that the region can make further
+// checkpoints. It contains only the checkpoint note, because Apply does not verify the other regions' signatures.
 func (f *Federation) Certify(s *entry.Seal) []byte {
 	c := s.Checkpoint()
 	signed, err := checkpoint.Sign(c, f.LogKeys[c.Region()])

@@ -26,7 +26,7 @@ func (v View) Any() (bool, error) {
 }
 
 // Erasures lists the erasures that the entries from index from onward have ordered. Nodes follow this list to delete
-// attachments, the texts that they store outside the ledger.
+// attachments.
 func (v View) Erasures(from int64) (list []entry.Erasure, err error) {
 	prefix, upper := stateErasure.Range()
 	err = v.state.Scan(stateErasure.Indexed(max(from, 0)), upper, func(key, value []byte) error {

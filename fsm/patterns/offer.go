@@ -3,6 +3,8 @@
 //
 // The state holds a bounded list of IDs for each source, so no source can crowd out the others. The statements stay in
 // the ledger. The package does not mine or match patterns.
+//
+// The horizon is the oldest entry that execution may read.
 package patterns
 
 import (

@@ -27,8 +27,7 @@ func NewView(at module.Snapshot) View {
 }
 
 // Reported returns the IDs of the patterns (shared, named statements) that a region of a child federation has reported
-// last. A report before the horizon, the ledger's retention cutoff, may be pruned. It is omitted, so that the child
-// repeats it.
+// last. A report before the horizon may be pruned. It is omitted, so that the child repeats it.
 func (v View) Reported(child, region string) (ids []string, err error) {
 	var o offer
 	_, err = kv.Load(v.state, stateOffer.Key(entry.ChildAgent(child, region)), &o)
@@ -101,7 +100,7 @@ func parsePatterns(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 
 // listCandidates returns the patterns (shared, named statements) in all offers, each with the number of distinct child
 // federations that report it. An offer is the ranked list of one child's region, or of this region's own agents, for
-// which Child is "". Patterns from before the horizon, the ledger's retention cutoff, are skipped.
+// which Child is "". Patterns from before the horizon are skipped.
 func (v View) listCandidates() (all []*candidate, err error) {
 	var offers []offer
 	lower, upper := stateOffer.Range()

@@ -26,8 +26,7 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 }
 
 // applyInvite applies access.invite, by which an operator offers a role to whoever has an invitation's private key. It
-// stores the public key as a grant, the registry's record of access. It requires a quorum of operators if the invitees
-// could be exempt from a rule.
+// stores the public key as a grant. It requires a quorum of operators if the invitees could be exempt from a rule.
 func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite) error {
 	invitation := &grant.Grant{
 		Name:          invite.Name,
@@ -82,8 +81,7 @@ func (r *Registry) issueGrant(ex *module.Exec, issued *grant.Grant) error {
 	return r.addGrant(ex, issued)
 }
 
-// denyUnlessActive returns a denial with the reason unless a grant (an invitation, key or token) is active at
-// nowMillis.
+// denyUnlessActive returns a denial with the reason unless a grant is active at nowMillis.
 func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	if reason := g.DenialReason(nowMillis); reason != "" {
 		return module.Deny(pci.RejectRoleViolation, reason)
@@ -91,8 +89,8 @@ func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	return nil
 }
 
-// resolveGrantRef returns the grant (an invitation, key or token) that an operator's action references. It denies the
-// proof unless both key and name match.
+// resolveGrantRef returns the grant that an operator's action references. It denies the proof unless both key and name
+// match.
 func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	g, found, err := loadGrant(ex.Tx, ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
@@ -101,9 +99,9 @@ func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	return g, err
 }
 
-// checkChangeLimit denies a batch action that has already changed [grant.ChangesMax] grants (access records) since the
-// registry was at startVersion. Each change increments the version. Call it before each item. Limiting the number of
-// items would not bound the work, because one item can revoke an invitation with everyone who joined with it.
+// checkChangeLimit denies a batch action that has already changed [grant.ChangesMax] grants since the registry was at
+// startVersion. Each change increments the version. Call it before each item. Limiting the number of items would not
+// bound the work, because one item can revoke an invitation with everyone who joined with it.
 func (r *Registry) checkChangeLimit(startVersion int64) error {
 	if r.summary.Version-startVersion >= grant.ChangesMax {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonChanges)
@@ -111,9 +109,9 @@ func (r *Registry) checkChangeLimit(startVersion int64) error {
 	return nil
 }
 
-// grantAccess applies access.grant, which gives roles to keys and tokens, and accepts invitees whose grants (access
-// records) are pending. It requires a quorum of operators if one of them has the operator role, or is an approver who
-// could approve what a rule reserves for an owner or a team.
+// grantAccess applies access.grant, which gives roles to keys and tokens, and accepts invitees whose grants are
+// pending. It requires a quorum of operators if one of them has the operator role, or is an approver who could approve
+// what a rule reserves for an owner or a team.
 func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) error {
 	version := r.summary.Version
 	forOperator := false
@@ -181,10 +179,10 @@ func (r *Registry) issueBatchItem(
 	})
 }
 
-// acceptGrant accepts an invitee whose grant, its access record, is pending. An approver becomes active, and so does
-// another login (connection key) of a current operator. A future voter may only follow as a read replica until
-// region.voter adds it. It denies new operators and regions, which only a federation document can admit. A grant that
-// is already active is left as it is.
+// acceptGrant accepts an invitee whose grant is pending. An approver becomes active, and so does another login
+// (connection key) of a current operator. A future voter may only follow as a read replica until region.voter adds it.
+// It denies new operators and regions, which only a federation document can admit. A grant that is already active is
+// left as it is.
 func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer) error {
 	if g.StateAt(ex.Now.ClockMillis) != grant.Pending {
 		return denyUnlessActive(g, ex.Now.ClockMillis)
@@ -204,8 +202,8 @@ func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer)
 	}
 }
 
-// acceptApprover activates an approver's pending grant, its access record. It registers the key that signs the
-// approvals as an agent that is revoked with the grant.
+// acceptApprover activates an approver's pending grant. It registers the key that signs the approvals as an agent that
+// is revoked with the grant.
 func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	key := g.Key
 	if g.IsLogin() {
@@ -229,9 +227,9 @@ func isActiveAs(g *grant.Grant, role grant.Role) bool {
 	return g.Kind != grant.KindInvitation && g.Role == role && g.State == grant.Active
 }
 
-// finalizeGrant makes the grant (access record) of a voter, an operator or a region active and permanent, and detaches
-// it from its parent, the invitation that it joined with. A quorum of operators has agreed to it, so a single operator
-// must not be able to end it by revoking the invitation.
+// finalizeGrant makes the grant of a voter, an operator or a region active and permanent, and detaches it from its
+// parent, the invitation that it joined with. A quorum of operators has agreed to it, so a single operator must not be
+// able to end it by revoking the invitation.
 func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	// Remove it from its parent's index first, while g.Parent is still set.
 	if err := r.unlistGrant(ex, g); err != nil {
@@ -287,8 +285,8 @@ func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) e
 }
 
 // finalizeVoterGrant checks the key of a node that is being added as a voter, and denies it if it has another role or
-// was revoked. If the node already has a grant (access record) as a read replica or a future voter, that becomes a
-// permanent voter's grant. A voter does not need to have one.
+// was revoked. If the node already has a grant as a read replica or a future voter, that becomes a permanent voter's
+// grant. A voter does not need to have one.
 func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by grant.Issuer) error {
 	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err

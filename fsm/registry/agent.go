@@ -187,8 +187,8 @@ func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 }
 
 // applyRegister applies agent.register, by which an operator registers a new agent, or gives a self-registered one an
-// owner. Either gets a grant, the record of who gave its key access. It requires a quorum of operators if that relaxes
-// a rule, for example by exempting the agent.
+// owner. Either gets a grant. It requires a quorum of operators if that relaxes a rule, for example by exempting the
+// agent.
 func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error {
 	existing, _, err := LoadAgent(ex.Tx, agent.ID)
 	if err != nil {
@@ -220,7 +220,7 @@ func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error
 	return r.addGrant(ex, own)
 }
 
-// newAgentGrant returns a new grant, the record of which operator gave a key its role, for an agent or an approver.
+// newAgentGrant returns a new grant for an agent or an approver.
 func newAgentGrant(agent *Agent, issuer grant.Issuer) *grant.Grant {
 	own := &grant.Grant{
 		Name:     agent.ID,
@@ -294,8 +294,8 @@ func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 	return r.onAccountEnd(ex, existing.Account())
 }
 
-// addAgent stores a new agent, and binds it to g, the grant (access record) with which it is revoked. The caller must
-// have checked its ID and key.
+// addAgent stores a new agent, and binds it to g, the grant with which it is revoked. The caller must have checked its
+// ID and key.
 func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	agent.RegisteredMillis = ex.Now.LogMillis
 	agent.RegisteredEntry = ex.EntryIndex
@@ -330,8 +330,8 @@ func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
 	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
 }
 
-// applyRevoke applies agent.revoke. It also revokes the agent's grant, its key's access record, which would otherwise
-// still let the key connect and register other agents.
+// applyRevoke applies agent.revoke. It also revokes the agent's grant, which would otherwise still let the key connect
+// and register other agents.
 func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
 	agent, _, err := r.Agent(ex, id)
 	if err != nil {

@@ -15,9 +15,9 @@ import (
 
 // This file applies a new federation document to the grants. The work depends only on the size of the document.
 
-// Adopt updates the grants (access records) for the federation document that has just become active: it activates those
-// of new operators and regions, and handles those of removed ones. before is the previous document. chosen says for
-// each removed operator whether the grants that it issued pass to a successor or are revoked.
+// Adopt updates the grants for the federation document that has just become active: it activates those of new operators
+// and regions, and handles those of removed ones. before is the previous document. chosen says for each removed
+// operator whether the grants that it issued pass to a successor or are revoked.
 func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []entry.Removal) error {
 	// New operators come first, so that the login of one is not revoked if the same document removes the operator who
 	// invited it.
@@ -40,9 +40,9 @@ func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []
 	return nil
 }
 
-// indexPendingGrant indexes the pending grant (access record) of an invited operator or region by its operator key, or
-// by the log key that signs its checkpoints. A federation document that lists this key can then find and activate it.
-// It ignores other grants.
+// indexPendingGrant indexes the pending grant of an invited operator or region by its operator key, or by the log key
+// that signs its checkpoints. A federation document that lists this key can then find and activate it. It ignores other
+// grants.
 func indexPendingGrant(ex *module.Exec, g *grant.Grant) error {
 	key, waits := g.Keys[grant.LogKey]
 	if !waits {
@@ -54,8 +54,8 @@ func indexPendingGrant(ex *module.Exec, g *grant.Grant) error {
 	return kv.Save(ex.Tx, statePendingGrant.Key(string(key[:])), g.Key)
 }
 
-// findPendingGrant returns the grant (access record) of the invited operator or region that is waiting for a federation
-// document to list a key; see [indexPendingGrant]. found is false unless it is still pending.
+// findPendingGrant returns the grant of the invited operator or region that is waiting for a federation document to
+// list a key; see [indexPendingGrant]. found is false unless it is still pending.
 func findPendingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
 	var grantedKey federation.Key
 	found, err = kv.Load(ex.Tx, statePendingGrant.Key(string(listed[:])), &grantedKey)
@@ -91,8 +91,8 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 	return nil
 }
 
-// acceptRegions activates the pending grant, the record of a request to join, of each region that the active federation
-// document lists with the requested name (Label) and log key.
+// acceptRegions activates the pending grant of each region that the active federation document lists with the requested
+// name (Label) and log key.
 func (r *Registry) acceptRegions(ex *module.Exec) error {
 	for i := range ex.Doc.Regions {
 		region := &ex.Doc.Regions[i]
@@ -118,8 +118,8 @@ func (r *Registry) acceptRegions(ex *module.Exec) error {
 	return nil
 }
 
-// removeRegions revokes the grants (access records) of the regions that are in the federation document before, but not
-// in the active one.
+// removeRegions revokes the grants of the regions that are in the federation document before, but not in the active
+// one.
 func (r *Registry) removeRegions(ex *module.Exec, before *federation.Document) error {
 	for _, name := range before.RegionNames() {
 		if _, stays := ex.Doc.Region(name); stays {
@@ -132,8 +132,7 @@ func (r *Registry) removeRegions(ex *module.Exec, before *federation.Document) e
 	return nil
 }
 
-// revokeRegion revokes the grant, or access record, of a region, if it has one. Only a region that joined by invitation
-// does.
+// revokeRegion revokes the grant of a region, if it has one. Only a region that joined by invitation does.
 func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	var key federation.Key
 	found, err := kv.Load(ex.Tx, stateRegionGrant.Key(name), &key)
@@ -145,8 +144,8 @@ func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	return r.revokeGrantOf(ex, key)
 }
 
-// addInitialLogins creates a grant (access record) for each login, a key with which an operator connects, in the
-// ledger's first federation document.
+// addInitialLogins creates a grant for each login, a key with which an operator connects, in the ledger's first
+// federation document.
 func (r *Registry) addInitialLogins(ex *module.Exec) error {
 	for _, login := range ex.Region.Logins {
 		if !ex.Region.IsOperator(login.Operator) {

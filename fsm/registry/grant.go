@@ -30,16 +30,16 @@ func openGrantsPrefix(parent federation.Key) kv.Prefix {
 
 func openGrantKey(g *grant.Grant) []byte { return openGrantsPrefix(g.Parent).Key(string(g.Key[:])) }
 
-// isOpen reports whether a grant (an invitation, key or token) belongs in the index of open grants: it is not revoked,
-// and is not a single-use invitation that has been used, and so replaced by the key that joined with it.
+// isOpen reports whether a grant belongs in the index of open grants: it is not revoked, and is not a single-use
+// invitation that has been used, and so replaced by the key that joined with it.
 func isOpen(g *grant.Grant) bool {
 	usedUp := g.IsSingleUse() && g.Uses > 0
 	return g.State != grant.Revoked && !usedUp
 }
 
-// loadGrant reads the grant, or access record, of an invitation, key or token. It returns the zero grant if there is
-// none. Removing an operator or recovering the region does not rewrite grants, so it applies those events here, which
-// may revoke or close the grant (decision 0041).
+// loadGrant reads the grant of an invitation, key or token. It returns the zero grant if there is none. Removing an
+// operator or recovering the region does not rewrite grants, so it applies those events here, which may revoke or close
+// the grant (decision 0041).
 func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
 	found, err = kv.Load(state, grantKey(key), g)
@@ -73,8 +73,8 @@ func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 	return err
 }
 
-// loadIndexedGrant reads the grant (access record) of a key that came from an index. Unlike [loadGrant], it treats a
-// missing one as corruption.
+// loadIndexedGrant reads the grant of a key that came from an index. Unlike [loadGrant], it treats a missing one as
+// corruption.
 func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
 	g, found, err := loadGrant(state, key)
 	if err == nil && !found {
@@ -83,8 +83,7 @@ func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, err
 	return g, err
 }
 
-// loadGrantByName reads the latest grant (an invitation, key or token) with a name. It returns nil if the name is
-// unknown.
+// loadGrantByName reads the latest grant with a name. It returns nil if the name is unknown.
 func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found bool, err error) {
 	var key federation.Key
 	found, err = kv.Load(state, stateGrantName.Key(name), &key)
@@ -94,9 +93,8 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// listOpenGrants returns the keys of the unrevoked grants (access records) under a parent, which is the invitation or
-// workstation that admitted them. They are split by whether they have expired at nowMillis, and each list is sorted by
-// expiry.
+// listOpenGrants returns the keys of the unrevoked grants under a parent, which is the invitation or workstation that
+// admitted them. They are split by whether they have expired at nowMillis, and each list is sorted by expiry.
 func listOpenGrants(
 	state store.Reader, parent federation.Key, nowMillis int64,
 ) (live, ended []federation.Key, err error) {
@@ -130,8 +128,8 @@ func listOpenGrants(
 	return live, ended, err
 }
 
-// forEachGrant calls visit for the grant (access record) of each key. It reads each grant just before the call, so
-// visit may change the others.
+// forEachGrant calls visit for the grant of each key. It reads each grant just before the call, so visit may change the
+// others.
 func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
 		g, err := loadIndexedGrant(state, key)
@@ -145,8 +143,8 @@ func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.G
 	return nil
 }
 
-// forEachChildGrant calls visit for each unrevoked grant (access record) that parent has admitted, even if it has
-// expired. If parent is an invitation that took over the name of an older one, it visits that one too.
+// forEachChildGrant calls visit for each unrevoked grant that parent has admitted, even if it has expired. If parent is
+// an invitation that took over the name of an older one, it visits that one too.
 func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
 	// Only invitations and workstations have children. Skip the scan for others, because its cost grows with the
 	// transaction's writes even if it finds nothing.
@@ -170,14 +168,13 @@ func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.G
 	return forEachGrant(ex.Tx, children, visit)
 }
 
-// addGrant stores a new grant (access record) under its name. The caller has checked its key.
+// addGrant stores a new grant under its name. The caller has checked its key.
 func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 	g.CreatedMillis = ex.Now.ClockMillis
 	return r.claimName(ex, g)
 }
 
-// claimName stores a grant (an invitation, key or token), and points its name to it. It denies a name that another
-// grant still needs.
+// claimName stores a grant, and points its name to it. It denies a name that another grant still needs.
 func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	existing, found, err := loadGrantByName(ex.Tx, g.Name)
 	if err != nil {
@@ -194,9 +191,8 @@ func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
 }
 
-// freeName revokes a grant (an invitation, key or token) that has ended, so that another can take its name. It denies
-// the proof while the grant, or any key that joined with it, still has access, because operators need the name to
-// revoke them.
+// freeName revokes a grant that has ended, so that another can take its name. It denies the proof while the grant, or
+// any key that joined with it, still has access, because operators need the name to revoke them.
 func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 	// Removing an operator revokes its grants without visiting them, so their agents' approvals may remain. The next
 	// grant with this name must not inherit them.
@@ -210,8 +206,8 @@ func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 	return r.revokeGrant(ex, g)
 }
 
-// isInUse reports whether a grant (an invitation, key or token) is active or pending, or one of its holders, the keys
-// that joined with it, still has access. That includes an older invitation whose name it took over.
+// isInUse reports whether a grant is active or pending, or one of its holders, the keys that joined with it, still has
+// access. That includes an older invitation whose name it took over.
 func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 	if state := g.StateAt(ex.Now.ClockMillis); state == grant.Active || state == grant.Pending {
 		return true, nil
@@ -245,8 +241,8 @@ func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
 	return r.onAccountEnd(ex, named.Account())
 }
 
-// putGrant stores a grant (access record), and propagates its expiry or revocation to its agents. Unless it is revoked
-// or used up, it is also indexed under its parent, the invitation or workstation whose revocation ends it.
+// putGrant stores a grant, and propagates its expiry or revocation to its agents. Unless it is revoked or used up, it
+// is also indexed under its parent, the invitation or workstation whose revocation ends it.
 func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
@@ -259,8 +255,8 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, grantKey(g.Key), g), r.updateAgents(ex, g))
 }
 
-// unlistGrant removes a grant (access record) from the index under its parent, the invitation or workstation that
-// admitted it. Every change of a grant begins with it, so it also increments the registry's version.
+// unlistGrant removes a grant from the index under its parent, the invitation or workstation that admitted it. Every
+// change of a grant begins with it, so it also increments the registry's version.
 func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	r.summary.Version++
 	if g.Parent == (federation.Key{}) {
@@ -274,8 +270,7 @@ func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	return err
 }
 
-// revokeGrant revokes a grant (an invitation, key or token) permanently, along with its agents and, recursively, all
-// grants that it admitted.
+// revokeGrant revokes a grant permanently, along with its agents and, recursively, all grants that it admitted.
 func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	// The agents of an invitation share an account with their approvals, which ends now. If the grant is revoked
 	// already, its name and that account may belong to another grant.
@@ -295,7 +290,7 @@ func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	return forEachChildGrant(ex, g, func(child *grant.Grant) error { return r.revokeGrant(ex, child) })
 }
 
-// revokeGrantOf revokes the grant (access record) of a key, if it has one.
+// revokeGrantOf revokes the grant of a key, if it has one.
 func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	g, found, err := loadGrant(ex.Tx, key)
 	if err != nil || !found {
@@ -304,9 +299,9 @@ func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	return r.revokeGrant(ex, g)
 }
 
-// deleteGrant deletes the grant (access record) of an invitee whose lease has expired, or that makes room for another.
-// Unlike a revocation, that lets its key join again. Its agent stays in the registry without permissions, because
-// sessions and memories reference it.
+// deleteGrant deletes the grant of an invitee whose lease has expired, or that makes room for another. Unlike a
+// revocation, that lets its key join again. Its agent stays in the registry without permissions, because sessions and
+// memories reference it.
 func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	ex.Tx.Delete(grantKey(g.Key))
 	ex.Tx.Delete(stateGrantName.Key(g.Name))
@@ -314,8 +309,8 @@ func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(r.unlistGrant(ex, g), r.updateAgents(ex, g))
 }
 
-// updateAgents copies the revocation or expiry of a grant (access record) to the agents that it admitted, so that
-// evaluating a proof reads no grant. An agent that an operator registered directly has no expiry (Admitted is nil).
+// updateAgents copies the revocation or expiry of a grant to the agents that it admitted, so that evaluating a proof
+// reads no grant. An agent that an operator registered directly has no expiry (Admitted is nil).
 func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	return forEachAgent(ex, g, func(agent *Agent) error {
 		if g.State == grant.Revoked {

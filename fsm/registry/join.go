@@ -20,9 +20,9 @@ import (
 // Invitations and holders have no quota. Instead, their denials create no entry, an action that would change nothing is
 // denied, and each action has its own limit.
 
-// loadSigningGrant returns the grant (access record), in any state, of the key that signed an access.* proof. senders
-// says whether that must be an invitation's key, or a holder, a key that has joined. It denies an unknown key, a grant
-// of the wrong kind, and a wrong sender ID.
+// loadSigningGrant returns the grant, in any state, of the key that signed an access.* proof. senders says whether that
+// must be an invitation's key, or a holder, a key that has joined. It denies an unknown key, a grant of the wrong kind,
+// and a wrong sender ID.
 func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
 	g, _, err := loadGrant(state, env.Sender.PublicKey)
 	switch {
@@ -42,9 +42,9 @@ func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Send
 // joinIntervalMillis is the log time in which an invitation's token bucket regains one join.
 const joinIntervalMillis = grant.HourMillis / grant.JoinsPerHour
 
-// checkJoin denies a join that the invitation does not allow. It changes nothing, and returns the keys whose grants
-// (access records) the join deletes: the invitee's own earlier one, and those of other invitees whose leases have
-// lapsed or that must make room ([displacedHolders]).
+// checkJoin denies a join that the invitation does not allow. It changes nothing, and returns the keys whose grants the
+// join deletes: the invitee's own earlier one, and those of other invitees whose leases have lapsed or that must make
+// room ([displacedHolders]).
 func checkJoin(
 	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
 ) ([]federation.Key, error) {
@@ -98,9 +98,8 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 	return lapsed, nil
 }
 
-// checkRejoin decides whether a key that already has a grant (access record), existing, may join again. It may only if
-// that grant or its lease has expired, and it has the same role. A retry of a successful join is denied with
-// [grant.ReasonUnchanged].
+// checkRejoin decides whether a key that already has a grant, existing, may join again. It may only if that grant or
+// its lease has expired, and it has the same role. A retry of a successful join is denied with [grant.ReasonUnchanged].
 func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis int64) error {
 	state := existing.StateAt(nowMillis)
 	timedOut := state == grant.Lapsed || state == grant.Expired
@@ -143,7 +142,7 @@ func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) 
 }
 
 // applyJoin applies access.join, by which an invitee redeems an invitation and becomes one of its holders. It deletes
-// the grants (access records) of the holders that the join replaces, and adds one for the invitee.
+// the grants of the holders that the join replaces, and adds one for the invitee.
 func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
 	replaced, err := checkJoin(ex.Tx, invitation, join, ex.Now)
 	if err != nil {
@@ -166,9 +165,9 @@ func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *gra
 	return r.addHolder(ex, holder)
 }
 
-// newHolder returns the grant (access record) that an invitation gives to an invitee, its holder, without storing it.
-// The grant is pending if its role requires an operator's acceptance. The holder of a reusable invitation gets a lease
-// that it must renew.
+// newHolder returns the grant that an invitation gives to an invitee, its holder, without storing it. The grant is
+// pending if its role requires an operator's acceptance. The holder of a reusable invitation gets a lease that it must
+// renew.
 func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*grant.Grant, error) {
 	holder := &grant.Grant{
 		Name:          invitation.HolderName(join.Key),
@@ -216,8 +215,7 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 	return holder, nil
 }
 
-// addHolder stores the grant (access record) of an invitee that has joined, and registers its agent and its approver if
-// it has them.
+// addHolder stores the grant of an invitee that has joined, and registers its agent and its approver if it has them.
 func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	// A key that already belongs to an agent can only be rejoining.
 	id, err := ex.Tx.Get(stateAgentByKey.Key(string(holder.Key[:])))
@@ -248,9 +246,9 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	return nil
 }
 
-// rejoinAgent gives holder, a new grant (access record), to an agent that joins again after its lease has lapsed. The
-// agent keeps its ID, so it can finish its sessions. It denies one that is revoked, did not join by invitation, or
-// would change its owner, role or name.
+// rejoinAgent gives holder, a new grant, to an agent that joins again after its lease has lapsed. The agent keeps its
+// ID, so it can finish its sessions. It denies one that is revoked, did not join by invitation, or would change its
+// owner, role or name.
 func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) error {
 	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
@@ -278,8 +276,8 @@ func (r *Registry) rejoinAgent(ex *module.Exec, holder *grant.Grant, id string) 
 	return r.addGrant(ex, holder)
 }
 
-// newAgentForGrant returns the record for an agent that the grant (access record) g admits, with g's owner, teams and
-// expiry. It does not store it.
+// newAgentForGrant returns the record for an agent that the grant g admits, with g's owner, teams and expiry. It does
+// not store it.
 func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via, ExpiresMillis: g.ExpiresMillis}
 	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
@@ -290,8 +288,8 @@ func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	return agent
 }
 
-// admitAgent claims the agent's ID, and registers it bound to g, the grant (access record) with which it is revoked.
-// The caller must have checked its key.
+// admitAgent claims the agent's ID, and registers it bound to g, the grant with which it is revoked. The caller must
+// have checked its key.
 func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	if err := r.claimID(ex, &agent); err != nil {
 		return err
@@ -299,9 +297,9 @@ func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) erro
 	return r.addAgent(ex, g, agent)
 }
 
-// addApprover stores a pending grant (access record) for the key with which the person at a workstation approves calls.
-// An operator must accept it, because the workstation's agents can read the workstation's key, and could otherwise
-// register their own approver.
+// addApprover stores a pending grant for the key with which the person at a workstation approves calls. An operator
+// must accept it, because the workstation's agents can read the workstation's key, and could otherwise register their
+// own approver.
 func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key federation.Key) error {
 	existing, found, err := loadGrant(ex.Tx, key)
 	if err != nil {
@@ -369,8 +367,7 @@ func (r *Registry) registerForWorkstation(
 }
 
 // addWorkstationAgent registers an additional agent of a workstation, a person's machine that has joined the region.
-// The agent's own grant (access record) inherits the workstation's issuers, invitation and expiry, and is revoked with
-// it.
+// The agent's own grant inherits the workstation's issuers, invitation and expiry, and is revoked with it.
 func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
 	own := newAgentGrant(&agent, workstation.IssuedBy)
 	own.TeamsBy = workstation.TeamsBy

@@ -1,5 +1,5 @@
 // Package registry is the module of the state machine that knows who may act in a region: agents and their teams,
-// grants (invitations, their holders, logins and tokens), and Raft voters.
+// grants, and Raft voters. A grant is the access record of an invitation, key or token.
 //
 // A public key has at most one role in a region, and a revoked key never returns. Every agent and approver that an
 // operator admitted has a grant, and is revoked with it. A grant passes to the successor of a removed operator, or is
@@ -79,7 +79,7 @@ func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
 }
 
 // checkKeyUnregistered denies a key that belongs to an agent, a region, or a current or former operator or voter.
-// Unlike [Registry.CheckKeyUnused], it allows a key that only has a grant (access record).
+// Unlike [Registry.CheckKeyUnused], it allows a key that only has a grant.
 func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	if r.isKeyInDocument(ex.Doc, key) {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)

@@ -61,8 +61,8 @@ func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *form
 }
 
 // CheckRemovals denies a proof for the next federation document, unless it says for each operator that the document
-// removes from this region whether the grants (access rights) that it issued are revoked, or kept by a valid successor.
-// The denial creates no entry, because replaying it would need the document.
+// removes from this region whether the grants that it issued are revoked, or kept by a valid successor. The denial
+// creates no entry, because replaying it would need the document.
 func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.Removal) error {
 	removed := ex.Doc.RemovedOperators(next, ex.Region.Name)
 	isFor := func(operator federation.Key, removal entry.Removal) bool { return removal.Operator == operator }
@@ -97,9 +97,9 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 	return nil
 }
 
-// checkPredecessors denies removals of operators after which successor would have inherited the grants (access rights)
-// issued by more than [grant.PredecessorsMax] former operators, its predecessors. The limit bounds the work of removing
-// that successor, so a revocation is always possible.
+// checkPredecessors denies removals of operators after which successor would have inherited the grants issued by more
+// than [grant.PredecessorsMax] former operators, its predecessors. The limit bounds the work of removing that
+// successor, so a revocation is always possible.
 func checkPredecessors(ex *module.Exec, successor federation.Key, removals []entry.Removal) error {
 	present, err := loadPredecessors(ex.Tx, successor)
 	if err != nil {
@@ -134,9 +134,9 @@ func loadPredecessors(state store.Getter, operator federation.Key) (predecessors
 	return predecessors, err
 }
 
-// removeOperator revokes all grants (access rights) that an operator has issued or inherited, or passes them to its
-// successor. A stolen key can issue millions, so it visits none. It writes one [formerOperator] record for the
-// operator, and one for each former operator that it inherited from. Readers of grants apply those records.
+// removeOperator revokes all grants that an operator has issued or inherited, or passes them to its successor. A stolen
+// key can issue millions, so it visits none. It writes one [formerOperator] record for the operator, and one for each
+// former operator that it inherited from. Readers of grants apply those records.
 func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error {
 	// Any cached agent may depend on this operator, and any grant or agent may now be revoked.
 	r.cacheVersion++
@@ -164,8 +164,8 @@ func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error 
 	return errors.Join(err, kv.Save(ex.Tx, predecessorsKey(removal.Successor), append(present, issuers...)))
 }
 
-// recordRemoval records whether the grants (access rights) that operator issued pass to a successor or are revoked.
-// operator is the one being removed, or one that was removed earlier and whose grants it had inherited.
+// recordRemoval records whether the grants that operator issued pass to a successor or are revoked. operator is the one
+// being removed, or one that was removed earlier and whose grants it had inherited.
 func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Removal) error {
 	var former formerOperator
 	wasRemoved, err := kv.Load(ex.Tx, formerOperatorKey(operator), &former)

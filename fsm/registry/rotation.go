@@ -80,8 +80,7 @@ func hasInvitation(state store.Reader, agent *Agent) (bool, error) {
 	return current != nil || previous != nil, errors.Join(currentErr, previousErr)
 }
 
-// denyIfInUse denies the proof with reason if a grant (an invitation, key or token), or any key that joined with it,
-// still has access; see [isInUse].
+// denyIfInUse denies the proof with reason if a grant, or any key that joined with it, still has access; see [isInUse].
 func denyIfInUse(ex *module.Exec, g *grant.Grant, reason string) error {
 	inUse, err := isInUse(ex, g)
 	if err == nil && inUse {

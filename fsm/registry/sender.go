@@ -129,8 +129,8 @@ func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Send
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
 
-// denyEndedGrant returns the denial for an agent whose access has ended, with the reason from the grant (access record)
-// under the key holder, which admitted it.
+// denyEndedGrant returns the denial for an agent whose access has ended, with the reason from the grant under the key
+// holder, which admitted it.
 func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	g, found, err := loadGrant(ex.Tx, holder)
 	if err != nil {

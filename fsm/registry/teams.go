@@ -60,15 +60,14 @@ func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) err
 	return by.checkQuorumIfRelaxing(ex, setter.relaxesRule)
 }
 
-// canHaveTeams reports whether a grant (an invitation, key or token) is one whose agents or approver can belong to
-// teams.
+// canHaveTeams reports whether a grant is one whose agents or approver can belong to teams.
 func canHaveTeams(g *grant.Grant) bool {
 	return g.Kind != grant.KindToken && g.State != grant.Revoked && (g.Role.HasAgents() || g.Role == grant.Approver)
 }
 
-// findTeamMember resolves the name in agent.teams. It returns the grant (access record) with that name if it
-// [canHaveTeams], and otherwise the agent with that ID and the grant that admitted it. A result that does not exist is
-// zero. It denies a name that matches neither.
+// findTeamMember resolves the name in agent.teams. It returns the grant with that name if it [canHaveTeams], and
+// otherwise the agent with that ID and the grant that admitted it. A result that does not exist is zero. It denies a
+// name that matches neither.
 func findTeamMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
 	named, found, err := loadGrantByName(ex.Tx, name)
 	if err != nil || (found && canHaveTeams(named)) {

@@ -113,7 +113,7 @@ func (v View) VoterChanges() (indexes []int64, err error) {
 	return indexes, err
 }
 
-// Grant returns the latest grant (an invitation, key or token) with a name, in any state, or [store.ErrNotFound].
+// Grant returns the latest grant with a name, in any state, or [store.ErrNotFound].
 func (v View) Grant(name string) (*grant.Grant, error) {
 	key, err := kv.Get[[32]byte](v.state, stateGrantName.Key(name), fmt.Sprintf("access %q", name))
 	if err != nil {
@@ -122,8 +122,8 @@ func (v View) Grant(name string) (*grant.Grant, error) {
 	return loadIndexedGrant(v.state, *key)
 }
 
-// GrantByKey returns the grant (access record) that a public key holds, in any state, or [store.ErrNotFound]. It never
-// returns an invitation.
+// GrantByKey returns the grant that a public key holds, in any state, or [store.ErrNotFound]. It never returns an
+// invitation.
 func (v View) GrantByKey(key [32]byte) (*grant.Grant, error) {
 	return v.grantOfKind(grant.KindKey, key)
 }
@@ -138,8 +138,8 @@ func (v View) Invitation(key [32]byte) (*grant.Grant, error) {
 	return v.grantOfKind(grant.KindInvitation, key)
 }
 
-// grantOfKind returns the grant (access record) under key, or [store.ErrNotFound] if there is none of the given kind:
-// invitation, key or token.
+// grantOfKind returns the grant under key, or [store.ErrNotFound] if there is none of the given kind: invitation, key
+// or token.
 func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
 	g, _, err := loadGrant(v.state, key)
 	if err != nil {

@@ -72,7 +72,7 @@ func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.K
 }
 
 // checkNotVoterName denies a name that belongs to a current voter. The index of names does not catch that, because it
-// covers only grants (access records), and a bootstrap voter has none.
+// covers only grants, and a bootstrap voter has none.
 func checkNotVoterName(ex *module.Exec, name string) error {
 	vs, err := loadVoters(ex.Tx)
 	if err == nil && vs.hasName(name) {

@@ -36,7 +36,7 @@ var ErrInvalid = fsm.ErrSnapshot
 // A file is a sequence of frames. Each has its kind in one byte, the length of its key in two and that of its value in
 // four, then the key and the value. Numbers are big-endian. The kinds come in this order.
 const (
-	frameHeader   = 'H' // key: format ‖ number of the seal ‖ horizon, 8 bytes each; value: the certificate
+	frameHeader   = 'H' // key: format ‖ number of the checkpoint ‖ horizon, 8 bytes each; value: the certificate
 	frameAdoption = 'A' // value: how a document became active, oldest first
 	frameRecord   = 'R' // an [fsm.SnapshotRecord]
 	frameEnd      = 'E' // value: SHA-256 of all frames before; it detects damage, not forgery
@@ -56,12 +56,11 @@ type Info struct {
 }
 
 // First returns the index of the first entry that an import of the snapshot needs: the start of the tile that contains
-// the horizon, the oldest entry that execution may read.
+// the horizon.
 func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.TileHeight }
 
-// Write writes a snapshot file of the state at the view's latest certified seal, a checkpoint that a quorum of regions
-// has signed. It returns [fsm.ErrNoSeal] if the machine does not have that state. It can then succeed after the next
-// such checkpoint.
+// Write writes a snapshot file of the state at the view's latest certified checkpoint. It returns [fsm.ErrNoSeal] if
+// the machine does not have that state. It can then succeed after the next such checkpoint.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 	return view.WithCertifiedView(func(certified *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)

@@ -27,8 +27,8 @@ func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader)
 }
 
 // ImportWith starts importing an untrusted snapshot file into an empty store; use [Feed] to add the ledger's recent
-// entries. It writes nothing until the light client has verified the file's certificate, the checkpoint signed by a
-// quorum of regions. After an error, such as [ErrInvalid], discard the store.
+// entries. It writes nothing until the light client has verified the file's certificate. After an error, such as
+// [ErrInvalid], discard the store.
 func ImportWith(
 	ctx context.Context, client *certificate.Client, st store.Store, cfg fsm.Config, file io.Reader,
 ) (*fsm.Import, error) {
@@ -59,8 +59,8 @@ func Verify(ctx context.Context, client *certificate.Client, file io.Reader) (ce
 	return verified, err
 }
 
-// verifyHeader reads a snapshot file up to its first record, and verifies its certificate, the checkpoint signed by a
-// quorum of regions. The file's federation documents first bring the light client up to the keys that signed it.
+// verifyHeader reads a snapshot file up to its first record, and verifies its certificate. The file's federation
+// documents first bring the light client up to the keys that signed it.
 func (r *frameReader) verifyHeader(
 	ctx context.Context, client *certificate.Client,
 ) (Info, certificate.Verified, error) {

@@ -164,8 +164,7 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	}
 }
 
-// isStringOrDigest reports whether v is a string of at most bytesMax bytes, or the digest of an attachment, a text that
-// is stored outside the ledger.
+// isStringOrDigest reports whether v is a string of at most bytesMax bytes, or the digest of an attachment.
 func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	if _, isDigest := attachment.ParseDigest(v); isDigest {
 		return true

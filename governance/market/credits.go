@@ -12,7 +12,7 @@ const creditDigits = 6
 // FormatCredits formats micro-credits as credits, for example 2.5.
 func FormatCredits(micro int64) string {
 	sign := ""
-	n := unsigned(micro)
+	n := toUint64(micro)
 	if micro < 0 {
 		sign = "-"
 		n = -n // negate as unsigned, which also works for math.MinInt64

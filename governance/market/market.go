@@ -32,9 +32,9 @@ type Market struct {
 	brokenErr     error         // if set, the market must be reopened; see markBroken
 }
 
-// Bootstrap creates a market with all credits in its treasury, and stores its head, the record of market-wide totals.
-// The first epoch, or hourly tax period, starts at the given log time. Bootstrap can return [ErrRules], [ErrTime],
-// [ErrBootstrapped], or a store error.
+// Bootstrap creates a market with all credits in its treasury, and stores its head. The first epoch, or hourly tax
+// period, starts at the given log time. Bootstrap can return [ErrRules], [ErrTime], [ErrBootstrapped], or a store
+// error.
 func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -64,9 +64,9 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	return Open(store, rules)
 }
 
-// Open opens an existing market in O(n) time for n holders. It reads the head, the record of market-wide totals,
-// and rebuilds each resource's distribution from the holders' records. If the supply in rules has changed, call
-// [Market.Adopt]. Open can return [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
+// Open opens an existing market in O(n) time for n holders. It reads the head, and rebuilds each resource's
+// distribution from the holders' records. If the supply in rules has changed, call [Market.Adopt]. Open can return
+// [ErrRules], [ErrNotBootstrapped], [ErrRecords], or a store error.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -125,8 +125,7 @@ func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	return m.putHead()
 }
 
-// putHead writes the in-memory head, the record of market-wide totals, to the store. If that fails, the two differ, so
-// it marks the market as broken.
+// putHead writes the in-memory head to the store. If that fails, the two differ, so it marks the market as broken.
 func (m *Market) putHead() error {
 	if err := m.store.PutHead(m.head.clone()); err != nil {
 		return m.markBroken(fmt.Errorf("market: write the head: %w", err))

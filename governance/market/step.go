@@ -35,7 +35,7 @@ type account struct {
 }
 
 // beginStep starts a step, a transaction on the market, at the given log time. The step has its own copy of the head,
-// the record of market-wide totals, and changes no record until it is committed.
+// and changes no record until it is committed.
 func (m *Market) beginStep(now int64) (*step, error) {
 	if err := m.checkReadyAt(now); err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func taxDue(price, millis int64) int64 {
 	}
 
 	// price × millis can exceed 64 bits.
-	hi, lo := bits.Mul64(unsigned(price), unsigned(millis))
+	hi, lo := bits.Mul64(toUint64(price), toUint64(millis))
 	lo, carry := bits.Add64(lo, taxDivisor-1, 0)
 	quotient, _ := bits.Div64(hi+carry, lo, taxDivisor)
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
@@ -310,5 +310,5 @@ func (m *Market) writeHolder(a *account) error {
 	}
 }
 
-// unsigned converts a non-negative n to uint64.
-func unsigned(n int64) uint64 { return uint64(n) } //nolint:gosec // never negative
+// toUint64 converts a non-negative n to uint64.
+func toUint64(n int64) uint64 { return uint64(n) } //nolint:gosec // never negative

@@ -74,8 +74,7 @@ type Step struct {
 
 func rejection(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
-// Open returns a new session, which is a graph of an agent's steps. It has one node, which is also its only tip: a node
-// that the next step can extend.
+// Open returns a new session, which is a graph of an agent's steps. It has one node, which is also its only tip.
 func Open(st Step) Session {
 	tip := st.newTip(Init)
 	return Session{
@@ -85,7 +84,7 @@ func Open(st Step) Session {
 }
 
 // Unopened returns the implicit session that an agent's first step extends if it sent no session.open. It has no nodes
-// yet. Its only tip, the node to extend, is a placeholder: the digest of the federation document, which st references.
+// yet. Its only tip is a placeholder: the digest of the federation document, which st references.
 func Unopened(st Step) Session {
 	return Session{
 		ID:           st.Session,
@@ -133,9 +132,8 @@ func (s *Session) CheckRole(agent string) error {
 	return rejection(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
-// CheckHeads checks the heads of a merge, the nodes that it joins. Each must be a tip, a node that can still be
-// extended, and the node that the proof builds on (StateHash) must be among them. Other steps always pass. This is the
-// STATE gate for a merge.
+// CheckHeads checks the heads of a merge, the nodes that it joins. Each must be a tip, and the node that the proof
+// builds on (StateHash) must be among them. Other steps always pass. This is the STATE gate for a merge.
 func (s *Session) CheckHeads(st *Step) error {
 	if st.Type != Merge {
 		return nil
@@ -153,9 +151,9 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply adds a step to the session's graph. The step must build on a tip, a node that can still be extended, which
-// st.StateHash identifies. Apply returns the updated session without modifying s, or a [*pci.Reject] if the step is not
-// allowed (the INVARIANT gate). Call [Session.CheckRole] and [Session.CheckHeads] first.
+// Apply adds a step to the session's graph. The step must build on a tip, which st.StateHash identifies. Apply returns
+// the updated session without modifying s, or a [*pci.Reject] if the step is not allowed (the INVARIANT gate). Call
+// [Session.CheckRole] and [Session.CheckHeads] first.
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
 	if !ok {
@@ -215,8 +213,8 @@ func checkTransition(from State, st *Step) error {
 	return nil
 }
 
-// withNewTip returns a copy of s in which a new node, tip, replaces the consumed ones among its tips, the nodes that
-// steps can extend. A terminated node is not added to the tips, because no step can extend it.
+// withNewTip returns a copy of s in which a new node, tip, replaces the consumed ones among its tips. A terminated node
+// is not added to the tips, because no step can extend it.
 func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	next := *s
 	next.Tips = make([]Tip, 0, len(s.Tips)+1)
@@ -236,7 +234,7 @@ func (s *Session) withNewTip(tip Tip, consumed []Hash) *Session {
 	return &next
 }
 
-// Tip returns the node with hash h, and reports whether it is a tip: a node that the next step can extend.
+// Tip returns the node with hash h, and reports whether it is a tip.
 func (s *Session) Tip(h Hash) (Tip, bool) {
 	i, ok := slices.BinarySearchFunc(s.Tips, h, func(t Tip, h Hash) int { return t.Hash.Compare(h) })
 	if !ok {

@@ -43,8 +43,8 @@ type Digest struct {
 // inside a string, the quote would end that string, and a letter cannot follow a string.
 const digestPrefix = `{"entropy":`
 
-// ParseDigest parses v as the digest that stands in for an attachment, an erasable text, in a proof. It returns false
-// if v has any other form.
+// ParseDigest parses v as the digest that stands in for an attachment in a proof. It returns false if v has any other
+// form.
 func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	rest, ok := strings.CutPrefix(v.Canonical(), digestPrefix)
 	if !ok {
@@ -53,8 +53,7 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	return parseDigestAfterPrefix(rest)
 }
 
-// DigestsIn returns the digests of all attachments (erasable texts) in a payload.data value, at any depth. It runs in
-// linear time.
+// DigestsIn returns the digests of all attachments in a payload.data value, at any depth. It runs in linear time.
 func DigestsIn(data pci.Value) []Digest {
 	_, candidates, ok := strings.Cut(data.Canonical(), digestPrefix)
 	if !ok {
@@ -163,8 +162,8 @@ func (a *Attachment) Digest() (Digest, error) {
 	}, nil
 }
 
-// Check verifies that each attachment, a text sent beside a proof, matches a different digest in the proof's
-// payload.data. A digest may have no attachment, because it may be withheld or erased. Any error is a [*pci.Reject].
+// Check verifies that each attachment matches a different digest in the proof's payload.data. A digest may have no
+// attachment, because it may be withheld or erased. Any error is a [*pci.Reject].
 func Check(data pci.Value, attachments []Attachment) error {
 	if len(attachments) == 0 {
 		return nil

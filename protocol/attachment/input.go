@@ -64,10 +64,9 @@ func HidesArguments(text string) bool {
 	return err == nil && (IsPrivate(input) || len(DigestsIn(input)) > 0)
 }
 
-// CheckInput verifies that a proof was sent with the attachments, the texts behind its digests, that are needed to
-// evaluate, look up or reconcile a call: those for input, folders, meta.conversation and meta.key, if these fields are
-// digests. It also rejects an attached input that itself contains digests in place of arguments ([HidesArguments]). Any
-// error is a [*pci.Reject].
+// CheckInput verifies that a proof was sent with the attachments that are needed to evaluate, look up or reconcile a
+// call: those for input, folders, meta.conversation and meta.key, if these fields are digests. It also rejects an
+// attached input that itself contains digests in place of arguments ([HidesArguments]). Any error is a [*pci.Reject].
 func CheckInput(data pci.Value, attachments []Attachment) error {
 	for _, name := range []string{"input", "folders"} {
 		field := data.At(name)

@@ -129,9 +129,9 @@ func hasAttachments(submission []byte) bool {
 
 func trimLeadingSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open decodes a submission: a signed envelope, and the attachments (erasable texts) that were sent with it. It decodes
-// the envelope as [pci.Decode] does and checks the attachments with [Check] and [CheckInput]. It does not verify the
-// signature. Any error is a [*pci.Reject].
+// Open decodes a submission: a signed envelope, and the attachments that were sent with it. It decodes the envelope as
+// [pci.Decode] does and checks the attachments with [Check] and [CheckInput]. It does not verify the signature. Any
+// error is a [*pci.Reject].
 //
 // The attachments remember their hashes, so compare them by their fields, not with ==.
 func Open(submission []byte) (*pci.Envelope, []Attachment, error) {

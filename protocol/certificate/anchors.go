@@ -67,10 +67,9 @@ func (p Path) Proves(i int) string {
 	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), verifiedBy, guarantee)
 }
 
-// Path follows the chain down a tree of federations, and returns one level for each ledger. Each anchor, a parent's
-// entry that contains its child's certificate, must have been accepted and be included under the certificate above it.
-// Path does not verify the root's certificate, so anyone can forge a chain that passes. Use [VerifyBundle] for
-// verification.
+// Path follows the chain down a tree of federations, and returns one level for each ledger. Each anchor must have been
+// accepted and be included under the certificate above it. Path does not verify the root's certificate, so anyone can
+// forge a chain that passes. Use [VerifyBundle] for verification.
 func (c *AnchorChain) Path() (Path, error) {
 	if len(c.Anchors) >= LevelsMax {
 		return nil, fmt.Errorf("the path has %d levels, which exceeds the limit of %d: "+
@@ -140,9 +139,8 @@ func ParseAnchorChain(data []byte) (*AnchorChain, error) {
 	return c, nil
 }
 
-// readAnchor verifies an anchor, the entry in which a parent federation recorded a child's certificate, under the
-// parent's checkpoint: its inclusion proof, its position and its signature. It returns the child's level of the path,
-// parsed from that certificate.
+// readAnchor verifies an anchor under the parent's checkpoint: its inclusion proof, its position and its signature. It
+// returns the child's level of the path, parsed from that certificate.
 func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 	if err := in.verifyInclusion(parent); err != nil {
 		return Level{}, err
@@ -167,9 +165,8 @@ func readAnchor(in Included, parent *checkpoint.Checkpoint) (Level, error) {
 var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/[0-9]{1,16})? `)
 
 // readLevel parses a certificate of the named child federation, as one level of a path through a tree of federations.
-// It checks that the origin, the region whose ledger is certified, signs first, followed by other regions of its
-// federation in sorted order. It does not verify their signatures: the caller lacks the child's keys, and relies on the
-// parent's check.
+// It checks that the origin signs first, followed by other regions of its federation in sorted order. It does not
+// verify their signatures: the caller lacks the child's keys, and relies on the parent's check.
 func readLevel(child string, certificate []byte) (Level, error) {
 	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {

@@ -107,8 +107,8 @@ func (b *Bundle) addRequest(call *entry.Entry, attachmentsOf AttachmentsFunc) er
 	return b.addAttachments(&attachments[requestAt])
 }
 
-// addAttachments adds attachments, the texts behind a proof's digests, to the bundle, skipping nil ones and duplicates.
-// If the bundle would exceed a limit, it adds none and returns an error that wraps [ErrLeftOut].
+// addAttachments adds attachments to the bundle, skipping nil ones and duplicates. If the bundle would exceed a limit,
+// it adds none and returns an error that wraps [ErrLeftOut].
 func (b *Bundle) addAttachments(attachments ...*attachment.Attachment) error {
 	extended := *b
 	extended.Attachments = slices.Clone(b.Attachments)

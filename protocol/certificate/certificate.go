@@ -136,9 +136,9 @@ func readBody(signed []byte, doc *federation.Document) (*checkpoint.Checkpoint, 
 }
 
 // Verify verifies a certificate against the federation document. The certificate must contain the signature of the
-// origin, the region whose ledger it covers, followed by exactly quorum-1 cosignatures from distinct regions sorted by
-// name, and nothing else. Verify returns the checkpoint and the names of the cosigning regions. Any error wraps
-// [ErrCertificate] or [ErrOtherDocument].
+// origin followed by exactly quorum-1 cosignatures from distinct regions sorted by name, and nothing else. Verify
+// returns the checkpoint and the names of the cosigning regions. Any error wraps [ErrCertificate] or
+// [ErrOtherDocument].
 //
 // Verify is intended for votes under the active document. To decide whether to trust a peer's data, use a [Client].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {

@@ -95,9 +95,8 @@ func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
 // accepts only entries from the expected ledger, which may belong to a descendant in a tree of federations. expected
 // uses the format of [Path.String]. If it is empty, any of the federation's own ledgers is accepted.
 //
-// A descendant's bundle has anchors, the entries in which each parent recorded its child's certificate. doc may then
-// belong to the root or to any federation on the path. Each parent's quorum has verified its child's certificate and
-// checked that it extends the previous one.
+// A descendant's bundle has anchors. doc may then belong to the root or to any federation on the path. Each parent's
+// quorum has verified its child's certificate and checked that it extends the previous one.
 func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
 	verifier := &bundleVerifier{doc: doc, expectedLedger: expected, report: &BundleReport{}}
 	format := fmt.Sprintf("bundle format %d", bundleFormat)
@@ -201,9 +200,8 @@ func (v *bundleVerifier) runStep(name, checked, against string, run func() (stri
 	v.report.Steps = append(v.report.Steps, s)
 }
 
-// checkAnchors verifies the bundle's anchors, the entries in which each parent federation recorded its child's
-// certificate, from the root down. It then selects the level whose certificate the next steps verify: the first that
-// belongs to the federation whose document the caller trusts.
+// checkAnchors verifies the bundle's anchors from the root down. It then selects the level whose certificate the next
+// steps verify: the first that belongs to the federation whose document the caller trusts.
 func (v *bundleVerifier) checkAnchors() (string, error) {
 	path, err := v.bundle.Chain().Path()
 	if err != nil {
@@ -414,9 +412,8 @@ func (v *bundleVerifier) checkSignature() (string, error) {
 	return fmt.Sprintf("digest %x is signed by key %x", e.Envelope.Digest(), e.Envelope.Sender.PublicKey), nil
 }
 
-// checkAttachments verifies that each attachment, an off-ledger text that the bundle discloses, matches a signed
-// digest, and that the request that the approver read, if included, describes the entry's call. It adds the proof's
-// attachments to the report, and sets v.requestText.
+// checkAttachments verifies that each attachment matches a signed digest, and that the request that the approver read,
+// if included, describes the entry's call. It adds the proof's attachments to the report, and sets v.requestText.
 func (v *bundleVerifier) checkAttachments() (string, error) {
 	recorded := v.report.Entry
 	if recorded.Envelope == nil {
@@ -451,8 +448,7 @@ func (v *bundleVerifier) checkAttachments() (string, error) {
 }
 
 // checkSessionState verifies the proof of the session's state against the certified state commitment, and adds the
-// session to the report. The summary lists the session's tips, the nodes that a step can extend. A session without any
-// has ended.
+// session to the report. The summary lists the session's tips. A session without any has ended.
 func (v *bundleVerifier) checkSessionState() (string, error) {
 	c := v.report.Checkpoint
 	s, err := v.bundle.State.Verify(c.State, c.Size, v.report.Entry)

@@ -64,9 +64,9 @@ type votingRegion struct {
 	fetchVouchers   FetchVouchers
 }
 
-// ForVote configures the client for a region that must verify the state of its mirror, a copy of another region's
-// ledger, before it votes by cosigning that ledger's checkpoints. lastVote is the version of the federation document
-// under which it last did so, or 0. fetch asks the regions to confirm a state.
+// ForVote configures the client for a region that must verify the state of its mirror before it votes by cosigning that
+// ledger's checkpoints. lastVote is the version of the federation document under which it last did so, or 0. fetch asks
+// the regions to confirm a state.
 //
 // [Client.Verify] then also accepts a certificate that predates the last key change, provided that [Client.VerifyState]
 // accepts its checkpoint. The signatures on such a note are ignored, so it must never be reported as a certificate.
@@ -74,9 +74,8 @@ func (c *Client) ForVote(region string, lastVote int64, fetch FetchVouchers) {
 	c.votingRegion = votingRegion{name: region, lastVoteVersion: lastVote, fetchVouchers: fetch}
 }
 
-// VerifyState verifies a checkpoint's state with vouchers, the regions' signed statements that the state is correct,
-// under the latest federation document. [Client.ForVote] must be called first. It returns an [*UnvouchedError] if
-// verification could succeed with more vouchers.
+// VerifyState verifies a checkpoint's state with vouchers under the latest federation document. [Client.ForVote] must
+// be called first. It returns an [*UnvouchedError] if verification could succeed with more vouchers.
 func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	doc := c.Latest().document
 	for _, name := range []string{c.votingRegion.name, point.Region()} {
@@ -101,9 +100,8 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	return nil
 }
 
-// isValid reports whether the voucher, a region's statement that a checkpoint's state is correct, is signed for this
-// checkpoint with the cosign key that the federation document lists for that region. Its basis must say that the region
-// verified the state under the active or the previous keys.
+// isValid reports whether the voucher is signed for this checkpoint with the cosign key that the federation document
+// lists for that region. Its basis must say that the region verified the state under the active or the previous keys.
 func (v Voucher) isValid(doc *federation.Document, point *checkpoint.Checkpoint) bool {
 	region, isListed := doc.Region(v.Region)
 	if !isListed || (v.Basis != ActiveKeys && v.Basis != PreviousKeys) {

@@ -19,9 +19,9 @@ const (
 )
 
 // CheckQuorum verifies the signatures on a certificate for c and returns the cosigning regions. The certificate must
-// contain the body, the signature of the origin (the region whose ledger it covers), exactly quorum-1 cosignatures
-// sorted by region, and nothing else. Only the regions' names and keys are read from the federation document doc; the
-// caller must check that the checkpoint references that document.
+// contain the body, the signature of the origin, exactly quorum-1 cosignatures sorted by region, and nothing else. Only
+// the regions' names and keys are read from the federation document doc; the caller must check that the checkpoint
+// references that document.
 func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (cosigners []string, err error) {
 	body := c.Body()
 	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
@@ -57,9 +57,9 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	return signers[1:], nil
 }
 
-// verifyLine reports whether line is a valid signature of body by region, whose keys have the given name. The origin,
-// the region whose ledger the checkpoint covers, signs with its log key (c2sp.org/signed-note). Any other region signs
-// with its cosign key, and includes a timestamp (c2sp.org/tlog-cosignature).
+// verifyLine reports whether line is a valid signature of body by region, whose keys have the given name. The origin
+// signs with its log key (c2sp.org/signed-note). Any other region signs with its cosign key, and includes a timestamp
+// (c2sp.org/tlog-cosignature).
 func verifyLine(line, name string, region *federation.Region, isOrigin bool, body []byte) bool {
 	signatureType := byte(signatureTypeCosign)
 	key := region.CosignKey

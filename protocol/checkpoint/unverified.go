@@ -30,7 +30,7 @@ func UnverifiedBody(signed []byte) ([]byte, error) {
 }
 
 // OriginNote strips the cosignatures from a certificate. It returns the checkpoint's body and its first signature,
-// which is by the origin, the region whose ledger it covers.
+// which is by the origin.
 func OriginNote(certificate []byte) []byte {
 	body, lines, _ := bytes.Cut(certificate, []byte("\n\n"))
 	line, _, _ := bytes.Cut(lines, []byte("\n"))

@@ -2,7 +2,8 @@ package entry
 
 import "github.com/bizra/bizra/protocol/checkpoint"
 
-// Seal is a replicated decision to create a checkpoint, together with its content. All replicas compute the same seal.
+// Seal is a checkpoint as a replica computes and stores it, with its number. A voter creates one when it applies a seal
+// command, and all replicas compute the same values.
 type Seal struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64    // from 0
@@ -15,8 +16,7 @@ type Seal struct {
 	DocumentDigest [32]byte
 }
 
-// Checkpoint returns the checkpoint that the region signs for this seal, its replicated record of the ledger's size,
-// root and state.
+// Checkpoint returns the values that the region signs.
 func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
 	return &checkpoint.Checkpoint{
 		Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,
@@ -24,5 +24,5 @@ func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
 	}
 }
 
-// Body returns the signed text of the seal's checkpoint.
+// Body returns the text that the region signs.
 func (s *Seal) Body() []byte { return s.Checkpoint().Body() }

@@ -43,8 +43,8 @@ type SessionRecord struct {
 	Calls   int64 // number of accepted tool calls
 }
 
-// SessionProof proves the state of a session at a seal. The last entry to change the session contains the hash of the
-// session's record, and the activity map proves that no later entry changed it. The entry itself is not part of the
+// SessionProof proves the state of a session at a checkpoint. The last entry to change the session contains the hash of
+// the session's record, and the activity map proves that no later entry changed it. The entry itself is not part of the
 // proof; see [SessionProof.Verify].
 type SessionProof struct {
 	Seal   Seal

@@ -164,8 +164,8 @@ type Grant struct {
 	Agents    []string // IDs of the agents that end with it; the first uses Key, unless Key is a login
 }
 
-// StateAt returns the state of the grant, an invitation, key or token, at the given time. It adds the states that are
-// not stored: an invitation with no uses left, a lease that was not renewed (Lapsed), and any other expiry.
+// StateAt returns the state of the grant at the given time. It adds the states that are not stored: an invitation with
+// no uses left, a lease that was not renewed (Lapsed), and any other expiry.
 func (g *Grant) StateAt(nowMillis int64) State {
 	isPastExpiry := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
 	switch {
@@ -214,8 +214,7 @@ func (g *Grant) IsLogin() bool {
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && hasSeparateApproverKey)
 }
 
-// DenialReason returns the reason that the grant, an invitation, key or token, is invalid at the given time, or "" if
-// it is active. See [Explain].
+// DenialReason returns the reason that the grant is invalid at the given time, or "" if it is active. See [Explain].
 func (g *Grant) DenialReason(nowMillis int64) string {
 	state := g.StateAt(nowMillis)
 	switch {

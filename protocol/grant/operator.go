@@ -108,7 +108,7 @@ type Ref struct {
 	Teams []string
 }
 
-// toPayload returns the reference to a grant, an invitation, key or token, as an element of data.accept or data.grants.
+// toPayload returns the reference to a grant as an element of data.accept or data.grants.
 func (r Ref) toPayload() map[string]any {
 	data := map[string]any{"name": r.Name, "key": r.Key.String()}
 	if len(r.Teams) > 0 {

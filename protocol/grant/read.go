@@ -143,8 +143,8 @@ func readItem(data *pci.Object) Item {
 	return item
 }
 
-// readRef reads a reference to an existing grant: an invitation, key or token. It allows names longer than
-// [NameBytesMax], because an agent's ID is also the name of its grant.
+// readRef reads a reference to an existing grant. It allows names longer than [NameBytesMax], because an agent's ID is
+// also the name of its grant.
 func readRef(data *pci.Object) Ref {
 	return Ref{Name: data.Text("name", pci.AgentIDBytesMax), Key: readKey(data, "key")}
 }

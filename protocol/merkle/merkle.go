@@ -72,6 +72,7 @@ func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64
 	return nil
 }
 
-// ErrPruned matches errors for an entry, hash or seal that a node has deleted or never fetched. The data did exist, and
-// may be in the region's archive. ErrPruned does not indicate a fork or corruption, and never means "not found".
+// ErrPruned matches errors for an entry, hash or checkpoint that a node has deleted or never fetched. The data did
+// exist, and may be in the region's archive. ErrPruned does not indicate a fork or corruption, and never means "not
+// found".
 var ErrPruned = errors.New("pruned")

@@ -151,7 +151,7 @@ func applyAll(t *testing.T, st store.Store, log []fsm.Command) [32]byte {
 	return root
 }
 
-// newRaftLog returns a region's log: its genesis, proofs in batches, and seals.
+// newRaftLog returns a region's log: its genesis, proofs in batches, and checkpoints.
 func newRaftLog() (log []fsm.Command) {
 	const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
