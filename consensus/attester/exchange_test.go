@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -297,5 +298,30 @@ func TestExchange_DoesNotPileUp(t *testing.T) {
 		if limit := int64(exchangeTimeout/exchangePatience) + 2; most.Load() < 2 || most.Load() > limit {
 			t.Errorf("region a had up to %d exchanges with d at once, want 2 to %d", most.Load(), limit)
 		}
+	})
+}
+
+// A voter of region d responds in the name of region c. Region a must not take that for c's response.
+func TestExchange_RejectsResponseThatClaimsAnotherRegion(t *testing.T) {
+	runFederation(t, 4, false, func(t *testing.T, f *testFederation) {
+		sender := f.regions["a"].voters[0]
+		liar := f.regions["d"].voters[0]
+		liar.stop()
+
+		// The liar claims the region that the request's document version selects.
+		claims := map[int64]string{1: "d", 2: "c"}
+		handle := func(_ context.Context, _ peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
+			return &attest.Exchange{Version: 1, Region: claims[request.Document]}, nil
+		}
+		server := p2p.Serve(liar.node.Host, liar.node.Access, p2p.ProtocolAttest, p2p.Limits{}, handle)
+		defer server.Close()
+
+		send := func(document int64) error {
+			request := &attest.Exchange{Version: 1, Region: "a", To: "d", Document: document}
+			_, err := sender.driver.sendRequest(liar.node.Host.ID(), request)
+			return err
+		}
+		check.NoError(t, send(1))
+		check.Equal(t, fmt.Sprint(send(2)), `the voter claims to belong to region "c"`)
 	})
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestRead_SeesAcknowledgedProofsAndSharesBarriers(t *testing.T) {
@@ -54,5 +56,32 @@ func TestRead_SeesAcknowledgedProofsAndSharesBarriers(t *testing.T) {
 			t.Errorf("beside 32 proofs, 32 reads took %d log entries: nothing was shared", used)
 		}
 		c.stop()
+	})
+}
+
+// A leader that is deposed and reelected during a read has its role again, but the other leader may have acknowledged
+// proofs in between.
+func TestRead_FailsIfTermChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		defer c.stop()
+
+		reader := c.awaitLeader(10 * time.Second)
+		other := c.others(reader)[0]
+		transfer := func(from, to *node) {
+			check.NoError(t, from.current().LeadershipTransfer(t.Context(), to.id))
+			check.Equal(t, c.awaitLeader(10*time.Second).id, to.id)
+		}
+
+		err := reader.current().Read(t.Context(), func(StateMachine) error {
+			transfer(reader, other)
+			transfer(other, reader)
+			return nil
+		})
+		check.ErrorIs(t, err, ErrNotLeader)
+
+		// The next read lies within one term.
+		check.NoError(t, reader.current().Read(t.Context(), func(StateMachine) error { return nil }))
 	})
 }
