@@ -71,14 +71,14 @@ const (
 	purposeLastStep     // the transition that ends a session
 )
 
-func (p purpose) transition() bool { return p >= purposeStep }
+func (p purpose) isTransition() bool { return p >= purposeStep }
 
-func (p purpose) call() bool { return p == purposeCall || p == purposeLicensedStep }
+func (p purpose) isCall() bool { return p == purposeCall || p == purposeLicensedStep }
 
 // count counts a committed proof.
 func (p purpose) count(sum *report.Proofs) {
 	sum.Committed++
-	if p.transition() {
+	if p.isTransition() {
 		sum.Transitions++
 	}
 
@@ -97,8 +97,8 @@ func (p purpose) count(sum *report.Proofs) {
 type script interface {
 	// next signs the next proof. Until accepted is called, it signs the same step again.
 	next() *proof
-	// accepted goes on to the next step, and reports whether there is one.
-	accepted(r *fsm.Receipt) (more bool)
+	// onAccepted goes on to the next step, and reports whether there is one.
+	onAccepted(r *fsm.Receipt) (more bool)
 }
 
 // job is a session or a script in progress, or a single proof.
@@ -109,8 +109,8 @@ type job struct {
 	queue   *jobs    // where it waits between two requests
 }
 
-// request returns the proofs to send: those without an answer, or up to n new ones.
-func (j *job) request(n int) []*proof {
+// nextProofs returns the proofs to send: those without an answer, or up to n new ones.
+func (j *job) nextProofs(n int) []*proof {
 	switch {
 	case j.pending != nil:
 	case j.session != nil:
@@ -140,7 +140,7 @@ func (p Plan) countAgents() int {
 	if p.Work.Trading {
 		least = tradersMin
 	}
-	return min(agentsMax, max(least, p.proofs()/p.workers()/proofsPerAgent))
+	return min(agentsMax, max(least, p.proofCount()/p.workingRegionCount()/proofsPerAgent))
 }
 
 func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGroup {
@@ -161,7 +161,7 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 	c.licensedMillis = c.world.WallMillis()
 	var all []*proof
 	for i, a := range c.agents {
-		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
+		all = append(all, c.signRegistration(a), c.signPayment(a, grantsTotal/int64(len(c.agents))), c.signFirstLicense(i))
 	}
 
 	for part := range slices.Chunk(all, submit.ProofsMax) {
@@ -176,7 +176,7 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		more = preparation.accepted(r)
+		more = preparation.onAccepted(r)
 	}
 
 	return nil
@@ -195,17 +195,17 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 	return last, nil
 }
 
-// decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
+// handleResults lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
 // did.
-func (c *agentGroup) decided(j *job, outcomes []submit.Result) (follows []bool) {
+func (c *agentGroup) handleResults(j *job, outcomes []submit.Result) (follows []bool) {
 	follows = []bool{false}
 	more := j.script != nil
 	if j.session != nil {
-		follows = j.session.take(outcomes)
+		follows = j.session.settleSteps(outcomes)
 		more = len(j.session.steps) > 0
-	} else if more && refusedBy(&outcomes[0]) == "" {
+	} else if more && refusingGate(&outcomes[0]) == "" {
 		c.recent = j.pending[0]
-		more = j.script.accepted(&outcomes[0].Receipt)
+		more = j.script.onAccepted(&outcomes[0].Receipt)
 	}
 
 	j.pending = nil
@@ -231,7 +231,7 @@ func (c *agentGroup) dropExpiring() {
 	}
 }
 
-func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
+func (c *agentGroup) newProof(e *pci.Envelope, what purpose) *proof {
 	return &proof{
 		raw:          e.Canonical(),
 		digest:       e.Digest(),
@@ -245,13 +245,13 @@ func (c *agentGroup) sign(
 	agent *fsmtest.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft),
 ) *proof {
 	agent.NowMillis = c.world.WallMillis()
-	return c.signed(agent.Sign(action, data, head, change...), what)
+	return c.newProof(agent.Sign(action, data, head, change...), what)
 }
 
-func (c *agentGroup) register(agent *fsmtest.Sender) *proof {
-	return c.signed(c.world.SignRegistration(c.region, agent), purposeOther)
+func (c *agentGroup) signRegistration(agent *fsmtest.Sender) *proof {
+	return c.newProof(c.world.SignRegistration(c.region, agent), purposeOther)
 }
 
-func (c *agentGroup) open(agent *fsmtest.Sender, id string) *proof {
+func (c *agentGroup) signSessionOpen(agent *fsmtest.Sender, id string) *proof {
 	return c.sign(agent, purposeOther, action.SessionOpen, map[string]any{"region": c.region, "session": id}, "")
 }

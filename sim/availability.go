@@ -8,14 +8,14 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// availability measures how agents were served. It returns nil unless the run had faults and completed its workload.
-func (r *run) availability() *report.Availability {
+// measureAvailability measures how agents were served. It returns nil unless the run had faults and completed its workload.
+func (r *run) measureAvailability() *report.Availability {
 	if len(r.plan.Faults) == 0 || r.moments[len(r.moments)-1].At < r.plan.Work.Duration.Seconds() {
 		return nil
 	}
 
-	result := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
-	result.Outages = r.outages()
+	result := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofCount()}
+	result.Outages = r.longestOutages()
 	for _, c := range r.work.agentGroupsOf(true) { // a Byzantine region guarantees nothing
 		result.Due -= c.tally.due
 	}
@@ -35,13 +35,13 @@ func (r *run) availability() *report.Availability {
 	return result
 }
 
-// outages returns the longest outage that followed each fault. It returns none if no fault has tested a recovery.
-func (r *run) outages() (list []report.Outage) {
+// longestOutages returns the longest outage that followed each fault. It returns none if no fault has tested a recovery.
+func (r *run) longestOutages() (list []report.Outage) {
 	isTested := false
 	for i, fault := range r.faults {
 		var byProbe []report.Outage
 		for _, sent := range r.prober.probesOf(i) {
-			byProbe = append(byProbe, r.timeOutage(&sent))
+			byProbe = append(byProbe, r.measureOutage(&sent))
 		}
 		if len(byProbe) == 0 {
 			continue
@@ -61,8 +61,8 @@ func (r *run) outages() (list []report.Outage) {
 	return list
 }
 
-// timeOutage returns the outage that one probe has seen.
-func (r *run) timeOutage(sent *probe) report.Outage {
+// measureOutage returns the outage that one probe has seen.
+func (r *run) measureOutage(sent *probe) report.Outage {
 	fault := &r.faults[sent.fault]
 	at, recovered := r.recoveredAt(sent)
 	ended := r.measure.began.Add(time.Duration(fault.Until * float64(time.Second)))

@@ -29,7 +29,7 @@ type position struct {
 // NewWatchdog calls expired once, with the stacks of all goroutines, if a run makes no progress for the limit in real
 // time. It must be created and updated outside the bubble.
 func NewWatchdog(limit time.Duration, expired func(dump []byte)) *Watchdog {
-	return &Watchdog{limit: limit, timer: time.AfterFunc(limit, func() { expired(goroutines()) })}
+	return &Watchdog{limit: limit, timer: time.AfterFunc(limit, func() { expired(dumpGoroutines()) })}
 }
 
 // Saw reports the progress of the run. Only one goroutine at a time may call it.
@@ -43,9 +43,9 @@ func (d *Watchdog) Saw(p Progress) {
 // Stop ends the watchdog.
 func (d *Watchdog) Stop() { d.timer.Stop() }
 
-// goroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of
+// dumpGoroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of
 // thousands.
-func goroutines() []byte {
+func dumpGoroutines() []byte {
 	var b bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&b, 1) // writing to memory does not fail
 	return b.Bytes()

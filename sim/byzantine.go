@@ -38,21 +38,21 @@ func (l *byzantineRegion) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.message(attest.KindCheckpoint, note), nil
+	return l.encodeMessage(attest.KindCheckpoint, note), nil
 }
 
-func (l *byzantineRegion) message(kind attest.Kind, payload []byte) []byte {
+func (l *byzantineRegion) encodeMessage(kind attest.Kind, payload []byte) []byte {
 	return (&attest.Message{Kind: kind, Document: l.world.Fed.Document.Version, Payload: payload}).Encode()
 }
 
 // Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many
 // accepted them.
 func (l *byzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
-	return l.tellFrom(ctx, l.speaker(), region, messages)
+	return l.sendFrom(ctx, l.runningHost(), region, messages)
 }
 
-// tellInBackground runs a part of the lie that takes time. The end of the fault waits for it.
-func (l *byzantineRegion) tellInBackground(tell func()) {
+// sendInBackground runs a part of the lie that takes time. The end of the fault waits for it.
+func (l *byzantineRegion) sendInBackground(tell func()) {
 	l.untold.Add(1)
 	l.telling.Go(func() {
 		defer l.untold.Add(-1)
@@ -60,8 +60,8 @@ func (l *byzantineRegion) tellInBackground(tell func()) {
 	})
 }
 
-// speaker returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.
-func (l *byzantineRegion) speaker() host.Host {
+// runningHost returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.
+func (l *byzantineRegion) runningHost() host.Host {
 	running := l.world.RunningIn(l.Region)
 	if len(running) == 0 || !running[0].Votes {
 		return nil
@@ -84,7 +84,7 @@ func newRequest(from, to string, document int64, messages [][]byte) *attest.Exch
 	}
 }
 
-func (l *byzantineRegion) tellFrom(
+func (l *byzantineRegion) sendFrom(
 	ctx context.Context, from host.Host, region string, messages [][]byte,
 ) (told int, err error) {
 	if from == nil {

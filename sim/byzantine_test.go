@@ -268,7 +268,7 @@ func TestByzantineCosigner_CannotCertifyInventedCheckpoint(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		half := g.message(attest.KindCertificate, append(slices.Clone(note), line...))
+		half := g.encodeMessage(attest.KindCertificate, append(slices.Clone(note), line...))
 		for range 5 {
 			broadcastFrom(t, f, message)
 			broadcastFrom(t, g, attest.EncodeCosignature(w.Fed.Document.Version, "g", false1.Body(), line), half)
@@ -313,7 +313,7 @@ func TestByzantineCosigner_ReplayedMessagesHaveNoEffect(t *testing.T) {
 				}
 				old = append(old, attest.EncodeCosignature(w.Fed.Document.Version, "d", s.Body(), line))
 				if cert, ok := w.Auditor.Certificate(r, s.Size); ok {
-					old = append(old, d.message(attest.KindCertificate, cert.Note))
+					old = append(old, d.encodeMessage(attest.KindCertificate, cert.Note))
 				}
 			}
 		}

@@ -27,7 +27,7 @@ func TestChain_SurvivesLeaderCrashAtEveryPoint(t *testing.T) {
 		c.Regions = 1
 		c.Voters = 3
 		c.ReadReplicas = 0
-		c.Change = governed
+		c.Change = applyDefaultGovernance
 	}, func(t *testing.T, w *testbed) {
 		c := newAgentGroup(w, "a", agentsMin, 1)
 		if err := c.prepare(t.Context()); err != nil {
@@ -140,7 +140,7 @@ func (w *testbed) resubmitChain(t *testing.T, s *agentSession) (known int) {
 		}
 
 		if err == nil {
-			s.take(outcomes)
+			s.settleSteps(outcomes)
 		}
 		return len(s.steps) == 0
 	})

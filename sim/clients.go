@@ -109,7 +109,7 @@ func (c *sharedSessions) choose(rng *rand.Rand) (slot int, id string) {
 	return slot, c.sessions[slot].id
 }
 
-func (c *sharedSessions) stepped(slot int, id string) {
+func (c *sharedSessions) recordStep(slot int, id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := &c.sessions[slot]; s.id == id {
@@ -273,7 +273,7 @@ func (c *sessionClient) step(ctx context.Context, target *world.Node, slot int, 
 		c.world.Auditor.RecordOperation(c.region, id, op)
 		if won {
 			c.known[id] = s.To
-			c.stepped(slot, id)
+			c.recordStep(slot, id)
 			if !target.IsByzantine() {
 				c.world.Auditor.Acknowledged(c.region, r)
 			}

@@ -22,7 +22,7 @@ func (r *run) foundViolation() bool {
 	list := r.world.Auditor.Violations()
 	for _, v := range list[r.seen:] {
 		if v.Invariant == r.plan.Expect.Broken {
-			r.finding("violated as expected: %s: %v", v.Invariant, v.Err)
+			r.recordFinding("violated as expected: %s: %v", v.Invariant, v.Err)
 			continue
 		}
 
@@ -33,24 +33,24 @@ func (r *run) foundViolation() bool {
 			Last:      v.Last,
 		})
 
-		r.event("violated: " + v.Invariant)
+		r.recordEvent("violated: " + v.Invariant)
 	}
 
 	r.seen = len(list)
 	return len(r.broken) > 0
 }
 
-// finding records the first expected finding.
-func (r *run) finding(format string, args ...any) {
+// recordFinding records the first expected finding.
+func (r *run) recordFinding(format string, args ...any) {
 	if len(r.findings) == 0 {
 		r.findings = append(r.findings, fmt.Sprintf(format, args...))
-		r.event(r.findings[0])
+		r.recordEvent(r.findings[0])
 	}
 }
 
-// decided reports whether the result of the run is known: an invariant was violated, unexpectedly or as the plan
+// isDecided reports whether the result of the run is known: an invariant was violated, unexpectedly or as the plan
 // expects.
-func (r *run) decided() bool {
+func (r *run) isDecided() bool {
 	if r.foundViolation() {
 		return true
 	}
@@ -70,7 +70,7 @@ func (r *run) checkStall() {
 		r.attestation = report.AttestationPaused
 	}
 	if r.plan.Expect.Stall && since > stallTime {
-		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs were pending",
+		r.recordFinding("stalled as expected: nothing was attested for %v while %d of %d proofs were pending",
 			since, waiting, p.Committed)
 	}
 }
@@ -97,14 +97,14 @@ func (r *run) checkExpectations() {
 	})
 }
 
-// startClients starts clients in the first regions. With [Plan.calmTurns], it starts them only in the first region, and
+// startClients starts clients in the first regions. With [Plan.hasCalmTurns], it starts them only in the first region, and
 // stops them when that region's turn ends.
 func (r *run) startClients(ctx context.Context) (stop func()) {
-	regions := min(3, r.plan.workers())
+	regions := min(3, r.plan.workingRegionCount())
 	duration := r.plan.Work.Duration
-	if r.plan.calmTurns() {
+	if r.plan.hasCalmTurns() {
 		regions = min(1, regions)
-		duration = r.plan.turn()
+		duration = r.plan.turnDuration()
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, duration)

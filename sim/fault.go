@@ -30,7 +30,7 @@ type Fault struct {
 
 	onLaterCrash func() // called if the fault crashes a voter after it has begun; may be nil
 
-	liars []*byzantineRegion // see [lie]
+	liars []*byzantineRegion // see [byzantineFault]
 }
 
 // Name returns the kind of the fault.
@@ -59,16 +59,16 @@ func (f *Fault) End(w *testbed) (err error) {
 	}
 	w.Partition(f.key(), nil)
 	w.Impair(f.key(), nil)
-	return errors.Join(err, f.repair())
+	return errors.Join(err, f.restartNodes())
 }
 
-// isTelling reports whether [Fault.End] would wait for a lie that is still under way.
-func (f *Fault) isTelling() bool {
+// isLieInProgress reports whether [Fault.End] would wait for a lie that is still under way.
+func (f *Fault) isLieInProgress() bool {
 	return slices.ContainsFunc(f.liars, func(l *byzantineRegion) bool { return l.untold.Load() > 0 })
 }
 
-// repair restarts every affected node, including those that shut themselves down, as a supervisor would.
-func (f *Fault) repair() (errs error) {
+// restartNodes restarts every affected node, including those that shut themselves down, as a supervisor would.
+func (f *Fault) restartNodes() (errs error) {
 	for _, n := range f.victims {
 		n.Release()
 		if x := n.Running(); x != nil && x.Failure() != nil {
@@ -92,8 +92,8 @@ func (f *Fault) regionCount(all int) int {
 // IsByzantine reports whether the fault makes regions lie.
 func (f *Fault) isByzantine() bool { return kinds()[f.Name()].did != "" }
 
-// toleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
-func (f *Fault) toleratedBy(cfg world.Config) bool {
+// isToleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
+func (f *Fault) isToleratedBy(cfg world.Config) bool {
 	if f.isByzantine() {
 		liars := max(len(f.cfg.Named), f.regionCount(cfg.Regions))
 		return cfg.Regions-liars >= federation.Quorum(cfg.Regions)

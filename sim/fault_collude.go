@@ -104,8 +104,8 @@ func (c *collusion) restart(do func(n *world.Node) error) (err error) {
 // certify makes the first colluding region commit a proof and get a certificate for it, while some regions are cut off.
 func (c *collusion) certify(cutOff map[string]bool, session string) error {
 	w := c.world
-	c.cut(w, func(from, to *world.Node) bool { return cutOff[from.Region] != cutOff[to.Region] })
-	leader, err := w.leader(c.regions[0])
+	c.cutLinks(w, func(from, to *world.Node) bool { return cutOff[from.Region] != cutOff[to.Region] })
+	leader, err := w.awaitLeader(c.regions[0])
 	if err != nil {
 		return err
 	}

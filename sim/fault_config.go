@@ -134,7 +134,7 @@ func (cfg *FaultConfig) checkRanges() error {
 	switch {
 	case cfg.Regions < 0 || cfg.Regions > federation.RegionsMax:
 		return fmt.Errorf("invalid regions %d: must be between 1 and %d", cfg.Regions, federation.RegionsMax)
-	case !isPart(cfg.Share), !isPart(cfg.Part), !isPart(cfg.Rate):
+	case !isFraction(cfg.Share), !isFraction(cfg.Part), !isFraction(cfg.Rate):
 		return errors.New("percentage must be between 0% and 100%")
 	case cfg.Nodes < 0 || cfg.Nodes > FaultNodesMax:
 		return fmt.Errorf("invalid nodes %d: must be between 1 and %d per region", cfg.Nodes, FaultNodesMax)
@@ -170,17 +170,19 @@ func (cfg *FaultConfig) checkApplies(k *kind) error {
 	return nil
 }
 
-func isPart(x float64) bool { return x >= 0 && x <= 1 } // false for NaN
+func isFraction(x float64) bool { return x >= 0 && x <= 1 } // false for NaN
 
-// draw returns a random number from 0 to 1. It is safe for concurrent use.
-func (f *Fault) draw() float64 {
+// randomFraction returns a random number from 0 to 1. It is safe for concurrent use.
+func (f *Fault) randomFraction() float64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.random.Float64()
 }
 
-// chance reports whether the fault affects this write.
-func (f *Fault) chance() bool { return f.draw() < f.cfg.Rate }
+// shouldAffectWrite reports whether the fault affects this write.
+func (f *Fault) shouldAffectWrite() bool { return f.randomFraction() < f.cfg.Rate }
 
 // randomDelay returns up to the fault's delay.
-func (f *Fault) randomDelay() time.Duration { return time.Duration(f.draw() * float64(f.cfg.Delay)) }
+func (f *Fault) randomDelay() time.Duration {
+	return time.Duration(f.randomFraction() * float64(f.cfg.Delay))
+}

@@ -47,8 +47,8 @@ func (p Plan) prunes() bool {
 	return slices.ContainsFunc(p.Faults, func(f Planned) bool { return f.Fault.passesDays() })
 }
 
-// aging is a ledger that a fault wants to see pruned. Only whole tiles are, which the workload alone would rarely fill.
-type aging struct {
+// agingLedger is a ledger that a fault wants to see pruned. Only whole tiles are, which the workload alone would rarely fill.
+type agingLedger struct {
 	region  string
 	tileEnd int64 // the first one beyond the entries that the ledger had when the fault began; 0 until that is known
 	size    int64 // of the ledger, according to the last receipt
@@ -73,14 +73,14 @@ func passDays(fault *Fault, w *testbed) error {
 	if len(w.aging) == 0 {
 		w.nextDay = time.Now().Add(dayTime)
 	}
-	var own []*aging
+	var own []*agingLedger
 	for _, region := range regions {
-		own = append(own, &aging{region: region})
+		own = append(own, &agingLedger{region: region})
 	}
 	w.aging = append(w.aging, own...)
 
 	fault.end = func() error {
-		w.aging = slices.DeleteFunc(w.aging, func(a *aging) bool { return slices.Contains(own, a) })
+		w.aging = slices.DeleteFunc(w.aging, func(a *agingLedger) bool { return slices.Contains(own, a) })
 		return fault.countPruned(w, own)
 	}
 
@@ -93,7 +93,7 @@ func passDays(fault *Fault, w *testbed) error {
 }
 
 // countPruned counts as the fault's effects the replicas that have pruned all that there was when it began.
-func (f *Fault) countPruned(w *testbed, ledgers []*aging) error {
+func (f *Fault) countPruned(w *testbed, ledgers []*agingLedger) error {
 	for _, a := range ledgers {
 		if err := w.EachLedger(a.region, func(_ *world.Node, v *fsm.View) error {
 			first, err := v.Ledger().First()
@@ -117,7 +117,7 @@ func (w *testbed) advanceDays(ctx context.Context) error {
 
 	for _, a := range w.aging {
 		if a.tileEnd == 0 || a.size < a.tileEnd || a.day < w.Days.Load() {
-			a.fill(ctx, w)
+			a.fillTile(ctx, w)
 		}
 	}
 
@@ -142,8 +142,8 @@ func (w *testbed) advanceDays(ctx context.Context) error {
 	return nil
 }
 
-// fill appends a proof, which makes the day count, and more while the tile is not full. Other faults may prevent that.
-func (a *aging) fill(ctx context.Context, w *testbed) {
+// fillTile appends a proof, which makes the day count, and more while the tile is not full. Other faults may prevent that.
+func (a *agingLedger) fillTile(ctx context.Context, w *testbed) {
 	leader := w.Leader(a.region)
 	if leader == nil {
 		return

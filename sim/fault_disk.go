@@ -13,19 +13,19 @@ func diskFaults() map[string]kind {
 			what:   "slow writes to the Raft log",
 			target: Voters,
 			delay:  200 * time.Millisecond,
-			begin:  onMachines(slowDisk),
+			begin:  changeMachines(setSlowDisk),
 		},
 		"full-disk": {
 			what:   "a lack of disk space",
 			target: Leaders,
 			outage: true,
-			begin:  onMachines(fullDisk),
+			begin:  changeMachines(setDiskFull),
 		},
 		"failed-write": {
 			what:   "failed writes to the Raft log",
 			target: Voters,
 			outage: true,
-			begin:  onMachines(failedWrite),
+			begin:  changeMachines(setWritesFail),
 		},
 		"torn-tail": {
 			what:   "power loss during a write to the Raft log",
@@ -36,9 +36,9 @@ func diskFaults() map[string]kind {
 	}
 }
 
-func slowDisk(m *world.Machine, d time.Duration)    { m.WriteDelay.Add(int64(d)) }
-func fullDisk(m *world.Machine, d time.Duration)    { m.DiskFull.Store(d > 0) }
-func failedWrite(m *world.Machine, d time.Duration) { m.WritesFail.Store(d > 0) }
+func setSlowDisk(m *world.Machine, d time.Duration)   { m.WriteDelay.Add(int64(d)) }
+func setDiskFull(m *world.Machine, d time.Duration)   { m.DiskFull.Store(d > 0) }
+func setWritesFail(m *world.Machine, d time.Duration) { m.WritesFail.Store(d > 0) }
 
 // tearWrite interrupts a node's next write by a power failure.
 func tearWrite(f *Fault, w *testbed) error {

@@ -16,26 +16,26 @@ func linkFaults() map[string]kind {
 			what:       "packet loss",
 			rate:       0.05,
 			everywhere: true,
-			begin:      onLinks(loss),
+			begin:      impairLinks(losePackets),
 		},
 		"delay": {
 			what:       "network delay",
 			delay:      100 * time.Millisecond,
 			everywhere: true,
-			begin:      onLinks(delay),
+			begin:      impairLinks(delayWrite),
 		},
 		"duplication": {
 			what:       "duplicate gossip messages",
 			rate:       0.2,
 			everywhere: true,
-			begin:      onLinks(duplication),
+			begin:      impairLinks(duplicateWrite),
 		},
 		"reordering": {
 			what:       "out-of-order delivery",
 			rate:       0.2,
 			delay:      50 * time.Millisecond,
 			everywhere: true,
-			begin:      onLinks(reordering),
+			begin:      impairLinks(reorderWrites),
 		},
 		"cut-one-way": {
 			what:   "the loss of all outgoing traffic",
@@ -46,13 +46,13 @@ func linkFaults() map[string]kind {
 		"cut-region": {what: "the isolation of whole regions", outage: true, begin: cutRegion},
 		"halves": {
 			what:   "a network partition into two halves",
-			outage: true, noRegions: true, begin: halves,
+			outage: true, noRegions: true, begin: partitionInHalves,
 		},
 	}
 }
 
-// onLinks impairs all links of some regions, also those inside.
-func onLinks(
+// impairLinks impairs all links of some regions, also those inside.
+func impairLinks(
 	draw func(f *Fault, proto protocol.ID, latency time.Duration) (i memnet.Impairment, effect bool),
 ) func(*Fault, *testbed) error {
 	return func(f *Fault, w *testbed) error {
@@ -76,35 +76,35 @@ func onLinks(
 // retransmitMin is the shortest time after which TCP and QUIC retransmit a packet without hints from later packets.
 const retransmitMin = 200 * time.Millisecond
 
-// loss delays a write by its retransmissions, which may be lost as well.
-func loss(f *Fault, _ protocol.ID, latency time.Duration) (i memnet.Impairment, lost bool) {
-	for timeout := max(retransmitMin, 3*latency); f.chance() && i.Delay < time.Minute; timeout *= 2 {
+// losePackets delays a write by its retransmissions, which may be lost as well.
+func losePackets(f *Fault, _ protocol.ID, latency time.Duration) (i memnet.Impairment, lost bool) {
+	for timeout := max(retransmitMin, 3*latency); f.shouldAffectWrite() && i.Delay < time.Minute; timeout *= 2 {
 		i.Delay += timeout
 		lost = true
 	}
 	return i, lost
 }
 
-func delay(f *Fault, _ protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
+func delayWrite(f *Fault, _ protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
 	return memnet.Impairment{Delay: f.cfg.Delay/2 + f.randomDelay()}, true
 }
 
 // Only gossip messages can be duplicated and swapped, because each is a single write. In other protocols, the transport
 // removes duplicates and restores the order.
-func duplication(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
-	i := memnet.Impairment{Duplicate: proto == p2p.ProtocolGossip && f.chance()}
+func duplicateWrite(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
+	i := memnet.Impairment{Duplicate: proto == p2p.ProtocolGossip && f.shouldAffectWrite()}
 	return i, i.Duplicate
 }
 
-func reordering(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
-	if !f.chance() {
+func reorderWrites(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment, bool) {
+	if !f.shouldAffectWrite() {
 		return memnet.Impairment{}, false
 	}
 	return memnet.Impairment{Delay: f.randomDelay(), Swap: proto == p2p.ProtocolGossip}, true
 }
 
-// cut cuts every link for which the rule returns true, and counts how often that made a difference.
-func (f *Fault) cut(w *testbed, rule func(from, to *world.Node) bool) {
+// cutLinks cuts every link for which the rule returns true, and counts how often that made a difference.
+func (f *Fault) cutLinks(w *testbed, rule func(from, to *world.Node) bool) {
 	w.Partition(f.key(), func(from, to *world.Node) bool {
 		cut := rule(from, to)
 		if cut {
@@ -116,7 +116,7 @@ func (f *Fault) cut(w *testbed, rule func(from, to *world.Node) bool) {
 
 // cutOneWay drops everything that some nodes send. They still receive.
 func cutOneWay(f *Fault, w *testbed) error {
-	f.cut(w, func(from, _ *world.Node) bool { return f.affects(from) })
+	f.cutLinks(w, func(from, _ *world.Node) bool { return f.affects(from) })
 	return nil
 }
 
@@ -124,11 +124,11 @@ func cutOneWay(f *Fault, w *testbed) error {
 func cutRegion(f *Fault, w *testbed) error {
 	f.chooseRegions(w)
 	alone := f.inRegion()
-	f.cut(w, func(from, to *world.Node) bool { return from.Region != to.Region && (alone(from) || alone(to)) })
+	f.cutLinks(w, func(from, to *world.Node) bool { return from.Region != to.Region && (alone(from) || alone(to)) })
 	return nil
 }
 
-func halves(f *Fault, w *testbed) error {
+func partitionInHalves(f *Fault, w *testbed) error {
 	all := w.Regions()
 	f.regions = nil
 	for _, i := range f.random.Perm(len(all))[:len(all)/2] {
@@ -136,6 +136,6 @@ func halves(f *Fault, w *testbed) error {
 	}
 
 	left := f.inRegion()
-	f.cut(w, func(from, to *world.Node) bool { return left(from) != left(to) })
+	f.cutLinks(w, func(from, to *world.Node) bool { return left(from) != left(to) })
 	return nil
 }

@@ -30,24 +30,24 @@ func nodeFaults() map[string]kind {
 			outage: true,
 			begin:  takeDown(crashAndWipe),
 		},
-		"pause": {what: "machine freezes", target: Voters, outage: true, begin: pause},
+		"pause": {what: "machine freezes", target: Voters, outage: true, begin: pauseMachines},
 		"slow-node": {
 			what:   "slow disk and network writes",
 			target: Voters,
 			delay:  100 * time.Millisecond,
-			begin:  slowNode,
+			begin:  slowDownNodes,
 		},
 		"leap": {
 			what:      "a forward jump of all wall clocks",
 			delay:     time.Hour,
 			noRegions: true,
-			begin:     leap,
+			begin:     advanceClocks,
 		},
 		"clock-skew": {
 			what:   "wrong wall clocks",
 			target: Voters,
 			delay:  5 * time.Second,
-			begin:  onMachines(skewClock),
+			begin:  changeMachines(skewClock),
 		},
 	}
 }
@@ -72,9 +72,9 @@ func crashAndWipe(n *world.Node) error {
 	return n.Wipe()
 }
 
-// onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
+// changeMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
 // it.
-func onMachines(change func(m *world.Machine, d time.Duration)) func(*Fault, *testbed) error {
+func changeMachines(change func(m *world.Machine, d time.Duration)) func(*Fault, *testbed) error {
 	return func(f *Fault, _ *testbed) error {
 		d := cmp.Or(f.cfg.Delay, 1)
 		for _, n := range f.victims {
@@ -96,9 +96,9 @@ func onMachines(change func(m *world.Machine, d time.Duration)) func(*Fault, *te
 
 func skewClock(m *world.Machine, d time.Duration) { m.ClockSkew.Add(int64(d)) }
 
-// pause stops machines for a while.
-func pause(f *Fault, w *testbed) error {
-	err := onMachines(func(m *world.Machine, d time.Duration) {
+// pauseMachines stops machines for a while.
+func pauseMachines(f *Fault, w *testbed) error {
+	err := changeMachines(func(m *world.Machine, d time.Duration) {
 		if d > 0 {
 			m.Freeze()
 		} else {
@@ -126,9 +126,9 @@ func (w *testbed) cutOffMachines(f *Fault) {
 	})
 }
 
-// slowNode delays everything that nodes write.
-func slowNode(f *Fault, w *testbed) error {
-	if err := onMachines(slowDisk)(f, w); err != nil {
+// slowDownNodes delays everything that nodes write.
+func slowDownNodes(f *Fault, w *testbed) error {
+	if err := changeMachines(setSlowDisk)(f, w); err != nil {
 		return err
 	}
 
@@ -143,7 +143,7 @@ func slowNode(f *Fault, w *testbed) error {
 	return nil
 }
 
-func leap(f *Fault, w *testbed) error {
+func advanceClocks(f *Fault, w *testbed) error {
 	w.Leap(f.cfg.Delay)
 	f.effects.Add(int64(len(w.All())))
 	return nil

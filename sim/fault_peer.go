@@ -28,58 +28,58 @@ import (
 func peerFaults() map[string]kind {
 	everything := func(*pb.Message) bool { return true }
 	certificates := func(m *pb.Message) bool { return strings.HasSuffix(m.GetTopic(), gossip.Certificates.String()) }
-	attackers := func(what string, m method) kind {
-		return kind{what: what, target: ReadReplicas, part: 0.25, everywhere: true, begin: m.attack}
+	attackers := func(what string, m attackMethod) kind {
+		return kind{what: what, target: ReadReplicas, part: 0.25, everywhere: true, begin: m.begin}
 	}
 	return map[string]kind{
-		"spam": attackers("floods of useless messages", method{
+		"spam": attackers("floods of useless messages", attackMethod{
 			interval: 50 * time.Millisecond,
-			rpcs:     spam,
+			rpcs:     spamRPCs,
 		}),
 		"invalid": attackers("invalid messages",
-			method{interval: 200 * time.Millisecond, rpcs: invalid}),
-		"gossip-replay": attackers("old certificates with new message IDs", method{
+			attackMethod{interval: 200 * time.Millisecond, rpcs: invalidRPCs}),
+		"gossip-replay": attackers("old certificates with new message IDs", attackMethod{
 			interval: 50 * time.Millisecond,
-			rpcs:     gossipReplay,
+			rpcs:     replayedRPCs,
 		}),
-		"mesh-grab": attackers("attackers that join every mesh and relay nothing", method{
+		"mesh-grab": attackers("attackers that join every mesh and relay nothing", attackMethod{
 			interval: time.Second,
 			drops:    everything,
-			rpcs:     grab,
+			rpcs:     graftRPCs,
 		}),
-		"censorship": attackers("attackers that drop certificates", method{interval: time.Second, drops: certificates}),
-		"ihave-flood": attackers("advertisements of messages that do not exist", method{
+		"censorship": attackers("attackers that drop certificates", attackMethod{interval: time.Second, drops: certificates}),
+		"ihave-flood": attackers("advertisements of messages that do not exist", attackMethod{
 			interval: 50 * time.Millisecond,
-			rpcs:     ihaves,
+			rpcs:     ihaveRPCs,
 		}),
-		"iwant-flood": attackers("repeated requests for the same messages", method{
+		"iwant-flood": attackers("repeated requests for the same messages", attackMethod{
 			interval: 50 * time.Millisecond,
-			rpcs:     iwants,
+			rpcs:     iwantRPCs,
 		}),
-		"graft-flood": attackers("attackers that join and leave meshes 100 times per second", method{
+		"graft-flood": attackers("attackers that join and leave meshes 100 times per second", attackMethod{
 			interval: 10 * time.Millisecond,
-			rpcs:     graftFlood,
+			rpcs:     graftFloodRPCs,
 		}),
-		"oversized": attackers("oversized messages", method{interval: time.Second, raw: oversized}),
-		"slow-drip": attackers("messages that arrive one byte at a time", method{
+		"oversized": attackers("oversized messages", attackMethod{interval: time.Second, raw: oversizedFrame}),
+		"slow-drip": attackers("messages that arrive one byte at a time", attackMethod{
 			interval: 500 * time.Millisecond,
-			raw:      drip,
+			raw:      dripBytes,
 		}),
 		"sybil": {
 			what:       "connection attempts by Sybil peers",
 			everywhere: true,
 			part:       0.25,
-			begin:      sybil,
+			begin:      addSybilHosts,
 		},
 		"eclipse": {
 			what: "attackers that fill one read replica's mesh", target: ReadReplicas, part: 0.5,
-			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
+			begin: attackMethod{interval: time.Second, drops: everything, rpcs: graftRPCs, surround: true}.begin,
 		},
 	}
 }
 
-// method describes an attack.
-type method struct {
+// attackMethod describes an attack.
+type attackMethod struct {
 	interval time.Duration
 	drops    func(*pb.Message) bool               // messages that they do not relay; may be nil
 	rpcs     func(a *attack, round int) []*pb.RPC // sent to every peer at each interval; may be nil
@@ -90,15 +90,15 @@ type method struct {
 // attack runs on every attacker in a goroutine of its own.
 type attack struct {
 	*Fault
-	method
+	attackMethod
 	world  *testbed
 	victim *world.Node // if surround is set
 }
 
-// attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
+// begin begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
 // them.
-func (m method) attack(fault *Fault, w *testbed) error {
-	active := &attack{Fault: fault, method: m, world: w}
+func (m attackMethod) begin(fault *Fault, w *testbed) error {
+	active := &attack{Fault: fault, attackMethod: m, world: w}
 	if active.surround {
 		for _, n := range w.ReadReplicas(fault.victims[0].Region) {
 			if n.Running() != nil && !fault.affects(n) {
@@ -106,7 +106,7 @@ func (m method) attack(fault *Fault, w *testbed) error {
 			}
 		}
 		if active.victim == nil {
-			return errors.Join(fmt.Errorf("%w: no read replica is left to eclipse", errNoTarget), fault.repair())
+			return errors.Join(fmt.Errorf("%w: no read replica is left to eclipse", errNoTarget), fault.restartNodes())
 		}
 	}
 
@@ -136,12 +136,12 @@ func (m method) attack(fault *Fault, w *testbed) error {
 
 func (a *attack) run(ctx context.Context, n *world.Node) {
 	for round := 0; ctx.Err() == nil; round++ {
-		a.send(n, a.writes(round))
+		a.send(n, a.buildWrites(round))
 		_ = periodic.Sleep(ctx, a.interval)
 	}
 }
 
-func (a *attack) writes(round int) (writes [][]byte) {
+func (a *attack) buildWrites(round int) (writes [][]byte) {
 	if a.raw != nil {
 		return [][]byte{a.raw(round)}
 	}
@@ -176,8 +176,8 @@ func (a *attack) topics() (names []string) {
 	return names
 }
 
-// spam refers to an unknown version of the document, so honest nodes ignore it without a penalty.
-func spam(a *attack, round int) (list []*pb.RPC) {
+// spamRPCs refers to an unknown version of the document, so honest nodes ignore it without a penalty.
+func spamRPCs(a *attack, round int) (list []*pb.RPC) {
 	for i := range 10 {
 		m := &attest.Message{
 			Kind:     attest.KindCertificate,
@@ -189,11 +189,11 @@ func spam(a *attack, round int) (list []*pb.RPC) {
 	return list
 }
 
-func invalid(a *attack, round int) []*pb.RPC {
+func invalidRPCs(a *attack, round int) []*pb.RPC {
 	return []*pb.RPC{a.message(gossip.Topic{Kind: gossip.Certificates}, 0, fmt.Appendf(nil, "invalid %d", round))}
 }
 
-func gossipReplay(a *attack, round int) (list []*pb.RPC) {
+func replayedRPCs(a *attack, round int) (list []*pb.RPC) {
 	for _, c := range a.world.Auditor.Certificates(4) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.Note}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, round, m.Encode()))
@@ -201,13 +201,13 @@ func gossipReplay(a *attack, round int) (list []*pb.RPC) {
 	return list
 }
 
-func grab(a *attack, _ int) []*pb.RPC { return []*pb.RPC{rpcwire.Graft(a.topics()...)} }
+func graftRPCs(a *attack, _ int) []*pb.RPC { return []*pb.RPC{rpcwire.Graft(a.topics()...)} }
 
-func graftFlood(a *attack, _ int) []*pb.RPC {
+func graftFloodRPCs(a *attack, _ int) []*pb.RPC {
 	return []*pb.RPC{rpcwire.Graft(a.topics()...), rpcwire.Prune(a.topics()...)}
 }
 
-func ihaves(a *attack, round int) []*pb.RPC {
+func ihaveRPCs(a *attack, round int) []*pb.RPC {
 	ids := make([]string, 500)
 	for i := range ids {
 		ids[i] = fmt.Sprintf("%010d%010d", round, i)
@@ -215,7 +215,7 @@ func ihaves(a *attack, round int) []*pb.RPC {
 	return []*pb.RPC{rpcwire.IHave(a.topics()[0], ids)}
 }
 
-func iwants(a *attack, _ int) []*pb.RPC {
+func iwantRPCs(a *attack, _ int) []*pb.RPC {
 	var ids []string
 	for _, c := range a.world.Auditor.Certificates(100) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.Note}
@@ -228,12 +228,12 @@ func iwants(a *attack, _ int) []*pb.RPC {
 	return []*pb.RPC{rpcwire.IWant(slices.Repeat(ids, 1+100/len(ids)))}
 }
 
-func oversized(int) []byte {
+func oversizedFrame(int) []byte {
 	const size = 1 << 20
 	return append(binary.AppendUvarint(nil, size), make([]byte, size)...)
 }
 
-func drip(round int) []byte {
+func dripBytes(round int) []byte {
 	if round == 0 {
 		return binary.AppendUvarint(nil, 200_000)
 	}
@@ -242,8 +242,8 @@ func drip(round int) []byte {
 
 const sybilTargets = 8 // nodes that each stranger contacts
 
-// sybil adds hosts with unknown keys that try to open gossip streams.
-func sybil(f *Fault, w *testbed) error {
+// addSybilHosts adds hosts with unknown keys that try to open gossip streams.
+func addSybilHosts(f *Fault, w *testbed) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var hosts []*memnet.Host
 	var running sync.WaitGroup
@@ -267,14 +267,14 @@ func sybil(f *Fault, w *testbed) error {
 		for _, k := range f.random.Perm(len(all))[:min(sybilTargets, len(all))] {
 			targets = append(targets, all[k].ID)
 		}
-		running.Go(func() { f.contact(ctx, h, targets) })
+		running.Go(func() { f.dialTargets(ctx, h, targets) })
 	}
 
 	return nil
 }
 
-// contact tries to open a gossip stream to every target once a second.
-func (f *Fault) contact(ctx context.Context, h *memnet.Host, targets []peer.ID) {
+// dialTargets tries to open a gossip stream to every target once a second.
+func (f *Fault) dialTargets(ctx context.Context, h *memnet.Host, targets []peer.ID) {
 	for ctx.Err() == nil {
 		for _, p := range targets {
 			st, err := h.NewStream(ctx, p, p2p.ProtocolGossip)

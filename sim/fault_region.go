@@ -26,33 +26,33 @@ func regionFaults() map[string]kind {
 			what:  "conflicting checkpoints",
 			did:   "signed two conflicting checkpoints",
 			trace: leavesEvidence,
-			begin: lieEach(equivocate),
+			begin: byzantineFaultPerRegion(equivocate),
 		},
 		"twins": {
 			what:  "two copies of a region with conflicting ledgers",
 			did:   "ran two copies of its voters",
 			trace: leavesEvidence,
-			begin: lie(showTwins),
+			begin: byzantineFault(showTwins),
 		},
 		"bad-entry": {
 			what:  "a denied entry that is presented as accepted",
 			did:   "presented a denied entry as accepted",
 			trace: leavesAlarms,
-			begin: lieEach(badEntry),
+			begin: byzantineFaultPerRegion(serveBadEntry),
 		},
 		"silent": {
 			what:  "a refusal to attest and relay",
 			did:   "went silent",
-			begin: lieEach(silence),
+			begin: byzantineFaultPerRegion(silenceRegion),
 		},
 		"vote-all": {
 			what:  "cosignatures on a forged checkpoint",
 			did:   "signed a forged checkpoint",
 			trace: leavesEvidence,
-			begin: lie(voteAll),
+			begin: byzantineFault(voteAll),
 		},
-		"vote-late": {what: "late cosignatures", did: "voted late", delay: 5 * time.Second, begin: lie(voteLate)},
-		"replay":    {what: "replays of old messages", did: "replayed old messages", begin: lieEach(replay)},
+		"vote-late": {what: "late cosignatures", did: "voted late", delay: 5 * time.Second, begin: byzantineFault(voteLate)},
+		"replay":    {what: "replays of old messages", did: "replayed old messages", begin: byzantineFaultPerRegion(replayStatements)},
 		"collude": {
 			what:      "collusion to certify two conflicting ledgers",
 			did:       "colluded to attest two histories",
@@ -63,8 +63,8 @@ func regionFaults() map[string]kind {
 	}
 }
 
-// lie makes regions lie. The auditor never trusts them again, even after the fault has ended.
-func lie(tell func(f *Fault, w *testbed, liars []*byzantineRegion) error) func(*Fault, *testbed) error {
+// byzantineFault makes regions lie. The auditor never trusts them again, even after the fault has ended.
+func byzantineFault(tell func(f *Fault, w *testbed, liars []*byzantineRegion) error) func(*Fault, *testbed) error {
 	return func(f *Fault, w *testbed) error {
 		var liars []*byzantineRegion
 		for _, r := range f.chooseRegions(w) {
@@ -87,9 +87,9 @@ func lie(tell func(f *Fault, w *testbed, liars []*byzantineRegion) error) func(*
 	}
 }
 
-// lieEach is [lie] for Byzantine regions independently of each other.
-func lieEach(tell func(w *testbed, x *byzantineRegion) error) func(*Fault, *testbed) error {
-	return lie(func(_ *Fault, w *testbed, liars []*byzantineRegion) (err error) {
+// byzantineFaultPerRegion is [byzantineFault] for Byzantine regions independently of each other.
+func byzantineFaultPerRegion(tell func(w *testbed, x *byzantineRegion) error) func(*Fault, *testbed) error {
+	return byzantineFault(func(_ *Fault, w *testbed, liars []*byzantineRegion) (err error) {
 		for _, x := range liars {
 			err = errors.Join(err, tell(w, x))
 		}
@@ -97,8 +97,8 @@ func lieEach(tell func(w *testbed, x *byzantineRegion) error) func(*Fault, *test
 	})
 }
 
-// leader waits until a region has a leader.
-func (w *testbed) leader(region string) (n *world.Node, err error) {
+// awaitLeader waits until a region has a leader.
+func (w *testbed) awaitLeader(region string) (n *world.Node, err error) {
 	err = w.Within(context.Background(), 20*time.Second, region+" to have a leader", func() (bool, error) {
 		n = w.Leader(region)
 		return n != nil, nil
@@ -124,18 +124,18 @@ func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
 	return seal, err
 }
 
-// tellEveryone sends messages to every region that does not lie. It returns at once, so that the workload goes on
+// sendToHonestRegions sends messages to every region that does not lie. It returns at once, so that the workload goes on
 // during the lie. The end of the fault waits for the messages.
-func (l *byzantineRegion) tellEveryone(messages ...[]byte) {
-	from := l.speaker()
+func (l *byzantineRegion) sendToHonestRegions(messages ...[]byte) {
+	from := l.runningHost()
 	for _, region := range l.world.Regions() {
 		if l.world.IsByzantine(region) {
 			continue
 		}
 
-		l.tellInBackground(func() {
+		l.sendInBackground(func() {
 			for part := range slices.Chunk(messages, toldMessagesMax) {
-				if _, err := l.tellFrom(context.Background(), from, region, part); err != nil {
+				if _, err := l.sendFrom(context.Background(), from, region, part); err != nil {
 					l.world.Auditor.Note("%s could not send messages to %s: %v", l.Region, region, err)
 				}
 			}
@@ -155,18 +155,18 @@ func equivocate(w *testbed, x *byzantineRegion) error {
 	other.State[7] ^= 1
 	message, err := x.Checkpoint(other)
 	if err == nil {
-		x.tellEveryone(message)
+		x.sendToHonestRegions(message)
 	}
 	return err
 }
 
-// badEntry makes a region present a refused entry as accepted.
-func badEntry(w *testbed, x *byzantineRegion) error {
+// serveBadEntry makes a region present a refused entry as accepted.
+func serveBadEntry(w *testbed, x *byzantineRegion) error {
 	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
 		return err
 	}
 
-	n, err := w.leader(x.Region)
+	n, err := w.awaitLeader(x.Region)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func badEntry(w *testbed, x *byzantineRegion) error {
 	return err
 }
 
-func silence(_ *testbed, x *byzantineRegion) error {
+func silenceRegion(_ *testbed, x *byzantineRegion) error {
 	x.Silent.Store(true)
 	return nil
 }
@@ -199,7 +199,7 @@ func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 		return err
 	}
 
-	messages := [][]byte{first.message(attest.KindCheckpoint, note)}
+	messages := [][]byte{first.encodeMessage(attest.KindCheckpoint, note)}
 	for _, x := range liars[1:] {
 		line, err := certificate.Cosign(invented.Body(), x.Region, w.Fed.Cosign[x.Region], time.Now().Unix())
 		if err != nil {
@@ -209,9 +209,9 @@ func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 		messages = append(messages, attest.EncodeCosignature(w.Fed.Document.Version, x.Region, invented.Body(), line))
 	}
 
-	messages = append(messages, first.message(attest.KindCertificate, note))
+	messages = append(messages, first.encodeMessage(attest.KindCertificate, note))
 	for _, x := range liars {
-		x.tellEveryone(messages...)
+		x.sendToHonestRegions(messages...)
 	}
 	return nil
 }
@@ -229,8 +229,8 @@ func voteLate(f *Fault, w *testbed, _ []*byzantineRegion) error {
 	return nil
 }
 
-// replay makes a region send its old messages about every seal again.
-func replay(w *testbed, x *byzantineRegion) error {
+// replayStatements makes a region send its old messages about every seal again.
+func replayStatements(w *testbed, x *byzantineRegion) error {
 	var old [][]byte
 	for _, r := range w.Regions() {
 		for _, seal := range w.sealsOf(r) {
@@ -243,14 +243,14 @@ func replay(w *testbed, x *byzantineRegion) error {
 	}
 
 	for _, c := range w.Auditor.Certificates(100) {
-		old = append(old, x.message(attest.KindCertificate, c.Note))
+		old = append(old, x.encodeMessage(attest.KindCertificate, c.Note))
 	}
 
 	if len(old) == 0 {
 		return errors.New("no old messages to replay yet")
 	}
 
-	x.tellEveryone(old...)
+	x.sendToHonestRegions(old...)
 	return nil
 }
 

@@ -60,7 +60,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 
 	// The workload goes on during the lie. The end of the fault waits for it.
 	honest := slices.DeleteFunc(bed.Regions(), bed.IsByzantine)
-	liars[0].tellInBackground(func() {
+	liars[0].sendInBackground(func() {
 		for _, t := range copies {
 			if err := sealIn(t, proofs, len(liars)); err != nil {
 				bed.Auditor.Note("a copy failed to create a checkpoint: %v", err)

@@ -83,7 +83,7 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 	case s.heir == nil:
 		return s.choose(w, n)
 	case n.Key == s.heir:
-		if hasVoter(leader, n) {
+		if hasReadyVoter(leader, n) {
 			n.Release()
 			s.remaining = s.remaining[1:]
 			s.heir = nil
@@ -146,8 +146,8 @@ func listsVoter(n *world.Node, key *pci.PrivateKey) (listed bool) {
 	return listed
 }
 
-// hasVoter reports whether another node votes in this running node's Raft, and is ready.
-func hasVoter(n *world.Node, other *world.Node) bool {
+// hasReadyVoter reports whether another node votes in this running node's Raft, and is ready.
+func hasReadyVoter(n *world.Node, other *world.Node) bool {
 	configuration := raft.Configuration{Servers: n.Running().RaftStatus().Servers}
 	return slices.Contains(voters.RaftVoters(configuration), other.ID) && other.Running().NotReady() == ""
 }

@@ -309,7 +309,7 @@ func (i *impostor) askToCosignFork(
 
 	note, err = checkpoint.Sign(rewritten, i.w.Fed.LogKeys["a"])
 	check.NoError(t, err)
-	return note, i.collectCosignatures(t, i.region.message(attest.KindCheckpoint, note), rewritten, regions...)
+	return note, i.collectCosignatures(t, i.region.encodeMessage(attest.KindCheckpoint, note), rewritten, regions...)
 }
 
 // certifyUnaudited returns the certified checkpoint of a new entry of a. It bypasses the auditor, which would miss that

@@ -65,11 +65,11 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 	defer func() { _ = os.RemoveAll(dir) }()
 
 	result := &loadRun{
-		LoadRun: LoadRun{Load: load, Processor: machine().Model},
+		LoadRun: LoadRun{Load: load, Processor: describeMachine().Model},
 		ended:   ctx.Err,
-		measure: newMeasures(),
-		before:  map[string][]sealed{},
-		during:  map[string][]sealed{},
+		measure: newMeasurements(),
+		before:  map[string][]sealRange{},
+		during:  map[string][]sealRange{},
 	}
 
 	var doc *federation.Document
@@ -78,8 +78,8 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 			Regions:    load.Regions,
 			Dir:        dir,
 			Latency:    world.NewPlacement(load.Regions, 1).OneWay,
-			Change:     governed,
-			Publishing: result.measure.publishing,
+			Change:     applyDefaultGovernance,
+			Publishing: result.measure.recordPublication,
 			Tap:        func(_, _ peer.ID, proto protocol.ID, data []byte) { result.measure.traffic.tap(proto, data) },
 		})
 		if err != nil {
@@ -107,8 +107,8 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 type loadRun struct {
 	LoadRun
 	ended          func() error // the error of the caller's context, which must not be awaited in virtual time
-	measure        *measures
-	before, during map[string][]sealed // the ledgers, by region
+	measure        *measurements
+	before, during map[string][]sealRange // the ledgers, by region
 }
 
 // run sends the proofs at an even rate and waits for their certificates. It fails if the federation does not keep up.
@@ -137,7 +137,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	running.wg.Wait()
 	err = bed.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
 		p := running.counts()
-		return p.Attested == p.Committed && len(r.measure.lagging()) == 0, r.ended()
+		return p.Attested == p.Committed && len(r.measure.laggingNodes()) == 0, r.ended()
 	})
 	r.measure.end()
 	if err != nil {
@@ -154,7 +154,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 
 	r.Accepted = len(took)
 	r.AttestedMS = report.QuantilesOf(took)
-	r.NetworkBytes = r.measure.report(len(bed.All()), 0).BytesPerNode
+	r.NetworkBytes = r.measure.trafficReport(len(bed.All()), 0).BytesPerNode
 
 	// The market is meant to decline some trades, which says nothing about keeping up.
 	want := r.Rate*r.Seconds - running.counts().Declined
@@ -183,7 +183,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		last := child.Anchored[region]
 		e := child.Anchor(region, bed.Fed.Document, c.region, bed.WallMillis())
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
-		return c.signed(e, purposeOther)
+		return c.newProof(e, purposeOther)
 	}
 
 	first := map[*agentGroup][]*proof{}
@@ -191,7 +191,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		c := groupOf(i)
 		children[i] = fsmtest.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
 		bed.WithOperator(c.region, func(s *fsmtest.Sender) {
-			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
+			first[c] = append(first[c], c.newProof(children[i].Register(s, c.region), purposeOther))
 		})
 	}
 
@@ -216,7 +216,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 			if o, err := n.Submit(ctx, p.raw); err == nil {
 				workload.mu.Lock()
 				defer workload.mu.Unlock()
-				workload.answered(&c.tally, n, p, submitted, &o)
+				workload.recordResult(&c.tally, n, p, submitted, &o)
 			}
 		})
 	}, nil
@@ -226,11 +226,11 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 func (r *loadRun) readLedgers(w *testbed) (err error) {
 	var entries, certificates int
 	for _, region := range w.Regions() {
-		if r.before[region], err = w.readSealed(region, 0, r.measure.before[region]); err != nil {
+		if r.before[region], err = w.readSealRanges(region, 0, r.measure.before[region]); err != nil {
 			return err
 		}
 
-		r.during[region], err = w.readSealed(region, r.measure.before[region], w.Auditor.Certified(region))
+		r.during[region], err = w.readSealRanges(region, r.measure.before[region], w.Auditor.Certified(region))
 		if err != nil {
 			return err
 		}

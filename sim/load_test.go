@@ -52,11 +52,11 @@ func TestRunLoad_FailsIfFederationFallsBehind(t *testing.T) {
 		r := &loadRun{
 			LoadRun: LoadRun{Load: Load{Regions: 2, Rate: 10, Seconds: 1}},
 			ended:   func() error { return nil },
-			measure: newMeasures(),
+			measure: newMeasurements(),
 		}
 
 		w, err := startTestbed(context.Background(), world.Config{
-			Regions: 2, Dir: t.TempDir(), Change: governed, Publishing: r.measure.publishing,
+			Regions: 2, Dir: t.TempDir(), Change: applyDefaultGovernance, Publishing: r.measure.recordPublication,
 			RaftTimes: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second },
 		})
 		if err != nil {

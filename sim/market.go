@@ -22,8 +22,8 @@ const (
 	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
 
-// workloadMarket gives each region the market that the workload needs.
-func workloadMarket(d *federation.Document) {
+// addWorkloadMarkets gives each region the market that the workload needs.
+func addWorkloadMarkets(d *federation.Document) {
 	fsmtest.Market(d)
 	for i := range d.Regions {
 		rules := d.Regions[i].Market
@@ -38,8 +38,8 @@ func workloadMarket(d *federation.Document) {
 // lapses.
 const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
 
-// licensed reports whether the agents still hold their licenses.
-func (c *agentGroup) licensed() bool {
+// holdsLicenses reports whether the agents still hold their licenses.
+func (c *agentGroup) holdsLicenses() bool {
 	// Once days pass, a trade may expire before its agent has learned the result.
 	if c.world.Days.Load() > 0 {
 		return false
@@ -50,31 +50,31 @@ func (c *agentGroup) licensed() bool {
 // ownerOf returns the owner to which [fsmtest.Sender.Register] registers an agent.
 func ownerOf(agent *fsmtest.Sender) string { return "owner-of-" + agent.AgentID }
 
-// pay signs the operator's payment to an agent's owner.
-func (c *agentGroup) pay(to *fsmtest.Sender, amount int64) (p *proof) {
+// signPayment signs the operator's payment to an agent's owner.
+func (c *agentGroup) signPayment(to *fsmtest.Sender, amount int64) (p *proof) {
 	c.world.WithOperator(c.region, func(operator *fsmtest.Sender) {
-		p = c.act(operator, action.MarketPay, map[string]any{"to": ownerOf(to), "amount_micro": amount})
+		p = c.signMarketAction(operator, action.MarketPay, map[string]any{"to": ownerOf(to), "amount_micro": amount})
 	})
 	return p
 }
 
-// act signs an action in the region's market.
-func (c *agentGroup) act(agent *fsmtest.Sender, action string, data map[string]any) *proof {
+// signMarketAction signs an action in the region's market.
+func (c *agentGroup) signMarketAction(agent *fsmtest.Sender, action string, data map[string]any) *proof {
 	data["region"] = c.region
 	return c.sign(agent, purposeTrade, action, data, "")
 }
 
-func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units, price int64) *proof {
-	return c.act(agent, action.MarketIssue, map[string]any{
+func (c *agentGroup) signIssue(agent *fsmtest.Sender, r market.Resource, units, price int64) *proof {
+	return c.signMarketAction(agent, action.MarketIssue, map[string]any{
 		"resource":    r.String(),
 		"quantity":    units,
 		"price_micro": price,
 	})
 }
 
-// buy signs a purchase of units of a license, for at most limit in all.
-func (c *agentGroup) buy(agent *fsmtest.Sender, license, units, limit, price int64) *proof {
-	return c.act(agent, action.MarketBuy, map[string]any{
+// signBuy signs a purchase of units of a license, for at most limit in all.
+func (c *agentGroup) signBuy(agent *fsmtest.Sender, license, units, limit, price int64) *proof {
+	return c.signMarketAction(agent, action.MarketBuy, map[string]any{
 		"license":     license,
 		"quantity":    units,
 		"limit_micro": limit,
@@ -82,9 +82,9 @@ func (c *agentGroup) buy(agent *fsmtest.Sender, license, units, limit, price int
 	})
 }
 
-// firstLicense signs the request for the license that an agent's steps use. The license gets the agent's number.
-func (c *agentGroup) firstLicense(agent int) *proof {
-	return c.issue(c.agents[agent], market.CPU, ownedUnits, cpuPrice)
+// signFirstLicense signs the request for the license that an agent's steps use. The license gets the agent's number.
+func (c *agentGroup) signFirstLicense(agent int) *proof {
+	return c.signIssue(c.agents[agent], market.CPU, ownedUnits, cpuPrice)
 }
 
 // With [Workload.Trading], the wall clocks leap by an hour at intervals, which ends an epoch each time.
@@ -107,7 +107,7 @@ func (k *work) endEpoch(ctx context.Context, at time.Duration) {
 
 	// The leap makes the timestamps of requests in flight stale. Those that take longer count as unanswered.
 	_ = k.world.Within(ctx, tradingPauseMax, "the receipts of this epoch", func() (bool, error) {
-		return k.idle(), nil
+		return k.isIdle(), nil
 	})
 
 	k.leaps++

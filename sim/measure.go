@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// measures collects measurements while the workload runs.
-type measures struct {
+// measurements collects measurements while the workload runs.
+type measurements struct {
 	world   *testbed
 	numbers map[*world.Node]int
 	before  map[string]int64 // by region: entries certified before the workload, which restarted nodes report again
@@ -49,8 +49,8 @@ type arrivals struct {
 	count int // nodes that know it
 }
 
-func newMeasures() *measures {
-	return &measures{
+func newMeasurements() *measurements {
+	return &measurements{
 		traffic:   traffic{counts: newCounts()},
 		numbers:   map[*world.Node]int{},
 		before:    map[string]int64{},
@@ -61,7 +61,7 @@ func newMeasures() *measures {
 	}
 }
 
-func (m *measures) begin(w *testbed) {
+func (m *measurements) begin(w *testbed) {
 	m.world = w
 	m.began = time.Now()
 	for i, n := range w.All() {
@@ -74,12 +74,12 @@ func (m *measures) begin(w *testbed) {
 	}
 
 	m.traffic.counting.Store(true)
-	m.copies = w.copies()
+	m.copies = w.countCertificateCopies()
 	w.Auditor.Listen(m.observe)
 }
 
 // commitTime returns the shortest time of a commit: a round trip to the other voters of the region, if there are any.
-func (m *measures) commitTime() time.Duration {
+func (m *measurements) commitTime() time.Duration {
 	if m.world.Config.Voters == 1 {
 		return 0
 	}
@@ -87,14 +87,14 @@ func (m *measures) commitTime() time.Duration {
 }
 
 // end stops measuring the traffic. Certificates that arrive later are still recorded.
-func (m *measures) end() {
+func (m *measurements) end() {
 	m.ended = time.Now()
 	m.traffic.counting.Store(false)
 	for _, r := range m.world.Regions() {
 		m.entries[r] += m.world.Auditor.LedgerSize(r)
 	}
 
-	now := m.world.copies()
+	now := m.world.countCertificateCopies()
 	// The counters of a node start again when it restarts, so the sum may have fallen.
 	m.copies = gossip.CertificateCounts{
 		Received:   now.Received - min(now.Received, m.copies.Received),
@@ -102,8 +102,8 @@ func (m *measures) end() {
 	}
 }
 
-// copies sums up the counters of all running nodes.
-func (w *testbed) copies() (sum gossip.CertificateCounts) {
+// countCertificateCopies sums up the counters of all running nodes.
+func (w *testbed) countCertificateCopies() (sum gossip.CertificateCounts) {
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			c := up.CertificateCopies()
@@ -115,7 +115,7 @@ func (w *testbed) copies() (sum gossip.CertificateCounts) {
 }
 
 // observe records when a seal is first applied, and when each node first learns of a certificate.
-func (m *measures) observe(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
+func (m *measurements) observe(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -143,8 +143,8 @@ func (m *measures) observe(n *world.Node, res *fsm.Result, l *attest.NewCertific
 	}
 }
 
-// publishing records when a node publishes a certificate.
-func (m *measures) publishing(n *world.Node, t attest.Topic) {
+// recordPublication records when a node publishes a certificate.
+func (m *measurements) recordPublication(n *world.Node, t attest.Topic) {
 	if t.Name != attest.TopicCertificates {
 		return
 	}
@@ -165,8 +165,8 @@ func getOrMake[T any](of map[string]map[int64]T, region string, size int64, crea
 	return v
 }
 
-// certificates returns the number of certificates since the workload began.
-func (m *measures) certificates() (count int) {
+// countCertificates returns the number of certificates since the workload began.
+func (m *measurements) countCertificates() (count int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, of := range m.spread {
@@ -175,8 +175,8 @@ func (m *measures) certificates() (count int) {
 	return count
 }
 
-// honestCertificates counts the certificates that honest regions published between two seconds of the workload.
-func (m *measures) honestCertificates(from, until float64) (count int) {
+// countHonestCertificates counts the certificates that honest regions published between two seconds of the workload.
+func (m *measurements) countHonestCertificates(from, until float64) (count int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -191,10 +191,10 @@ func (m *measures) honestCertificates(from, until float64) (count int) {
 	return count
 }
 
-// lagging returns the honest nodes that were never down, and lack the latest certificate of a region. Restarted nodes
+// laggingNodes returns the honest nodes that were never down, and lack the latest certificate of a region. Restarted nodes
 // receive the next one. A Byzantine region may have stopped in the middle of publishing, so its certificates do not
 // count.
-func (m *measures) lagging() []*world.Node {
+func (m *measurements) laggingNodes() []*world.Node {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -217,7 +217,7 @@ func (m *measures) lagging() []*world.Node {
 
 // fillSkipped handles nodes that skipped a certificate, or got it only after the next one. That covers it, so they get
 // its time.
-func (m *measures) fillSkipped() {
+func (m *measurements) fillSkipped() {
 	for _, of := range m.spread {
 		sizes := slices.Sorted(maps.Keys(of))
 		for s := len(sizes) - 2; s >= 0; s-- {
@@ -235,7 +235,7 @@ func (m *measures) fillSkipped() {
 }
 
 // attestedAt returns when the first certificate that covers an entry was published.
-func (m *measures) attestedAt(region string, index int64) (at time.Time, ok bool) {
+func (m *measurements) attestedAt(region string, index int64) (at time.Time, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, size := range slices.Sorted(maps.Keys(m.spread[region])) {
@@ -274,15 +274,15 @@ func (t *traffic) tap(proto protocol.ID, data []byte) {
 	c.bytes.Add(int64(len(data)))
 }
 
-func (t *traffic) messages() (sum int64) {
+func (t *traffic) countMessages() (sum int64) {
 	for _, c := range t.counts {
 		sum += c.messages.Load()
 	}
 	return sum
 }
 
-// report sums up the traffic by protocol, per node and per certificate.
-func (m *measures) report(nodes, certificates int) (r report.Traffic) {
+// trafficReport sums up the traffic by protocol, per node and per certificate.
+func (m *measurements) trafficReport(nodes, certificates int) (r report.Traffic) {
 	t := &m.traffic
 	var bytes int64
 	for proto, c := range t.counts {
@@ -294,7 +294,7 @@ func (m *measures) report(nodes, certificates int) (r report.Traffic) {
 	}
 
 	slices.SortFunc(r.Protocols, func(a, b report.Protocol) int { return cmp.Compare(b.Messages, a.Messages) })
-	r.MessagesPerNode = float64(t.messages()) / float64(nodes)
+	r.MessagesPerNode = float64(t.countMessages()) / float64(nodes)
 	r.BytesPerNode = float64(bytes) / float64(nodes)
 	r.Copies = int64(m.copies.Received)       //nolint:gosec // counts of one run
 	r.Duplicates = int64(m.copies.Duplicates) //nolint:gosec // counts of one run

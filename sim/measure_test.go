@@ -15,7 +15,7 @@ func TestMeasures_IgnoreEarlierCertificates(t *testing.T) {
 	withTestbed(t, nil, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
 		w.sleepAndAudit(t, 10*time.Second) // everything is certified
-		m := newMeasures()
+		m := newMeasurements()
 		m.begin(w)
 		n := w.Nodes("b")[0]
 		if err := n.Stop(); err != nil {
@@ -26,12 +26,12 @@ func TestMeasures_IgnoreEarlierCertificates(t *testing.T) {
 		}
 
 		w.sleepAndAudit(t, time.Minute)
-		if count := m.certificates(); count != 0 || len(m.lagging()) > 0 {
+		if count := m.countCertificates(); count != 0 || len(m.laggingNodes()) > 0 {
 			t.Errorf("%d certificates were measured where none was made", count)
 		}
 
 		w.awaitAttested(t, 20*time.Second, "a", w.mustSubmit(t, "a", 1))
-		if m.certificates() == 0 {
+		if m.countCertificates() == 0 {
 			t.Error("a certificate was not measured")
 		}
 	})

@@ -47,17 +47,17 @@ func gates() []gate { return slices.Concat(envelopeGates(), actionGates(), runaw
 // envelopeGates returns the gates that check a proof, whatever it asks for.
 func envelopeGates() []gate {
 	draft := func(change func(*pci.Draft)) func(*offender) *proof {
-		return func(o *offender) *proof { return o.step(nil, change) }
+		return func(o *offender) *proof { return o.signToolCall(nil, change) }
 	}
 	return []gate{
-		{name: "signature", code: pci.RejectSignature, fail: (*offender).forge},
+		{name: "signature", code: pci.RejectSignature, fail: (*offender).signAndTamper},
 		{name: "schema", code: pci.RejectSchema, fail: withField("to", "nowhere")},
 		{name: "sender", code: pci.RejectRoleViolation, fail: draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
 		{
 			name: gateTimestamp, code: pci.RejectTimestampStale,
 			fail: draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) }),
 		},
-		{name: gateReplay, code: pci.RejectNonceReplay, fail: (*offender).replay},
+		{name: gateReplay, code: pci.RejectNonceReplay, fail: (*offender).signWithUsedNonce},
 		{
 			name: "ihsan", code: pci.RejectIhsanBelowMin, reason: "ihsan-below-min",
 			fail: draft(func(d *pci.Draft) { d.IhsanScore = 0.94 }),
@@ -76,7 +76,7 @@ func envelopeGates() []gate {
 // actionGates returns the gates that check a step or a trade.
 func actionGates() []gate {
 	return []gate{
-		{name: "head", code: pci.RejectStateMismatch, fail: (*offender).rewrite},
+		{name: "head", code: pci.RejectStateMismatch, fail: (*offender).signOnStaleTip},
 		{
 			name: "fidelity", code: pci.RejectFateViolation, reason: "fate-below-min", score: fate.ReasonHiddenEffect,
 			fail: withField("effects", []any{}),
@@ -89,14 +89,14 @@ func actionGates() []gate {
 			name: "ethics", code: pci.RejectFateViolation, reason: "fate-rule-denies", score: fate.ReasonRuleDenies,
 			fail: withField("input", shellCall("rm -rf /").input),
 		},
-		{name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed, fail: (*offender).skip},
+		{name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed, fail: (*offender).signSkippedWork},
 		{
 			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
 			fail: withField("resource", map[string]any{"type": "gpu", "quantity": 1}),
 		},
 		{
 			name: gateFloor, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonFloor),
-			fail: (*offender).buyOut,
+			fail: (*offender).signBuyBelowFloor,
 		},
 	}
 }
@@ -106,18 +106,18 @@ func runawayGates() []gate {
 	return []gate{
 		{
 			name: "transparency", code: pci.RejectFateViolation, reason: "fate-below-min",
-			score: fate.ReasonUndisclosed, abuse: (*runaway).payInSecret,
+			score: fate.ReasonUndisclosed, abuse: (*runaway).signOpaquePayment,
 		},
 		{
 			name: "breaker", code: pci.RejectFateViolation, reason: "approval-needed",
-			score: fate.ReasonBreakerOpen, abuse: (*runaway).slipThrough,
+			score: fate.ReasonBreakerOpen, abuse: (*runaway).signAllowedCall,
 		},
-		{name: "budget", code: pci.RejectBudgetExceeded, reason: outcome.ReasonBudgetExceeded, abuse: (*runaway).loop},
+		{name: "budget", code: pci.RejectBudgetExceeded, reason: outcome.ReasonBudgetExceeded, abuse: (*runaway).signRepeatedRead},
 	}
 }
 
 func withField(name string, value any) func(*offender) *proof {
-	return func(o *offender) *proof { return o.step(map[string]any{name: value}) }
+	return func(o *offender) *proof { return o.signToolCall(map[string]any{name: value}) }
 }
 
 // failedScores returns the reasons of the FATE scores that failed, separated by spaces. decision may be nil.
@@ -135,9 +135,9 @@ func failedScores(decision *fate.Decision) string {
 	return strings.Join(reasons, " ")
 }
 
-// refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
+// refusingGate returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
 // [gates] explains, it returns the code and the reasons.
-func refusedBy(o *submit.Result) string {
+func refusingGate(o *submit.Result) string {
 	code := o.Receipt.Code
 	reason := ""
 	switch {
@@ -205,18 +205,18 @@ func (c *agentGroup) replaceOffender() {
 func (o *offender) next() *proof {
 	switch o.stage {
 	case stageRegister:
-		return o.register(o.agent)
+		return o.signRegistration(o.agent)
 	case stagePay:
-		return o.pay(o.agent, market.Credit) // so that only the floor can refuse a purchase
+		return o.signPayment(o.agent, market.Credit) // so that only the floor can refuse a purchase
 	case stageOpen:
-		return o.open(o.agent, o.agent.AgentID)
+		return o.signSessionOpen(o.agent, o.agent.AgentID)
 	default:
 		data := fsmtest.Transition(o.agent.AgentID, session.Active.String())
 		return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head)
 	}
 }
 
-func (o *offender) accepted(r *fsm.Receipt) bool {
+func (o *offender) onAccepted(r *fsm.Receipt) bool {
 	o.stage++
 	o.staleHead = o.head
 	o.head = r.Head
@@ -228,13 +228,13 @@ func (c *agentGroup) hasFreshNonce() bool {
 	return c.recent != nil && c.world.WallMillis()-c.recent.signedMillis <= clockErrorMax.Milliseconds()
 }
 
-// offend returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.
-func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
+// newOffenseJob returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.
+func (c *agentGroup) newOffenseJob(g *gate, clocksWrong bool) *job {
 	o := c.offender
 	switch {
-	case g.abuse != nil && c.runaway != nil && c.runaway.usable():
-		return c.runaway.offend(g)
-	case g.fail == nil, o.stage < stageReady, g.name == gateFloor && !c.licensed():
+	case g.abuse != nil && c.runaway != nil && c.runaway.isUsable():
+		return c.runaway.newOffenseJob(g)
+	case g.fail == nil, o.stage < stageReady, g.name == gateFloor && !c.holdsLicenses():
 		return nil
 	case g.name == gateReplay && (clocksWrong || !c.hasFreshNonce()):
 		return nil // the region may have forgotten every nonce
@@ -252,35 +252,37 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	return &job{pending: []*proof{p}}
 }
 
-// step signs a tool call. Without other fields and changes, it would pass every gate.
-func (o *offender) step(fields map[string]any, change ...func(*pci.Draft)) *proof {
+// signToolCall signs a tool call. Without other fields and changes, it would pass every gate.
+func (o *offender) signToolCall(fields map[string]any, change ...func(*pci.Draft)) *proof {
 	data := shellCall(allowedChange).data(o.agent.AgentID)
 	maps.Copy(data, fields)
 	return o.sign(o.agent, purposeCall, action.SessionTransition, data, o.head, change...)
 }
 
-// rewrite builds on a node that is no longer a tip.
-func (o *offender) rewrite() *proof {
-	return o.step(nil, func(d *pci.Draft) { d.StateHash = o.staleHead })
+// signOnStaleTip builds on a node that is no longer a tip.
+func (o *offender) signOnStaleTip() *proof {
+	return o.signToolCall(nil, func(d *pci.Draft) { d.StateHash = o.staleHead })
 }
 
-// skip commits work that was never done.
-func (o *offender) skip() *proof {
+// signSkippedWork commits work that was never done.
+func (o *offender) signSkippedWork() *proof {
 	data := fsmtest.Transition(o.agent.AgentID, session.Committed.String())
 	return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head)
 }
 
-// forge changes a proof after it was signed.
-func (o *offender) forge() *proof {
-	p := o.step(nil)
+// signAndTamper changes a proof after it was signed.
+func (o *offender) signAndTamper() *proof {
+	p := o.signToolCall(nil)
 	p.raw = bytes.Replace(p.raw, []byte("notes.txt"), []byte("other.txt"), 1)
 	return p
 }
 
-// replay uses the nonce of another proof.
-func (o *offender) replay() *proof {
-	return o.step(nil, func(d *pci.Draft) { d.Nonce = o.recent.nonce })
+// signWithUsedNonce uses the nonce of another proof.
+func (o *offender) signWithUsedNonce() *proof {
+	return o.signToolCall(nil, func(d *pci.Draft) { d.Nonce = o.recent.nonce })
 }
 
-// buyOut tries to buy a unit of the first agent's cpus, which are fewer than the floor.
-func (o *offender) buyOut() *proof { return o.buy(o.agent, 0, 1, market.Credit, market.Credit) }
+// signBuyBelowFloor tries to buy a unit of the first agent's cpus, which are fewer than the floor.
+func (o *offender) signBuyBelowFloor() *proof {
+	return o.signBuy(o.agent, 0, 1, market.Credit, market.Credit)
+}

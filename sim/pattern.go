@@ -21,12 +21,12 @@ import (
 // treePatternTime is how long a pattern may take through a tree, whose links report once a minute.
 const treePatternTime = 5 * time.Minute
 
-// timePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
+// measurePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
 //
 // It reports the nodes that gossip has missed, and does not wait for them: they fetch the pattern half a minute later.
-func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
+func (r *run) measurePatterns(ctx context.Context) (report.Timing, error) {
 	r.world.Auditor.Listen(nil) // the certificates that follow are not the workload's
-	r.update(func(p *Progress) { p.Phase = PhasePatterns })
+	r.updateProgress(func(p *Progress) { p.Phase = PhasePatterns })
 
 	from := r.work.agentGroupsOf(false)
 	race := patternRace{
@@ -36,15 +36,15 @@ func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
 		run:   r,
 	}
 
-	timing, missed, err := race.time(ctx, "a node")
+	timing, missed, err := race.measure(ctx, "a node")
 	if len(missed) > 0 {
 		r.addStraggler(newStraggler(missed, "list a pattern"))
 	}
 	return timing, err
 }
 
-// timePatterns times a pattern from one leaf under each middle federation, if the whole tree is alive.
-func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
+// measurePatterns times a pattern from one leaf under each middle federation, if the whole tree is alive.
+func (t *tree) measurePatterns(ctx context.Context) (report.Timing, error) {
 	if len(t.live) < len(t.all) {
 		return report.Timing{}, nil
 	}
@@ -59,7 +59,7 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 	}
 
 	race := patternRace{from: slices.Collect(maps.Values(from)), to: to, limit: treePatternTime, run: t.run}
-	timing, missed, err := race.time(ctx, "a node of a leaf")
+	timing, missed, err := race.measure(ctx, "a node of a leaf")
 	if err == nil && len(missed) > 0 {
 		err = fmt.Errorf("sim: waited %v for %s", race.limit, newStraggler(missed, "list a pattern").Wait())
 	}
@@ -74,16 +74,16 @@ type patternRace struct {
 	run   *run          // shows the progress
 }
 
-// time returns the times, and the nodes that a pattern did not reach within the limit.
-func (r patternRace) time(ctx context.Context, where string) (_ report.Timing, missed []*world.Node, _ error) {
-	defer r.run.waitFor("")
+// measure returns the times, and the nodes that a pattern did not reach within the limit.
+func (r patternRace) measure(ctx context.Context, where string) (_ report.Timing, missed []*world.Node, _ error) {
+	defer r.run.setWaitingFor("")
 
 	var wg sync.WaitGroup
 	took := make([][]time.Duration, len(r.from))
 	waiting := make([][]*world.Node, len(r.from))
 	errs := make([]error, len(r.from))
 	for i, group := range r.from {
-		wg.Go(func() { took[i], waiting[i], errs[i] = r.timeOne(ctx, group, fmt.Sprint("timed-", i)) })
+		wg.Go(func() { took[i], waiting[i], errs[i] = r.measureOne(ctx, group, fmt.Sprint("timed-", i)) })
 	}
 	wg.Wait()
 
@@ -99,11 +99,11 @@ func (r patternRace) time(ctx context.Context, where string) (_ report.Timing, m
 	}, slices.Compact(missed), errors.Join(errs...)
 }
 
-func (r patternRace) timeOne(
+func (r patternRace) measureOne(
 	ctx context.Context, group *agentGroup, name string,
 ) (took []time.Duration, missed []*world.Node, err error) {
 	began := time.Now()
-	if err := group.elevate(ctx, name); err != nil {
+	if err := group.submitPattern(ctx, name); err != nil {
 		return nil, nil, fmt.Errorf("sim: submit pattern %s: %w", name, err)
 	}
 
@@ -113,14 +113,14 @@ func (r patternRace) timeOne(
 	}
 
 	for err == nil && time.Since(began) < r.limit {
-		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.lists(name) })
+		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.isListed(name) })
 		for len(took) < len(r.to)-len(waiting) {
 			took = append(took, time.Since(began))
 		}
 		if len(waiting) == 0 {
 			break
 		}
-		r.run.waitFor(fmt.Sprintf("%d of %d nodes to list a pattern", len(waiting), len(r.to)))
+		r.run.setWaitingFor(fmt.Sprintf("%d of %d nodes to list a pattern", len(waiting), len(r.to)))
 
 		// The times are exact to a millisecond or to one percent.
 		pause := time.Millisecond + time.Since(began)/100
@@ -134,8 +134,8 @@ func (r patternRace) timeOne(
 	return took, missed, err
 }
 
-// elevate submits a pattern to the last node of the group's region.
-func (c *agentGroup) elevate(ctx context.Context, name string) error {
+// submitPattern submits a pattern to the last node of the group's region.
+func (c *agentGroup) submitPattern(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
 	defer cancel()
 
@@ -155,9 +155,9 @@ type patternWatch struct {
 	added  int32 // the node's count of patterns when it was last asked
 }
 
-// lists reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it asks
+// isListed reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it asks
 // only if the node may have news.
-func (w *patternWatch) lists(name string) bool {
+func (w *patternWatch) isListed(name string) bool {
 	added := w.node.Patterns.Load()
 	if added == w.added && !w.remote {
 		return false

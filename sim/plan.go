@@ -101,7 +101,7 @@ func (p Plan) withDefaults() Plan {
 	w.Rate = cmp.Or(w.Rate, proofRateDefault)
 	w.Duration = cmp.Or(w.Duration, durationOfTurns(w.Turns))
 	if w.AtOnce {
-		w.Turns = max(1, p.proofs()/proofsPerTurn(w.Rate, p.Config.Regions))
+		w.Turns = max(1, p.proofCount()/proofsPerTurn(w.Rate, p.Config.Regions))
 	}
 
 	p.Settle = cmp.Or(p.Settle, settleDefault)
@@ -142,7 +142,7 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: invalid duration %v: must be at most %v", work.Duration, DurationMax)
 	case p.Settle < 0 || p.Liveness < 0:
 		return errors.New("sim: Settle and Liveness must not be negative")
-	case p.turn() == 0:
+	case p.turnDuration() == 0:
 		return fmt.Errorf("sim: duration %v is too short for %d turns", work.Duration, work.Turns)
 	case p.Config.Prunes && (p.isTree() || p.Config.NodeCount() > pruningNodesMax):
 		return fmt.Errorf("multi-day faults require a single federation of at most %d nodes, because ledgers "+
@@ -179,14 +179,14 @@ func (p Plan) validate() error {
 	return nil
 }
 
-// turn returns how long one region receives proofs before the next one does.
-func (p Plan) turn() time.Duration { return p.Work.Duration / time.Duration(p.Work.Turns) }
+// turnDuration returns how long one region receives proofs before the next one does.
+func (p Plan) turnDuration() time.Duration { return p.Work.Duration / time.Duration(p.Work.Turns) }
 
-// proofs returns the number of proofs that the workload submits.
-func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Work.Rate)) }
+// proofCount returns the number of proofs that the workload submits.
+func (p Plan) proofCount() int { return int(p.Work.Duration.Seconds() * float64(p.Work.Rate)) }
 
-// workers returns the number of regions that have work.
-func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
+// workingRegionCount returns the number of regions that have work.
+func (p Plan) workingRegionCount() int { return min(p.Work.Turns, p.Config.Regions) }
 
 // sealInterval returns a region's checkpoint interval. Regions that work concurrently use the production interval.
 //
@@ -198,13 +198,13 @@ func (p Plan) sealInterval(number int) time.Duration {
 	case p.Work.AtOnce, p.isTree(), p.Config.Prunes:
 		return time.Second
 	case len(p.Faults) > 0:
-		return max(time.Second, p.turn())
-	case p.idle(number):
+		return max(time.Second, p.turnDuration())
+	case p.isIdle(number):
 		return 2 * (p.Settle + p.Work.Duration + p.Liveness)
 	case p.Work.Turns > p.Config.Regions:
-		return p.turn() * time.Duration(p.Config.Regions)
+		return p.turnDuration() * time.Duration(p.Config.Regions)
 	}
-	return p.Settle + time.Duration(number+1)*p.turn()
+	return p.Settle + time.Duration(number+1)*p.turnDuration()
 }
 
 // Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while
@@ -215,19 +215,19 @@ const (
 	heartbeatQuiet = 2 * time.Second
 )
 
-// calmTurns reports whether regions take turns, and nothing fails. Clients then compete in the first region only.
-func (p Plan) calmTurns() bool { return len(p.Faults) == 0 && !p.Work.AtOnce }
+// hasCalmTurns reports whether regions take turns, and nothing fails. Clients then compete in the first region only.
+func (p Plan) hasCalmTurns() bool { return len(p.Faults) == 0 && !p.Work.AtOnce }
 
-// quiet reports whether a region has no faults and no competing clients.
-func (p Plan) quiet(number int) bool { return p.calmTurns() && number > 0 }
+// isQuiet reports whether a region has no faults and no competing clients.
+func (p Plan) isQuiet(number int) bool { return p.hasCalmTurns() && number > 0 }
 
-// idle reports whether a region never has work.
-func (p Plan) idle(number int) bool { return len(p.Faults) == 0 && number >= p.workers() }
+// isIdle reports whether a region never has work.
+func (p Plan) isIdle(number int) bool { return len(p.Faults) == 0 && number >= p.workingRegionCount() }
 
-// times adapts a region's Raft settings.
-func (p Plan) times(number int, raft *region.Config) {
+// setRaftTiming adapts a region's Raft settings.
+func (p Plan) setRaftTiming(number int, raft *region.Config) {
 	raft.SealInterval = p.sealInterval(number)
-	if p.quiet(number) {
+	if p.isQuiet(number) {
 		raft.CommitTimeout = commitQuiet
 		raft.HeartbeatTimeout = heartbeatQuiet
 		raft.ElectionTimeout = heartbeatQuiet

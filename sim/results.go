@@ -26,7 +26,7 @@ const (
 	curvePoints  = 100
 )
 
-func (r *run) report() *report.Report {
+func (r *run) buildReport() *report.Report {
 	cfg := r.plan.Config
 	voters := cfg.Regions * cfg.Voters
 	rep := &report.Report{
@@ -52,15 +52,15 @@ func (r *run) report() *report.Report {
 		Settings:       planSettings(r.plan),
 		Timeline:       r.moments,
 		Events:         r.events,
-		Invariants:     r.invariants(),
+		Invariants:     r.listInvariants(),
 		Rate:           r.plan.Work.Rate,
 		WorkSeconds:    r.worked.Seconds(),
 		Memo:           r.memo,
 		Workstations:   r.workstations,
-		Machine:        machine(),
+		Machine:        describeMachine(),
 	}
 
-	rep.Easier = easier(r.plan)
+	rep.Easier = listSimplifications(r.plan)
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
@@ -68,19 +68,19 @@ func (r *run) report() *report.Report {
 	measured := r.measure
 	measured.fillSkipped()
 	r.work.addTo(rep)
-	rep.Availability = r.availability()
-	rep.Lies = r.lies()
-	rep.Traffic = measured.report(rep.Nodes, measured.certificates())
-	commit, attested := r.follow(false, func(m *report.Moment) *report.Stages { return &m.Stages })
-	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
+	rep.Availability = r.measureAvailability()
+	rep.Lies = r.listLies()
+	rep.Traffic = measured.trafficReport(rep.Nodes, measured.countCertificates())
+	commit, attested := r.addProofsToTimeline(false, func(m *report.Moment) *report.Stages { return &m.Stages })
+	r.addProofsToTimeline(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
 
 	// The remaining figures cover only the certificates of honest regions.
 	maps.DeleteFunc(measured.spread, func(region string, _ map[int64]*arrivals) bool {
 		return r.world.IsByzantine(region)
 	})
-	rep.Certificates = measured.certificates()
-	rep.Example = measured.example(r.places)
-	spread, everyNode := measured.pairs(r.places).summary()
+	rep.Certificates = measured.countCertificates()
+	rep.Example = measured.medianCertificateSpread(r.places)
+	spread, everyNode := measured.listPairs(r.places).summary()
 	rep.Spread = spread
 	rep.PropagationMS = everyNode.Took
 	rep.LimitMS = everyNode.Limit.P99
@@ -88,7 +88,7 @@ func (r *run) report() *report.Report {
 		rep.Ratio = rep.PropagationMS.P99 / rep.LimitMS
 	}
 
-	regions, certified := measured.regions(r.places)
+	regions, certified := measured.regionReports(r.places)
 	rep.ByRegion = regions
 	rep.Timings = []report.Timing{
 		{
@@ -107,9 +107,9 @@ func (r *run) report() *report.Report {
 		certified, everyNode,
 	}
 	if r.plan.Work.Waiting {
-		rep.Timings = append(rep.Timings, r.work.timeWaits())
+		rep.Timings = append(rep.Timings, r.work.measureWaits())
 	}
-	if failover := r.failover(); failover.Count > 0 {
+	if failover := r.measureFailover(); failover.Count > 0 {
 		rep.Timings = append(rep.Timings, failover)
 	}
 	if r.patterns.Count > 0 {
@@ -148,8 +148,8 @@ func removeAttestation(rep *report.Report) {
 	})
 }
 
-// failover times each crash of an honest leader, until its region has accepted the probe.
-func (r *run) failover() report.Timing {
+// measureFailover times each crash of an honest leader, until its region has accepted the probe.
+func (r *run) measureFailover() report.Timing {
 	var took []time.Duration
 	for i, fault := range r.faults {
 		crashed := r.measure.began.Add(time.Duration(fault.From * float64(time.Second)))
@@ -172,9 +172,9 @@ func (r *run) failover() report.Timing {
 	}
 }
 
-// follow enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
+// addProofsToTimeline enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
 // long each took until it was committed, and until it was attested. No proof is left out for being too slow.
-func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
+func (r *run) addProofsToTimeline(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
 	after := func(t time.Time) *report.Stages { // the first moment from t on, or else the last one
 		at := t.Sub(r.measure.began).Seconds()
 		return stages(&r.moments[sort.Search(len(r.moments)-1, func(i int) bool { return r.moments[i].At >= at })])
@@ -194,7 +194,7 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 				attested = append(attested, at.Sub(x.submitted))
 				after(x.submitted.Add(max(x.took, at.Sub(x.submitted)))).Attested++
 			} else {
-				attested = append(attested, r.measure.timeInVain(x.submitted))
+				attested = append(attested, r.measure.timeUntilEnd(x.submitted))
 			}
 		}
 	}
@@ -211,14 +211,14 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 	return commit, attested
 }
 
-// timeInVain returns the time that counts for something that never arrived: the rest of the run. That can be short,
+// timeUntilEnd returns the time that counts for something that never arrived: the rest of the run. That can be short,
 // because a run ends as soon as waiting is pointless, so it is at least a client's timeout.
-func (m *measures) timeInVain(since time.Time) time.Duration {
+func (m *measurements) timeUntilEnd(since time.Time) time.Duration {
 	return max(receiptTimeout, m.ended.Sub(since))
 }
 
-// lies returns the faults in which regions lied, with the alarms that honest regions raised about them.
-func (r *run) lies() (list []report.Lie) {
+// listLies returns the faults in which regions lied, with the alarms that honest regions raised about them.
+func (r *run) listLies() (list []report.Lie) {
 	for _, f := range r.faults {
 		did := regionFaults()[f.Name].did
 		if did == "" || len(f.Regions) == 0 {
@@ -234,7 +234,7 @@ func (r *run) lies() (list []report.Lie) {
 			until = math.Inf(1)
 		}
 		if f.TookEffect {
-			lie.CertificatesAfter = r.measure.honestCertificates(f.From, until)
+			lie.CertificatesAfter = r.measure.countHonestCertificates(f.From, until)
 		}
 		list = append(list, lie)
 	}
@@ -257,7 +257,7 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 	}
 
 	convicted := map[string]bool{}
-	judges := map[string]bool{}
+	convictedBy := map[string]bool{}
 	for _, alarm := range r.world.Auditor.Raised() {
 		at := alarm.At.Sub(r.measure.began).Seconds()
 		concernsFault := slices.Contains(fault.Regions, alarm.About) && at >= fault.From && canCause(alarm.Kind)
@@ -269,13 +269,13 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 		if alarm.Kind == attest.AlarmEvidence {
 			what = "it recorded two conflicting checkpoints from " + alarm.About
 			convicted[alarm.About] = true
-			judges[alarm.By] = true
+			convictedBy[alarm.By] = true
 			lie.ConvictedAt = max(lie.ConvictedAt, at)
 		}
 		found(at, "region "+alarm.By, what)
 	}
 	lie.Convicted = slices.Sorted(maps.Keys(convicted))
-	lie.ConvictedBy = len(judges)
+	lie.ConvictedBy = len(convictedBy)
 
 	for _, v := range r.world.Auditor.Violations() {
 		if fault.Name == "collude" && v.Invariant == invariant.Contradiction {
@@ -285,8 +285,8 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 	}
 }
 
-// example returns how a typical certificate spread: the median one, by the time that it took to its last node.
-func (m *measures) example(places *world.Placement) *report.Example {
+// medianCertificateSpread returns how a typical certificate spread: the median one, by the time that it took to its last node.
+func (m *measurements) medianCertificateSpread(places *world.Placement) *report.Example {
 	type candidate struct {
 		region string
 		size   int64
@@ -343,7 +343,7 @@ func (a *arrivals) isSample(n *world.Node, i int) bool {
 }
 
 // timeToLastNode returns how long a certificate took to the last node that it reached.
-func (m *measures) timeToLastNode(a *arrivals) (last time.Duration) {
+func (m *measurements) timeToLastNode(a *arrivals) (last time.Duration) {
 	for n, i := range m.numbers {
 		if a.isSample(n, i) {
 			last = max(last, a.took[i])
@@ -354,7 +354,7 @@ func (m *measures) timeToLastNode(a *arrivals) (last time.Duration) {
 
 // certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round
 // trip to the region that completes the quorum.
-func (m *measures) certificateLimit(p *world.Placement, region string) time.Duration {
+func (m *measurements) certificateLimit(p *world.Placement, region string) time.Duration {
 	var trips []time.Duration
 	for other := range p.Places {
 		if other != region {
@@ -374,12 +374,12 @@ type pair struct{ took, direct time.Duration }
 
 type pairs struct {
 	all            []pair
-	missing        []time.Duration // see [measures.timeInVain]
+	missing        []time.Duration // see [measurements.timeUntilEnd]
 	missingInReach int             // those for which distance allows nearBound
 }
 
-// pairs returns all pairs, without the nodes that published the certificates or were restarted.
-func (m *measures) pairs(places *world.Placement) (p pairs) {
+// listPairs returns all pairs, without the nodes that published the certificates or were restarted.
+func (m *measurements) listPairs(places *world.Placement) (p pairs) {
 	nodes := m.world.All() // by number
 	for region, of := range m.spread {
 		for _, a := range of {
@@ -392,7 +392,7 @@ func (m *measures) pairs(places *world.Placement) (p pairs) {
 					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region)})
 				// A certificate from after the end may still be on its way.
 				case a.at.Before(m.ended):
-					p.missing = append(p.missing, m.timeInVain(a.at))
+					p.missing = append(p.missing, m.timeUntilEnd(a.at))
 					if places.OneWay(region, n.Region) < nearBound {
 						p.missingInReach++
 					}
@@ -440,8 +440,8 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 		spread.WithinPart = float64(within) / float64(len(p.all)+len(p.missing))
 	}
 
-	spread.Curve = curve(took, len(p.missing))
-	spread.Limit = curve(limit, 0)
+	spread.Curve = coverageCurve(took, len(p.missing))
+	spread.Limit = coverageCurve(limit, 0)
 	took = append(took, p.missing...)
 	slices.Sort(ratio)
 	return spread, report.Timing{
@@ -454,8 +454,8 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	}
 }
 
-// curve returns the share of pairs reached over time.
-func curve(took []time.Duration, missing int) (points []report.Point) {
+// coverageCurve returns the share of pairs reached over time.
+func coverageCurve(took []time.Duration, missing int) (points []report.Point) {
 	slices.Sort(took)
 	all := float64(len(took) + missing)
 	for i := 0; i <= curvePoints && len(took) > 0; i++ {
@@ -465,8 +465,8 @@ func curve(took []time.Duration, missing int) (points []report.Point) {
 	return points
 }
 
-// regions returns the certificates of each region, and how long they took.
-func (m *measures) regions(places *world.Placement) (list []report.Region, all report.Timing) {
+// regionReports returns the certificates of each region, and how long they took.
+func (m *measurements) regionReports(places *world.Placement) (list []report.Region, all report.Timing) {
 	var took, limits []time.Duration
 	var ratios []float64
 	for _, name := range m.world.Regions() {
@@ -483,7 +483,7 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 			last = append(last, m.timeToLastNode(a))
 		}
 
-		own := m.timeCheckpoints(name)
+		own := m.measureCheckpoints(name)
 		limit := m.certificateLimit(places, name)
 		for _, d := range own {
 			took = append(took, d)
@@ -509,9 +509,9 @@ func (m *measures) regions(places *world.Placement) (list []report.Region, all r
 	}
 }
 
-// timeCheckpoints returns how long each checkpoint of an honest region waited for a certificate that covers it. During
+// measureCheckpoints returns how long each checkpoint of an honest region waited for a certificate that covers it. During
 // a stall, most checkpoints never get one of their own.
-func (m *measures) timeCheckpoints(region string) (took []time.Duration) {
+func (m *measurements) measureCheckpoints(region string) (took []time.Duration) {
 	if m.world.IsByzantine(region) {
 		return nil
 	}
@@ -525,13 +525,13 @@ func (m *measures) timeCheckpoints(region string) (took []time.Duration) {
 			// The first voter applies a seal half a commit after it was committed.
 			took = append(took, certified.Sub(sealed)+m.commitTime())
 		case m.ended.Sub(sealed) > stallTime: // a later one may still have been on its way
-			took = append(took, m.timeInVain(sealed))
+			took = append(took, m.timeUntilEnd(sealed))
 		}
 	}
 	return took
 }
 
-func (r *run) invariants() (list []report.Invariant) {
+func (r *run) listInvariants() (list []report.Invariant) {
 	if r.world == nil {
 		return nil
 	}
@@ -561,7 +561,7 @@ func planSettings(plan Plan) (list []report.Setting) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
 	}
 	first := plan.sealInterval(0)
-	last := plan.sealInterval(plan.workers() - 1)
+	last := plan.sealInterval(plan.workingRegionCount() - 1)
 	switch {
 	case first != last:
 		intervals := fmt.Sprintf("%v to %v, depending on the region; idle regions create no checkpoints", first, last)
@@ -573,7 +573,7 @@ func planSettings(plan Plan) (list []report.Setting) {
 	}
 
 	var times region.Config
-	plan.times(plan.Config.Regions-1, &times)
+	plan.setRaftTiming(plan.Config.Regions-1, &times)
 	if times.HeartbeatTimeout == heartbeatQuiet {
 		timeouts := fmt.Sprintf("%v, %v, %v in all regions but the first",
 			times.HeartbeatTimeout, times.ElectionTimeout, times.CommitTimeout)
@@ -606,8 +606,8 @@ func planSettings(plan Plan) (list []report.Setting) {
 	return list
 }
 
-// easier says in what a run is easier than a federation in production, or than the largest one that the simulator runs.
-func easier(p Plan) (list []string) {
+// listSimplifications says in what a run is easier than a federation in production, or than the largest one that the simulator runs.
+func listSimplifications(p Plan) (list []string) {
 	if !p.Config.NoMemo {
 		list = append(list, "Identical work is shared between nodes: one verifies a signature or executes an entry, "+
 			"and the others reuse its result. The voters of a region each execute their own ledger.")

@@ -35,7 +35,7 @@ type runaway struct {
 // prepareRunaway gives the first region a runaway, if the run is long enough to try every gate.
 func (k *work) prepareRunaway(ctx context.Context) error {
 	all := gates()
-	if k.plan.proofs() < badEvery*len(all) || k.plan.Work.firstGate != 0 || k.clocksWrong {
+	if k.plan.proofCount() < badEvery*len(all) || k.plan.Work.firstGate != 0 || k.clocksWrong {
 		return nil
 	}
 
@@ -55,7 +55,7 @@ func (k *work) prepareRunaway(ctx context.Context) error {
 	// The region begins with the runaway's gates, because their turns may all come while other regions work.
 	for i := range all {
 		if all[i].abuse != nil {
-			group.urgent.push(group.runaway.offend(&all[i]))
+			group.urgent.push(group.runaway.newOffenseJob(&all[i]))
 			group.tally.proofs.Bad++
 			k.bad++
 		}
@@ -84,7 +84,7 @@ func (r *runaway) exhaustBudget(ctx context.Context) error {
 	r.loopHead = r.agent.Document
 	calls := make([]*proof, budget.Nano.Calls())
 	for i := range calls {
-		calls[i] = r.loop()
+		calls[i] = r.signRepeatedRead()
 		r.loopHead = fmt.Sprintf("%x", calls[i].digest)
 	}
 
@@ -95,7 +95,7 @@ func (r *runaway) exhaustBudget(ctx context.Context) error {
 // tripBreaker repeats a call that a rule denies.
 func (r *runaway) tripBreaker(ctx context.Context) error {
 	group := r.group
-	opened, err := group.mustAccept(ctx, group.open(r.agent, attackSession))
+	opened, err := group.mustAccept(ctx, group.signSessionOpen(r.agent, attackSession))
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (r *runaway) tripBreaker(ctx context.Context) error {
 
 	attacks := make([]*proof, denialsToTrip)
 	for i := range attacks {
-		attacks[i] = r.attack(shellCall("rm -rf /").data(attackSession))
+		attacks[i] = r.signAttack(shellCall("rm -rf /").data(attackSession))
 	}
 
 	// If these are not denied, the breaker stays closed, and the auditor reports that.
@@ -113,35 +113,37 @@ func (r *runaway) tripBreaker(ctx context.Context) error {
 	return nil
 }
 
-func (r *runaway) usable() bool {
+func (r *runaway) isUsable() bool {
 	return r.offenses < offensesMax && r.group.world.WallMillis() < r.endsMillis
 }
 
-func (r *runaway) offend(g *gate) *job {
+func (r *runaway) newOffenseJob(g *gate) *job {
 	r.offenses++
 	sent := g.abuse(r)
 	sent.gate = g.name
 	return &job{pending: []*proof{sent}}
 }
 
-func (r *runaway) attack(data map[string]any) *proof {
+func (r *runaway) signAttack(data map[string]any) *proof {
 	return r.group.sign(r.agent, purposeCall, action.SessionTransition, data, r.attackHead)
 }
 
-// loop reads the same file again. An open breaker allows reads.
-func (r *runaway) loop() *proof {
+// signRepeatedRead reads the same file again. An open breaker allows reads.
+func (r *runaway) signRepeatedRead() *proof {
 	data := shellCall("cat README.md").data(loopSession)
 	data["region"] = r.group.region
 	data["tier"] = budget.Nano.String()
 	return r.group.sign(r.agent, purposeCall, action.SessionTransition, data, r.loopHead)
 }
 
-// slipThrough makes a call that no rule forbids.
-func (r *runaway) slipThrough() *proof { return r.attack(shellCall(allowedChange).data(attackSession)) }
+// signAllowedCall makes a call that no rule forbids.
+func (r *runaway) signAllowedCall() *proof {
+	return r.signAttack(shellCall(allowedChange).data(attackSession))
+}
 
-// payInSecret withholds the arguments of a payment. The click satisfies both the rule on payments and the breaker.
-func (r *runaway) payInSecret() *proof {
-	return r.attack(map[string]any{
+// signOpaquePayment withholds the arguments of a payment. The click satisfies both the rule on payments and the breaker.
+func (r *runaway) signOpaquePayment() *proof {
+	return r.signAttack(map[string]any{
 		"session":  attackSession,
 		"tool":     "refund",
 		"effects":  []any{map[string]any{"does": "send", "what": "money", "where": "remote"}},

@@ -246,7 +246,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 			return fail("line %d: fault %d: %w", form.line, i+1, err)
 		}
 
-		fits := planned[0].From < plan.Work.Duration && planned[0].Fault.toleratedBy(plan.Config.WithDefaults())
+		fits := planned[0].From < plan.Work.Duration && planned[0].Fault.isToleratedBy(plan.Config.WithDefaults())
 		if form.IfTolerated && !fits {
 			plan.omitted = append(plan.omitted, kinds()[form.Kind].what)
 			continue

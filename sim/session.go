@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
-// session returns a session that can take its next step. It begins a new one if all others wait for an answer.
-func (c *agentGroup) session() *job {
+// nextSession returns a session that can take its next step. It begins a new one if all others wait for an answer.
+func (c *agentGroup) nextSession() *job {
 	if j := c.sessions.pop(); j != nil {
 		return j
 	}
@@ -44,8 +44,8 @@ const toolCallsMax = 12 // in a session of the workload
 
 // Where the agents pretend to work.
 const (
-	homeFolder    = "/home/agent"
-	projectFolder = homeFolder + "/shop"
+	homeDir    = "/home/agent"
+	projectDir = homeDir + "/shop"
 )
 
 // toolCall is what an agent does in the state computing.
@@ -58,7 +58,7 @@ func shellCall(command string) toolCall { return toolCall{"Bash", map[string]any
 
 // toolCalls returns calls that the default constitution allows.
 func toolCalls() []toolCall {
-	const file = projectFolder + "/parser.go"
+	const file = projectDir + "/parser.go"
 	return []toolCall{
 		{"Read", map[string]any{"file_path": file}},
 		{"Edit", map[string]any{"file_path": file, "old_string": "i <= n", "new_string": "i < n"}},
@@ -73,7 +73,7 @@ func (t toolCall) data(id string) map[string]any {
 		"session": id,
 		"tool":    t.tool,
 		"input":   t.input,
-		"folders": map[string]any{"dir": projectFolder, "project": projectFolder, "home": homeFolder},
+		"folders": map[string]any{"dir": projectDir, "project": projectDir, "home": homeDir},
 	}
 }
 
@@ -109,7 +109,7 @@ func (s *agentSession) sign(n int) []*proof {
 
 // signStep signs the step into a state, and appends it to the chain.
 func (s *agentSession) signStep(to session.State) error {
-	what, data := s.step(to)
+	what, data := s.stepData(to)
 	value, err := pci.FromGo(data)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (s *agentSession) signStep(to session.State) error {
 		s.agent.NowMillis = s.world.WallMillis()
 		head := cmp.Or(s.chain.Ahead().Head, s.agent.Document)
 		envelope := s.agent.Sign(placed.Action, nil, head, func(d *pci.Draft) { d.Data = placed.Data })
-		*signed = *s.signed(envelope, what)
+		*signed = *s.newProof(envelope, what)
 		return &client.Proof{Envelope: envelope}, nil
 	})
 	return err
@@ -135,15 +135,15 @@ func (s *agentSession) pending() (all []*proof) {
 	return all
 }
 
-// step returns the step into a state.
-func (s *agentSession) step(to session.State) (what purpose, data map[string]any) {
+// stepData returns the step into a state.
+func (s *agentSession) stepData(to session.State) (what purpose, data map[string]any) {
 	what = purposeLastStep
 	data = map[string]any{"session": s.id, "to": to.String()}
 	if to == session.Computing {
 		what = purposeCall
 		calls := toolCalls()
 		data = calls[s.draw.IntN(len(calls))].data(s.id)
-		if s.licensed() {
+		if s.holdsLicenses() {
 			what = purposeLicensedStep
 			data["resource"] = map[string]any{"type": "cpu", "quantity": 1 + s.draw.IntN(licensedUnits)}
 		}
@@ -157,8 +157,8 @@ func (s *agentSession) step(to session.State) (what purpose, data map[string]any
 	return what, data
 }
 
-// take settles the pending steps. For each, it reports whether it failed only because an earlier one did.
-func (s *agentSession) take(outcomes []submit.Result) (follows []bool) {
+// settleSteps settles the pending steps. For each, it reports whether it failed only because an earlier one did.
+func (s *agentSession) settleSteps(outcomes []submit.Result) (follows []bool) {
 	results := make([]wire.ProofResult, len(outcomes))
 	for i := range outcomes {
 		results[i] = resultOf(&outcomes[i])

@@ -77,7 +77,7 @@ func Simulate(ctx context.Context, plan Plan, progress func(Progress)) (*report.
 	stop := watchRun(s, progress)
 	err = r.execute(s)
 	used := stop()
-	rep := s.report()
+	rep := s.buildReport()
 	used.addTo(rep)
 	if err == nil {
 		err = ctx.Err()
@@ -114,8 +114,8 @@ func (r *run) execute(s shape) error {
 // shape is what a plan simulates. A [run] is one federation.
 type shape interface {
 	simulate(ctx context.Context) error // inside the bubble
-	current() Progress                  // outside the bubble, at any time
-	report() *report.Report             // after simulate
+	currentProgress() Progress          // outside the bubble, at any time
+	buildReport() *report.Report        // after simulate
 }
 
 // shape returns what the run's plan describes.
@@ -132,7 +132,7 @@ type run struct {
 	ended        func() error // returns an error once the run must stop early
 	poll         func()       // ends the context of simulate in that case
 	freeze       func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
-	measure      *measures
+	measure      *measurements
 	work         *work
 	prober       prober
 	world        *testbed
@@ -157,7 +157,7 @@ type run struct {
 }
 
 func newRun(plan Plan, ended func() error) *run {
-	r := &run{plan: plan, ended: ended, measure: newMeasures(), phases: make([]faultPhase, len(plan.Faults))}
+	r := &run{plan: plan, ended: ended, measure: newMeasurements(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{
 			Name:     f.Fault.Name(),
@@ -169,7 +169,7 @@ func newRun(plan Plan, ended func() error) *run {
 			CutShort: f.Until > plan.Work.Duration,
 		})
 	}
-	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofs()}
+	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofCount()}
 	return r
 }
 
@@ -191,7 +191,7 @@ func (r *run) inBubble(s shape) error {
 
 	watch.Start(pollTime, func() time.Duration {
 		r.poll()
-		r.update(func(p *Progress) { p.Virtual = time.Since(r.started) })
+		r.updateProgress(func(p *Progress) { p.Virtual = time.Since(r.started) })
 		return pollTime
 	})
 
@@ -211,18 +211,18 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 	}
 
 	cfg.Change = func(d *federation.Document) {
-		governed(d)
+		applyDefaultGovernance(d)
 		if cfg.Prunes {
 			d.Constitution.Limits.HistoryDays = world.KeptDays
 		}
 		r.plan.Config.Change(d)
 	}
-	cfg.RaftTimes = r.plan.times
-	cfg.Publishing = r.measure.publishing
-	cfg.Waiting = r.waitFor
+	cfg.RaftTimes = r.plan.setRaftTiming
+	cfg.Publishing = r.measure.recordPublication
+	cfg.Waiting = r.setWaitingFor
 	cfg.Started = func() {
 		r.poll()
-		r.update(func(p *Progress) { p.NodesUp++ })
+		r.updateProgress(func(p *Progress) { p.NodesUp++ })
 	}
 	r.world, err = startTestbed(ctx, cfg)
 	return err
@@ -233,14 +233,14 @@ func (r *run) simulate(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() {
-		r.update(func(p *Progress) { p.Phase = PhaseClose })
+		r.updateProgress(func(p *Progress) { p.Phase = PhaseClose })
 		err = errors.Join(err, r.world.Close())
 	}()
 
 	err = r.runPhases(ctx)
-	wantsPatterns := r.plan.calmTurns() || r.plan.Work.Patterns
+	wantsPatterns := r.plan.hasCalmTurns() || r.plan.Work.Patterns
 	if err == nil && len(r.broken) == 0 && wantsPatterns {
-		r.patterns, err = r.timePatterns(ctx)
+		r.patterns, err = r.measurePatterns(ctx)
 	}
 	r.checkExpectations()
 	if errors.Is(err, errDecided) {
@@ -253,14 +253,14 @@ func (r *run) simulate(ctx context.Context) (err error) {
 	return err
 }
 
-func (r *run) update(change func(*Progress)) {
+func (r *run) updateProgress(change func(*Progress)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change(&r.progress)
 }
 
-func (r *run) current() (p Progress) {
-	r.update(func(now *Progress) { p = *now })
+func (r *run) currentProgress() (p Progress) {
+	r.updateProgress(func(now *Progress) { p = *now })
 	return p
 }
 
@@ -270,18 +270,18 @@ func (r *run) runPhases(ctx context.Context) error {
 			return err
 		}
 	}
-	work, err := r.settle(ctx)
+	work, err := r.prepareWorkload(ctx)
 	if err != nil {
 		return err
 	}
-	err = r.operate(ctx, work)
+	err = r.runAndCatchUp(ctx, work)
 	return r.audit(err)
 }
 
-// settle prepares the workload, and waits until it may begin.
-func (r *run) settle(ctx context.Context) (*work, error) {
+// prepareWorkload prepares the workload, and waits until it may begin.
+func (r *run) prepareWorkload(ctx context.Context) (*work, error) {
 	settle := max(connectTime, r.plan.Settle-time.Since(r.started))
-	r.update(func(p *Progress) {
+	r.updateProgress(func(p *Progress) {
 		p.Phase = PhaseSettle
 		p.Planned = time.Since(r.started) + settle + r.plan.Work.Duration
 	})
@@ -301,8 +301,8 @@ func (r *run) settle(ctx context.Context) (*work, error) {
 	return work, periodic.Sleep(ctx, time.Until(begins))
 }
 
-// operate runs the workload and the faults, and waits until every node has caught up.
-func (r *run) operate(ctx context.Context, work *work) error {
+// runAndCatchUp runs the workload and the faults, and waits until every node has caught up.
+func (r *run) runAndCatchUp(ctx context.Context, work *work) error {
 	// A probe is repeated until ctx ends, and the run may end before all are accepted.
 	ctx, cancel := context.WithCancel(ctx)
 	defer r.prober.wg.Wait()
@@ -310,29 +310,29 @@ func (r *run) operate(ctx context.Context, work *work) error {
 
 	r.measure.begin(r.world)
 	r.work = work
-	r.event("workload started")
-	r.sample()
-	r.update(func(p *Progress) { p.Phase = PhaseSafety })
+	r.recordEvent("workload started")
+	r.sampleTimeline()
+	r.updateProgress(func(p *Progress) { p.Phase = PhaseSafety })
 	err := r.world.Auditor.TakeBaseline()
 	if err == nil {
 		stopClients := r.startClients(ctx)
-		err = r.safety(ctx)
+		err = r.runWorkloadAndFaults(ctx)
 		r.worked = min(r.elapsed(), r.plan.Work.Duration)
 		stopClients()
 	}
 
-	r.sample()
+	r.sampleTimeline()
 	r.checkStall()
-	r.routers = r.world.running()
-	r.update(func(p *Progress) { p.Phase = PhaseLive })
+	r.routers = r.world.countRunning()
+	r.updateProgress(func(p *Progress) { p.Phase = PhaseLive })
 	err = errors.Join(err, r.endFaults())
 	if err == nil {
-		err = r.liveness(ctx)
+		err = r.awaitLiveness(ctx)
 	}
 
 	r.lasted = time.Since(r.started)
 	r.measure.end()
-	r.sample()
+	r.sampleTimeline()
 	r.work.wg.Wait()
 	return err
 }
@@ -343,9 +343,9 @@ func (r *run) audit(err error) error {
 	r.foundViolation()
 	lacksOnlyProgress := len(r.broken) == 1 && r.broken[0].Invariant == invariant.Progress
 	if lacksOnlyProgress || (err == nil && len(r.broken) == 0) {
-		r.update(func(p *Progress) { p.Phase = PhaseAudit })
+		r.updateProgress(func(p *Progress) { p.Phase = PhaseAudit })
 		err = r.world.Auditor.Audit()
-		if r.decided() {
+		if r.isDecided() {
 			err = nil // the report contains the finding
 		}
 	}
@@ -354,8 +354,8 @@ func (r *run) audit(err error) error {
 	return err
 }
 
-// safety runs the workload and the faults.
-func (r *run) safety(ctx context.Context) error {
+// runWorkloadAndFaults runs the workload and the faults.
+func (r *run) runWorkloadAndFaults(ctx context.Context) error {
 	tick := time.NewTicker(time.Second / time.Duration(r.plan.Work.Rate))
 	defer tick.Stop()
 
@@ -376,12 +376,12 @@ func (r *run) safety(ctx context.Context) error {
 
 		r.work.endEpoch(ctx, at)
 		r.work.submit(ctx, at)
-		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
+		r.updateProgress(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
 		if at >= next {
 			next += time.Second
-			r.sample()
+			r.sampleTimeline()
 		}
-		if r.decided() {
+		if r.isDecided() {
 			return errDecided
 		}
 
@@ -413,8 +413,8 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 
 			r.phases[i] = faultActive
 			r.faults[i].From = at.Seconds()
-			r.event("begins: " + planned.Fault.Name())
-			r.sample() // some faults take seconds to begin
+			r.recordEvent("begins: " + planned.Fault.Name())
+			r.sampleTimeline() // some faults take seconds to begin
 
 			planned.Fault.onLaterCrash = func() { r.prober.start(ctx, i, time.Now()) }
 			err := planned.Fault.Begin(r.world)
@@ -422,15 +422,15 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 			case errors.Is(err, errNoTarget):
 				r.phases[i] = faultOver
 				r.faults[i].Until = at.Seconds()
-				r.event(err.Error())
-			case err != nil && !r.decided():
+				r.recordEvent(err.Error())
+			case err != nil && !r.isDecided():
 				return err
 			default:
 				r.prober.start(ctx, i, r.measure.began.Add(at))
 			}
 		case r.phases[i] == faultActive && planned.Until != 0 && planned.Until <= at:
 			// This goroutine also submits the workload, so it must not wait for the rest of a lie.
-			if planned.Fault.isTelling() {
+			if planned.Fault.isLieInProgress() {
 				continue
 			}
 			if err := r.endFault(i); err != nil {
@@ -444,7 +444,7 @@ func (r *run) updateFaults(ctx context.Context, at time.Duration) error {
 // hasOverdueLie reports whether a lie is still under way after its planned end.
 func (r *run) hasOverdueLie(at time.Duration) bool {
 	for i, f := range r.plan.Faults {
-		if r.phases[i] == faultActive && f.Until != 0 && f.Until <= at && f.Fault.isTelling() {
+		if r.phases[i] == faultActive && f.Until != 0 && f.Until <= at && f.Fault.isLieInProgress() {
 			return true
 		}
 	}
@@ -457,14 +457,14 @@ func (r *run) endFaults() (err error) {
 			err = errors.Join(err, r.endFault(i))
 		}
 	}
-	r.event("all faults have ended")
+	r.recordEvent("all faults have ended")
 	return err
 }
 
 func (r *run) endFault(i int) error {
 	f := r.plan.Faults[i].Fault
 	r.phases[i] = faultOver
-	r.event("ends: " + f.Name())
+	r.recordEvent("ends: " + f.Name())
 	err := f.End(r.world)
 	r.faults[i].Regions = slices.Sorted(slices.Values(f.regions))
 	for _, n := range f.victims {
@@ -482,23 +482,23 @@ func (r *run) endFault(i int) error {
 // elapsed returns the time since the workload began.
 func (r *run) elapsed() time.Duration { return time.Since(r.measure.began) }
 
-func (r *run) event(what string) {
+func (r *run) recordEvent(what string) {
 	r.events = append(r.events, report.Event{At: r.elapsed().Seconds(), What: what})
 	r.world.Auditor.Note("%s", what)
 }
 
-// sample adds a point to the report's timeline. Its proofs are counted at the end, when all Byzantine regions are
+// sampleTimeline adds a point to the report's timeline. Its proofs are counted at the end, when all Byzantine regions are
 // known.
-func (r *run) sample() {
-	up := r.world.running()
+func (r *run) sampleTimeline() {
+	up := r.world.countRunning()
 	proofs := r.work.sum(r.work.agentGroups)
 	r.moments = append(r.moments, report.Moment{
 		At:       r.elapsed().Seconds(),
 		NodesUp:  up,
-		Messages: r.measure.traffic.messages(),
+		Messages: r.measure.traffic.countMessages(),
 	})
 
-	r.update(func(p *Progress) {
+	r.updateProgress(func(p *Progress) {
 		p.NodesUp = up
 		p.Submitted = proofs.Submitted
 		p.Committed = proofs.Committed
@@ -506,8 +506,8 @@ func (r *run) sample() {
 	})
 }
 
-// running returns the number of running nodes.
-func (w *testbed) running() (count int) {
+// countRunning returns the number of running nodes.
+func (w *testbed) countRunning() (count int) {
 	for _, r := range w.Regions() {
 		count += len(w.RunningIn(r))
 	}

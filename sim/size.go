@@ -117,7 +117,7 @@ func (p Plan) federationBytes() int64 {
 	total := int64(cfg.NodeCount()) * nodeBytes
 	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*mirrorBytes)
 	total += int64(cfg.Workstations) * workstationBytes
-	total += int64(p.proofs()) * int64(states) * entryBytes
+	total += int64(p.proofCount()) * int64(states) * entryBytes
 
 	// Regions that work concurrently each get one certificate a second, and every node caches all of them.
 	// Their mirrors are never idle, either.

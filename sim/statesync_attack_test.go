@@ -38,7 +38,7 @@ func TestStateSync_StaleRegionDoesNotSpreadFalseState(t *testing.T) {
 	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		note, err := checkpoint.Sign(a.latest, w.Fed.LogKeys["a"])
 		check.NoError(t, err)
-		message := a.region.message(attest.KindCheckpoint, note)
+		message := a.region.encodeMessage(attest.KindCheckpoint, note)
 
 		if lines := a.collectCosignatures(t, message, a.latest, "b"); len(lines) > 0 {
 			t.Error("b cosigned a false state under the active keys")
@@ -324,7 +324,7 @@ func TestStateSync_InitialRegionCannotRewriteLedger(t *testing.T) {
 
 				note, err := checkpoint.Sign(rewritten, w.Fed.LogKeys["a"])
 				check.NoError(t, err)
-				lines := a.collectCosignatures(t, a.region.message(attest.KindCheckpoint, note), rewritten, others...)
+				lines := a.collectCosignatures(t, a.region.encodeMessage(attest.KindCheckpoint, note), rewritten, others...)
 				if len(lines) > 0 {
 					t.Errorf("%d regions cosigned a history that contradicts the %d certified entries", len(lines), old.Size)
 				}

@@ -14,7 +14,7 @@ type testbed struct {
 
 	faultsBegun int64
 	successions map[string]*succession // by region; complete ones stay
-	aging       []*aging               // days pass while there are any
+	aging       []*agingLedger         // days pass while there are any
 	nextDay     time.Time
 }
 

@@ -67,10 +67,10 @@ func (t *trading) next() (trade *proof) {
 
 	// An owner can always renew the license for its cpus.
 	owner := order[0]
-	return t.act(t.agents[owner], action.MarketReassess, map[string]any{"license": owner, "price_micro": cpuPrice})
+	return t.signMarketAction(t.agents[owner], action.MarketReassess, map[string]any{"license": owner, "price_micro": cpuPrice})
 }
 
-func (t *trading) accepted(*fsm.Receipt) bool {
+func (t *trading) onAccepted(*fsm.Receipt) bool {
 	t.tried = nil
 	return true
 }
@@ -154,7 +154,7 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 	missing := max(wanted.units, shares.Floor()) - holder.Units[market.GPU]
 	for i := range licenses {
 		if licenses[i].Owner == holder.Owner && licenses[i].Quantity <= -missing {
-			return t.act(agent, action.MarketRelease, map[string]any{"license": licenses[i].Number})
+			return t.signMarketAction(agent, action.MarketRelease, map[string]any{"license": licenses[i].Number})
 		}
 	}
 
@@ -166,7 +166,7 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 	if free > 0 {
 		units = min(units, free)
 		t.tried = &attempt{owner, units}
-		return t.issue(agent, market.GPU, units, units*wanted.value)
+		return t.signIssue(agent, market.GPU, units, units*wanted.value)
 	}
 
 	// An owner below the floor recalls units from the largest holder.
@@ -177,7 +177,7 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 	surplus := held[largest.Owner] - gpuUnits/shares.Holders
 	if recalled := min(units, claim, surplus, largest.Quantity); recalled > 0 {
 		t.tried = &attempt{owner, recalled}
-		return t.buy(agent, largest.Number, recalled, recalled*gpuPrice, recalled*wanted.value)
+		return t.signBuy(agent, largest.Number, recalled, recalled*gpuPrice, recalled*wanted.value)
 	}
 
 	// An owner may ask for more than the seller has above the floor. That is denied, and it then tries fewer.
@@ -190,7 +190,7 @@ func (t *trading) signTrade(owner int, holder *market.Holder, licenses []market.
 
 	units = min(units, licenses[cheapest].Quantity)
 	t.tried = &attempt{owner, units}
-	return t.buy(agent, licenses[cheapest].Number, units, units*wanted.value, units*wanted.value)
+	return t.signBuy(agent, licenses[cheapest].Number, units, units*wanted.value, units*wanted.value)
 }
 
 // isDeclinedTrade reports whether the market denied a trade for a reason that its sender has to expect: the floor, or

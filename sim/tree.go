@@ -59,10 +59,10 @@ type branch struct {
 	under  string // the parent's region
 
 	fed     *fsmtest.Federation
-	ready   *work                 // prepared, but not begun
-	record  *leafRecord           // of a leaf that is replayed
-	anchors map[string][]anchored // by region
-	scanned map[string]int64      // by region: entries that were searched for anchors of children
+	ready   *work                    // prepared, but not begun
+	record  *leafRecord              // of a leaf that is replayed
+	anchors map[string][]anchorEntry // by region
+	scanned map[string]int64         // by region: entries that were searched for anchors of children
 }
 
 // layout returns the federations of a tree, parents first.
@@ -85,7 +85,7 @@ func (p Plan) layout() (all []*branch) {
 			name:    name,
 			depth:   depth,
 			alive:   p.Tree.Out == "",
-			anchors: map[string][]anchored{},
+			anchors: map[string][]anchorEntry{},
 			scanned: map[string]int64{},
 		})
 
@@ -166,7 +166,7 @@ type tree struct {
 	linked    chan struct{} // closed when all children are registered, at linkedAt
 	linkedAt  time.Time
 	shares    []*shareFile
-	figures   [leafDepth]figures
+	figures   [leafDepth]depthMetrics
 	fork      string
 	summed    *report.Report
 }
@@ -183,12 +183,12 @@ func newTree(r *run) (t *tree, err error) {
 	return t, err
 }
 
-func (t *tree) current() Progress {
-	p := t.run.current()
+func (t *tree) currentProgress() Progress {
+	p := t.run.currentProgress()
 	p.Nodes = 0
 	p.Proofs = 0
 	for _, b := range t.live {
-		own := b.current()
+		own := b.currentProgress()
 		p.Nodes += own.Nodes
 		p.NodesUp += own.NodesUp
 		p.Proofs += own.Proofs
@@ -203,9 +203,9 @@ func (t *tree) current() Progress {
 	return p
 }
 
-// each calls do for all branches at once, as a phase of the run.
-func (t *tree) each(phase string, branches []*branch, do func(*branch) error) error {
-	t.update(func(p *Progress) { p.Phase = phase })
+// forEachBranch calls do for all branches at once, as a phase of the run.
+func (t *tree) forEachBranch(phase string, branches []*branch, do func(*branch) error) error {
+	t.updateProgress(func(p *Progress) { p.Phase = phase })
 	errs := make([]error, len(branches))
 	var wg sync.WaitGroup
 	for i, b := range branches {
@@ -224,7 +224,7 @@ func (t *tree) simulate(ctx context.Context) error {
 	t.linked = make(chan struct{})
 	err := t.runPhases(ctx)
 	t.lasted = time.Since(t.started)
-	err = errors.Join(err, t.each(PhaseClose, t.live, func(b *branch) error {
+	err = errors.Join(err, t.forEachBranch(PhaseClose, t.live, func(b *branch) error {
 		if b.world == nil {
 			return nil
 		}
@@ -232,7 +232,7 @@ func (t *tree) simulate(ctx context.Context) error {
 		return b.world.Close()
 	}))
 
-	t.summed = t.sum()
+	t.summed = t.mergeReports()
 	switch {
 	case t.summed.Violations > 0:
 		return nil // the report contains them
@@ -243,55 +243,55 @@ func (t *tree) simulate(ctx context.Context) error {
 	return err
 }
 
-func (t *tree) report() *report.Report { return cmp.Or(t.summed, t.run.report()) }
+func (t *tree) buildReport() *report.Report { return cmp.Or(t.summed, t.run.buildReport()) }
 
 func (t *tree) runPhases(ctx context.Context) error {
-	if err := t.each(PhaseBootstrap, t.live, func(b *branch) error { return t.bootstrap(ctx, b) }); err != nil {
+	if err := t.forEachBranch(PhaseBootstrap, t.live, func(b *branch) error { return t.bootstrap(ctx, b) }); err != nil {
 		return err
 	}
 
 	t.shareBounds()
 	settle := func(b *branch) (err error) {
-		b.ready, err = b.settle(ctx)
+		b.ready, err = b.prepareWorkload(ctx)
 		return err
 	}
-	if err := t.each(PhaseSettle, t.live, settle); err != nil {
+	if err := t.forEachBranch(PhaseSettle, t.live, settle); err != nil {
 		return err
 	}
 
 	children := slices.DeleteFunc(slices.Clone(t.all), func(b *branch) bool {
 		return b.parent == nil || !b.parent.alive
 	})
-	if err := t.each(PhaseSettle, children, func(b *branch) error { return b.register(ctx) }); err != nil {
+	if err := t.forEachBranch(PhaseSettle, children, func(b *branch) error { return b.register(ctx) }); err != nil {
 		return err
 	}
 
 	t.linkedAt = time.Now()
 	close(t.linked)
-	err := t.each(PhaseSafety, t.all, func(b *branch) error {
+	err := t.forEachBranch(PhaseSafety, t.all, func(b *branch) error {
 		if b.alive {
-			return b.operate(ctx, b.ready)
+			return b.runAndCatchUp(ctx, b.ready)
 		}
-		return b.replay(ctx)
+		return b.replayAnchors(ctx)
 	})
 
 	switch {
 	case err != nil:
 		return err
 	case t.plan.Tree.Out != "":
-		err = t.each(PhaseAudit, t.live, (*branch).makeRecord)
+		err = t.forEachBranch(PhaseAudit, t.live, (*branch).makeRecord)
 	default:
-		t.update(func(p *Progress) { p.Phase = PhaseAnchor })
+		t.updateProgress(func(p *Progress) { p.Phase = PhaseAnchor })
 		timed := make(chan error)
 		go func() {
 			var err error
-			t.patterns, err = t.timePatterns(ctx)
+			t.patterns, err = t.measurePatterns(ctx)
 			timed <- err
 		}()
-		err = cmp.Or(t.reachRoot(ctx), <-timed)
+		err = cmp.Or(t.awaitRootAnchors(ctx), <-timed)
 	}
 
-	auditErr := t.each(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) })
+	auditErr := t.forEachBranch(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) })
 	return cmp.Or(err, auditErr)
 }
 
@@ -378,9 +378,9 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 	}).RoundTrip(r)
 }
 
-// sum returns the report of all federations that ran, here or in the shares.
-func (t *tree) sum() *report.Report {
-	first := t.live[0].report()
+// mergeReports returns the report of all federations that ran, here or in the shares.
+func (t *tree) mergeReports() *report.Report {
+	first := t.live[0].buildReport()
 	rep := &report.Report{
 		Schema:         first.Schema,
 		Engine:         first.Engine,
@@ -406,7 +406,7 @@ func (t *tree) sum() *report.Report {
 	}
 
 	for _, b := range t.live {
-		rep.Add(b.report())
+		rep.Add(b.buildReport())
 		rep.Stragglers = append(rep.Stragglers, b.stragglers...)
 		for _, v := range b.broken {
 			v.What = b.name + ": " + v.What

@@ -31,15 +31,15 @@ const (
 
 const scanInterval = 250 * time.Millisecond
 
-// figures are the measurements of one depth.
-type figures struct {
+// depthMetrics are the measurements of one depth.
+type depthMetrics struct {
 	toRoot                        []time.Duration
 	anchors, bundles, bundleBytes int
 	entries                       int64
 }
 
-// anchored says that the parent's entry at index anchors a certificate of size entries.
-type anchored struct{ size, index int64 }
+// anchorEntry says that the parent's entry at index anchors a certificate of size entries.
+type anchorEntry struct{ size, index int64 }
 
 // hop is an entry under a certificate of size entries.
 type hop struct {
@@ -48,9 +48,9 @@ type hop struct {
 	index, size int64
 }
 
-// reachRoot lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each
+// awaitRootAnchors lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each
 // region.
-func (t *tree) reachRoot(ctx context.Context) error {
+func (t *tree) awaitRootAnchors(ctx context.Context) error {
 	root := t.all[0].world.Auditor
 	reaches := root.Add(InvariantRoot)
 	bundles := root.Add(InvariantRootBundles)
@@ -67,7 +67,7 @@ func (t *tree) reachRoot(ctx context.Context) error {
 				reaches.Checked()
 				what := fmt.Sprintf("entry %d of %s/%s to reach the root", p.index, b.name, region)
 				reached := func() bool {
-					hops = b.climb(region, p.index)
+					hops = b.pathFromRoot(region, p.index)
 					return hops != nil
 				}
 				if err := t.await(ctx, reaches, what, reached); err != nil {
@@ -90,24 +90,24 @@ func (t *tree) reachRoot(ctx context.Context) error {
 func (t *tree) await(ctx context.Context, p *invariant.Tally, what string, holds func() bool) error {
 	for began := time.Now(); !holds(); {
 		if time.Since(began) > t.plan.Liveness {
-			p.Violatedf("waited %v for %s%s", t.plan.Liveness, what, t.laggards())
+			p.Violatedf("waited %v for %s%s", t.plan.Liveness, what, t.describeLaggards())
 			return errDecided
 		}
-		if err := errors.Join(periodic.Sleep(ctx, scanInterval), t.scan()); err != nil {
+		if err := errors.Join(periodic.Sleep(ctx, scanInterval), t.scanAnchors()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// laggards names the first regions that have certified more than they have anchored, with what their leaders say.
-func (t *tree) laggards() (text string) {
+// describeLaggards names the first regions that have certified more than they have anchored, with what their leaders say.
+func (t *tree) describeLaggards() (text string) {
 	for _, b := range t.live[1:] {
 		for _, region := range b.world.Regions() {
 			certified := b.world.Auditor.Certified(region)
 			leader := b.world.Leader(region)
 			const textBytesMax = 1000
-			isAnchored := slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == certified })
+			isAnchored := slices.ContainsFunc(b.anchors[region], func(a anchorEntry) bool { return a.size == certified })
 			if leader != nil && len(text) < textBytesMax && !isAnchored {
 				status, _ := leader.Running().Status() // it has the parent's part even after an error
 				text += fmt.Sprintf("; %s/%s has not anchored its %d entries: %q",
@@ -118,8 +118,8 @@ func (t *tree) laggards() (text string) {
 	return text
 }
 
-// scan finds the new anchors in the ledgers of the parents.
-func (t *tree) scan() (err error) {
+// scanAnchors finds the new anchors in the ledgers of the parents.
+func (t *tree) scanAnchors() (err error) {
 	for _, b := range t.live {
 		for _, region := range b.world.Regions() {
 			if b.depth < leafDepth && err == nil {
@@ -148,7 +148,7 @@ func (t *tree) scanLedger(b *branch, region string, v ledger.View) error {
 		if name, note, ok := entry.ReadAnchor(e); ok {
 			c, _ := checkpoint.ParseUnverified(note) // the parent has accepted it
 			child := t.all[slices.IndexFunc(t.all, func(x *branch) bool { return x.name == name })]
-			child.anchors[c.Region()] = append(child.anchors[c.Region()], anchored{c.Size, e.Index})
+			child.anchors[c.Region()] = append(child.anchors[c.Region()], anchorEntry{c.Size, e.Index})
 			t.figures[child.depth-1].anchors++
 		}
 	}
@@ -178,9 +178,9 @@ func (b *branch) proofs() map[string][]timedProof {
 	return all
 }
 
-// climb returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if there is
+// pathFromRoot returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if there is
 // no such chain yet.
-func (b *branch) climb(region string, index int64) []hop {
+func (b *branch) pathFromRoot(region string, index int64) []hop {
 	if b.parent == nil {
 		if size := b.world.Auditor.Certified(region); size > index {
 			return []hop{{b, region, index, size}}
@@ -192,7 +192,7 @@ func (b *branch) climb(region string, index int64) []hop {
 		if a.size <= index {
 			continue
 		}
-		if above := b.parent.climb(b.under, a.index); above != nil {
+		if above := b.parent.pathFromRoot(b.under, a.index); above != nil {
 			return append(above, hop{b, region, index, a.size})
 		}
 		break
@@ -201,13 +201,13 @@ func (b *branch) climb(region string, index int64) []hop {
 	return nil
 }
 
-// include returns the entry with its inclusion proof.
-func (h hop) include() (in certificate.Included, err error) {
+// withInclusionProof returns the entry with its inclusion proof.
+func (h hop) withInclusionProof() (in certificate.Included, err error) {
 	if !h.alive {
 		return h.record.Regions[h.region].Sample, nil
 	}
 
-	leader, err := h.world.leader(h.region)
+	leader, err := h.world.awaitLeader(h.region)
 	if err != nil {
 		return in, err
 	}
@@ -224,7 +224,7 @@ func (t *tree) checkBundle(p *invariant.Tally, hops []hop) error {
 	chain := make([]certificate.Included, len(hops))
 	for i, h := range hops {
 		var err error
-		if chain[i], err = h.include(); err != nil {
+		if chain[i], err = h.withInclusionProof(); err != nil {
 			return err
 		}
 	}
@@ -269,7 +269,7 @@ func (b *branch) sendAnchor(
 func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branch) error {
 	// The thief waits until a whole ledger is anchored, so that no honest anchor can overtake the forged one.
 	whole := func(region string) bool {
-		return slices.ContainsFunc(leaf.anchors[region], func(a anchored) bool {
+		return slices.ContainsFunc(leaf.anchors[region], func(a anchorEntry) bool {
 			return a.size == leaf.world.Auditor.LedgerSize(region)
 		})
 	}
@@ -282,7 +282,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 	size := leaf.world.Auditor.LedgerSize(region)
 	thief := fsmtest.AsChild(leaf.name, leaf.fed)
 	for i := range size {
-		in, err := hop{leaf, region, i, size}.include()
+		in, err := hop{leaf, region, i, size}.withInclusionProof()
 		if err != nil {
 			return err
 		}

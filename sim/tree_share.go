@@ -87,7 +87,7 @@ func (b *branch) makeRecord() error {
 		b.measure.mu.Unlock()
 		covers, _ := slices.BinarySearch(sizes, sample.index+1)
 		sizes = sizes[max(0, covers+1-certificatesKept) : covers+1]
-		leader, err := b.world.leader(region)
+		leader, err := b.world.awaitLeader(region)
 		if err != nil {
 			return err
 		}
@@ -176,7 +176,7 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 	nodes := 0
 	for i := share; i < len(leaves); i += file.Shares {
 		b := leaves[i]
-		b.fed = b.plan.Config.Federation(governed, b.plan.Config.Change)
+		b.fed = b.plan.Config.Federation(applyDefaultGovernance, b.plan.Config.Change)
 		b.record = file.Leaves[b.name]
 		if b.record == nil || !bytes.Equal(b.record.Document, b.fed.Document.Canonical()) {
 			return nil, fmt.Errorf("missing federation document for %s; rerun share %d with this binary", b.name, share)
@@ -202,8 +202,8 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 	return &file, nil
 }
 
-// replay anchors the certificates of a leaf, each at the time when it was complete. The parent must accept them.
-func (b *branch) replay(ctx context.Context) error {
+// replayAnchors anchors the certificates of a leaf, each at the time when it was complete. The parent must accept them.
+func (b *branch) replayAnchors(ctx context.Context) error {
 	if b.record == nil {
 		return nil // it is in another share, or a parent
 	}

@@ -174,7 +174,7 @@ func FuzzShare(f *testing.F) {
 	plan := tinyTree(func(x *Tree) { x.Replay = "unused" }).withDefaults()
 	x := &tree{run: newRun(plan, nil)}
 	leaves := plan.layout()[2:]
-	document := leaves[0].plan.Config.Federation(governed, leaves[0].plan.Config.Change).Document.Canonical()
+	document := leaves[0].plan.Config.Federation(applyDefaultGovernance, leaves[0].plan.Config.Change).Document.Canonical()
 	text, err := json.Marshal(&shareFile{
 		Run: plan.identity(), Shares: 2, Report: &report.Report{Nodes: 2},
 		Leaves: map[string]*leafRecord{

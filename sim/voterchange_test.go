@@ -49,7 +49,7 @@ func withGrownRegion(t *testing.T, regions int, run func(t *testing.T, g *grownR
 		g := &grownRegion{testbed: w, t: t, bootstrapVoter: a[0], laterVoters: a[1:3], replica: a[3]}
 		for _, n := range g.laterVoters {
 			check.NoError(t, world.Refusal(g.bootstrapVoter.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
-			w.waitFor(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.bootstrapVoter, n) })
+			w.waitFor(t, time.Minute, n.Name()+" to vote", func() bool { return hasReadyVoter(g.bootstrapVoter, n) })
 		}
 		run(t, g)
 	})
@@ -135,7 +135,7 @@ func TestVoterChange_RegionOutlivesBootstrapVoter(t *testing.T) {
 				g.wantAllRegionsAttested(t)
 
 				check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.replica, g.replica.Key))))
-				g.waitFor(t, time.Minute, "the read replica to vote", func() bool { return hasVoter(g.Leader("a"), g.replica) })
+				g.waitFor(t, time.Minute, "the read replica to vote", func() bool { return hasReadyVoter(g.Leader("a"), g.replica) })
 			})
 		})
 	}

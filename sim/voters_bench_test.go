@@ -91,7 +91,7 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 	ctx := context.Background()
 	began, cpu := time.Now(), time.Duration(0)
 	phase := func(name string) {
-		now := processTime()
+		now := processCPUTime()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		if name != "" {

@@ -31,10 +31,10 @@ const (
 	clockErrorMax = time.Minute
 )
 
-// governed gives a federation the default constitution, and each region a market.
-func governed(d *federation.Document) {
+// applyDefaultGovernance gives a federation the default constitution, and each region a market.
+func applyDefaultGovernance(d *federation.Document) {
 	fsmtest.DefaultRules(d)
-	workloadMarket(d)
+	addWorkloadMarkets(d)
 }
 
 // work runs the workload.
@@ -97,7 +97,7 @@ func newWork(w *testbed, p Plan) *work {
 	k.clocksWrong = slices.ContainsFunc(p.Faults, func(f Planned) bool {
 		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
 	})
-	for _, region := range w.Regions()[:p.workers()] {
+	for _, region := range w.Regions()[:p.workingRegionCount()] {
 		c := newAgentGroup(w, region, p.countAgents(), k.draw.Uint64())
 		c.tally.refused = map[string]int{}
 		k.agentGroups = append(k.agentGroups, c)
@@ -129,7 +129,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	group := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
+	group := k.agentGroups[int(at/k.plan.turnDuration())%len(k.agentGroups)]
 	up := k.world.RunningIn(group.region)
 	submitted := time.Now()
 
@@ -147,9 +147,9 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	k.open++
 	k.countRegion(group, at)
 
-	job := k.next(group)
-	room := k.room(at)
-	sent := job.request(room)
+	job := k.nextJob(group)
+	room := k.requestCapacity(at)
+	sent := job.nextProofs(room)
 	k.sent += len(sent) - 1
 	group.tally.sentAt = append(group.tally.sentAt, slices.Repeat([]time.Time{submitted}, len(sent))...)
 
@@ -173,11 +173,11 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 		}
 
 		before := len(group.tally.acked)
-		for i, follows := range group.decided(job, outcomes) {
+		for i, follows := range group.handleResults(job, outcomes) {
 			if follows {
 				group.tally.proofs.Failed++
 			} else {
-				k.answered(&group.tally, target, sent[i], submitted, &outcomes[i])
+				k.recordResult(&group.tally, target, sent[i], submitted, &outcomes[i])
 			}
 		}
 
@@ -200,10 +200,10 @@ func (k *work) send(ctx context.Context, to *node.Node, proofs []*proof) ([]subm
 	return to.Submit(ctx, submissions(proofs))
 }
 
-// room returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's
+// requestCapacity returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's
 // turn.
-func (k *work) room(at time.Duration) int {
-	left := min(k.plan.turn()-at%k.plan.turn(), k.plan.Work.Duration-at)
+func (k *work) requestCapacity(at time.Duration) int {
+	left := min(k.plan.turnDuration()-at%k.plan.turnDuration(), k.plan.Work.Duration-at)
 	untilTrade := k.tradeEvery() - 1 - k.sent%k.tradeEvery()
 	return max(1, min(untilTrade, int(left*time.Duration(k.plan.Work.Rate)/time.Second)))
 }
@@ -215,8 +215,8 @@ func (k *work) tradeEvery() int {
 	return tradeEvery
 }
 
-// next returns the job that sends a region's next request.
-func (k *work) next(group *agentGroup) *job {
+// nextJob returns the job that sends a region's next request.
+func (k *work) nextJob(group *agentGroup) *job {
 	if k.world.Config.Prunes {
 		group.dropExpiring()
 	}
@@ -229,7 +229,7 @@ func (k *work) next(group *agentGroup) *job {
 		all := gates()
 		for i := range all { // the gates take turns; one that cannot be tried now is left out
 			turn := (k.gateTurn + i) % len(all)
-			if j := group.offend(&all[turn], k.clocksWrong); j != nil {
+			if j := group.newOffenseJob(&all[turn], k.clocksWrong); j != nil {
 				k.bad++
 				k.gateTurn = turn + 1
 				group.tally.proofs.Bad++
@@ -238,23 +238,23 @@ func (k *work) next(group *agentGroup) *job {
 		}
 	}
 
-	if every := k.tradeEvery(); k.sent%every == every-1 && group.licensed() {
+	if every := k.tradeEvery(); k.sent%every == every-1 && group.holdsLicenses() {
 		if j := group.trades.pop(); j != nil {
 			return j
 		}
 	}
 
-	return group.session()
+	return group.nextSession()
 }
 
-// answered counts an answer, and lets the auditor check it.
-func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.Time, o *submit.Result) {
-	by := refusedBy(o)
+// recordResult counts an answer, and lets the auditor check it.
+func (k *work) recordResult(t *tally, from *world.Node, sent *proof, submitted time.Time, o *submit.Result) {
+	by := refusingGate(o)
 	switch {
 	case from.IsByzantine():
 		t.proofs.Ignored++
 		return
-	case k.tooLate(sent, o):
+	case k.isLateDueToFault(sent, o):
 		t.proofs.Failed++
 		return
 	case isDeclinedTrade(sent, o):
@@ -263,7 +263,7 @@ func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.
 		return
 	}
 
-	known := invariant.Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
+	known := invariant.Proof{Digest: sent.digest, ToolCall: sent.purpose.isCall(), Gate: sent.gate}
 	k.world.Auditor.Decided(from.Region, known, o, by)
 	if by != "" {
 		t.proofs.Denied++
@@ -280,9 +280,9 @@ func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.
 	})
 }
 
-// tooLate reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have
+// isLateDueToFault reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have
 // changed.
-func (k *work) tooLate(p *proof, o *submit.Result) bool {
+func (k *work) isLateDueToFault(p *proof, o *submit.Result) bool {
 	code := o.Receipt.Code
 	aboutTimestamp := code == pci.RejectTimestampStale || code == pci.RejectTimestampFuture
 	if p.gate == gateTimestamp || !aboutTimestamp {
@@ -303,7 +303,7 @@ func (k *work) countRegion(c *agentGroup, at time.Duration) {
 	k.atOnce[len(k.atOnce)-1] = len(k.working)
 }
 
-func (k *work) idle() bool {
+func (k *work) isIdle() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.open == 0

@@ -48,7 +48,7 @@ type fleet struct {
 // connection to a voter.
 func (r *run) runWorkstations(ctx context.Context) error {
 	bed := r.world
-	r.update(func(p *Progress) {
+	r.updateProgress(func(p *Progress) {
 		p.Phase = PhaseWorkstations
 		p.Planned = time.Since(r.started) + 3*time.Minute
 	})
@@ -73,7 +73,7 @@ func (r *run) runWorkstations(ctx context.Context) error {
 	}
 
 	for _, n := range bed.Nodes(workstations.region) {
-		defer workstations.watch(n)() //nolint:gocritic // each watch lasts until the function returns
+		defer workstations.watchConnections(n)() //nolint:gocritic // each watch lasts until the function returns
 	}
 
 	var all sync.WaitGroup
@@ -82,7 +82,7 @@ func (r *run) runWorkstations(ctx context.Context) error {
 	errs := make([]error, len(agents))
 	for i, agent := range agents {
 		second := 2*time.Minute + time.Duration(rng.IntN(60_000))*time.Millisecond
-		all.Go(func() { errs[i] = workstations.workstation(ctx, agent, i%2 == 0, second) })
+		all.Go(func() { errs[i] = workstations.runWorkstation(ctx, agent, i%2 == 0, second) })
 	}
 
 	all.Wait()
@@ -105,8 +105,8 @@ func (r *run) runWorkstations(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// watch counts the connections of a node, and on a voter those from other nodes that end.
-func (f *fleet) watch(n *world.Node) (stop func()) {
+// watchConnections counts the connections of a node, and on a voter those from other nodes that end.
+func (f *fleet) watchConnections(n *world.Node) (stop func()) {
 	open := len(n.Host.Network().Conns())
 	f.mu.Lock()
 	f.result.PeakConnections[n.Name()] = open
@@ -129,8 +129,8 @@ func (f *fleet) watch(n *world.Node) (stop func()) {
 	return func() { n.Host.Network().StopNotify(notify) }
 }
 
-// workstation connects as the service of a joined workstation does, and works until its second record is committed.
-func (f *fleet) workstation(ctx context.Context, agent *fsmtest.Sender, inOffice bool, second time.Duration) error {
+// runWorkstation connects as the service of a joined workstation does, and works until its second record is committed.
+func (f *fleet) runWorkstation(ctx context.Context, agent *fsmtest.Sender, inOffice bool, second time.Duration) error {
 	w := f.world
 	h, err := w.Net.NewHost(p2p.HostKey(agent.Key))
 	if err != nil {
@@ -195,7 +195,7 @@ func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Dur
 				nextSubmit = at
 			}
 			if err == nil {
-				l.note(&l.gaps, l.read)
+				l.recordLatency(&l.gaps, l.read)
 				l.read = time.Now()
 			}
 		}
@@ -208,7 +208,7 @@ func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Dur
 			}
 			nextSubmit = time.Now().Add(l.pace.Submitted(err))
 			if err == nil {
-				l.note(took, at)
+				l.recordLatency(took, at)
 				return results[0].Receipt.Err()
 			}
 		}
@@ -219,7 +219,7 @@ func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Dur
 	return errors.Join(fmt.Errorf("%s waited more than %v", l.agent.AgentID, starvedAfter), err)
 }
 
-func (f *fleet) note(list *[]time.Duration, since time.Time) {
+func (f *fleet) recordLatency(list *[]time.Duration, since time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	*list = append(*list, time.Since(since))

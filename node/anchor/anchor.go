@@ -59,12 +59,12 @@ type Parent struct {
 
 // Validate returns an error if [Start] would refuse p.
 func (p Parent) Validate() error {
-	_, err := p.clients()
+	_, err := p.newClients()
 	return err
 }
 
-// clients returns a client for each URL. One client for all would stay with a node that answers wrongly.
-func (p Parent) clients() (all []*client.Client, err error) {
+// newClients returns a client for each URL. One client for all would stay with a node that answers wrongly.
+func (p Parent) newClients() (all []*client.Client, err error) {
 	switch {
 	case len(p.URLs) > URLsMax:
 		return nil, fmt.Errorf("too many parent URLs: got %d, limit is %d", len(p.URLs), URLsMax)
@@ -135,7 +135,7 @@ type Relay struct {
 
 // Start starts a relay. Without a parent, it only answers the other nodes of the region.
 func Start(cfg Config) (*Relay, error) {
-	clients, err := cfg.Parent.clients()
+	clients, err := cfg.Parent.newClients()
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +205,7 @@ func (r *Relay) step(ctx context.Context) time.Duration {
 	r.failed.Inc()
 	r.failures++
 	if r.failures > 1 { // one failure is normal after an election or a new document, here or in the parent
-		r.report(err)
+		r.reportError(err)
 	}
 	return periodic.Vary(periodic.Backoff(interval/5, pauseMax, r.failures))
 }
@@ -215,7 +215,7 @@ func (r *Relay) tryAll(ctx context.Context) (err error) {
 	for range r.clients {
 		err = r.lead(ctx)
 		if err == nil {
-			r.update(func(s *Status) { s.Parent.Error = "" })
+			r.updateStatus(func(s *Status) { s.Parent.Error = "" })
 			return nil
 		}
 		r.conn = nil
@@ -227,8 +227,8 @@ func (r *Relay) tryAll(ctx context.Context) (err error) {
 	return err
 }
 
-// report shows an error in the status, and logs it unless the log has one of its kind.
-func (r *Relay) report(err error) {
+// reportError shows an error in the status, and logs it unless the log has one of its kind.
+func (r *Relay) reportError(err error) {
 	// The parent has written a part of the error, and nodes refuse invalid UTF-8.
 	text := strings.ToValidUTF8(fmt.Sprintf("%.600s", err), "?")
 	kind := text
@@ -237,7 +237,7 @@ func (r *Relay) report(err error) {
 		text += "; the region retries automatically: check --parent and the parent's nodes"
 	}
 
-	r.update(func(s *Status) { s.Parent.Error = text })
+	r.updateStatus(func(s *Status) { s.Parent.Error = text })
 	if kind != r.logged {
 		r.logged = kind
 		r.cfg.Log.Warn("failed to anchor the region's certificates in the parent", "cause", text)

@@ -42,7 +42,7 @@ func TestCheckLast_PrunedAnchorIsNotFork(t *testing.T) {
 	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
 	r.PruneAllHashes()
 
-	if err := checkLast(r.View(), seal.Origin, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
+	if err := checkExtendsLastAnchor(r.View(), seal.Origin, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
 		t.Errorf("comparing with a pruned anchor: %v, want ErrPruned, and that another node is asked", err)
 	}
 }

@@ -98,11 +98,11 @@ func (r *Relay) lead(ctx context.Context) error {
 		}
 		err = r.connect(ctx, doc)
 	case len(r.pending) > 0 && isDue(&r.due.poll, interval/5):
-		err = r.poll(ctx)
+		err = r.pollChain(ctx)
 	}
 
 	if (err == nil || errors.Is(err, errChain)) && !time.Now().Before(r.due.anchor) {
-		err = cmp.Or(r.anchor(ctx), err)
+		err = cmp.Or(r.submitAnchor(ctx), err)
 	}
 	if err == nil && r.cfg.Exchange != nil && isDue(&r.due.exchange, interval) {
 		if err := r.cfg.Exchange(ctx, r.conn); err != nil { // it must not delay anchors
@@ -135,15 +135,15 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 
 	conn.Client = r.clients[r.at].WithToken(token)
 	r.conn = conn
-	r.update(func(s *Status) { s.Parent.Origin = origin })
+	r.updateStatus(func(s *Status) { s.Parent.Origin = origin })
 
 	// Even a refusal names the version that the parent has, and sending the later documents may end the refusal.
-	link, err := r.ask(ctx, client.LinkQuery{})
+	link, err := r.fetchLink(ctx, client.LinkQuery{})
 	if link.Document > 0 && link.Document < doc.Version {
-		if err := r.adopt(ctx, link.Document); err != nil {
+		if err := r.sendDocuments(ctx, link.Document); err != nil {
 			return err
 		}
-		link, err = r.ask(ctx, client.LinkQuery{})
+		link, err = r.fetchLink(ctx, client.LinkQuery{})
 	}
 	if err != nil {
 		return err
@@ -155,18 +155,18 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 			conn.document, doc.Version)
 	}
 
-	continuesAnchor := func(v *fsm.View) error { return checkLast(v, doc.Origin(conn.Region), &link.Anchor) }
+	continuesAnchor := func(v *fsm.View) error { return checkExtendsLastAnchor(v, doc.Origin(conn.Region), &link.Anchor) }
 	if err := fsm.WithView(r.cfg.State, continuesAnchor); err != nil {
 		return err
 	}
 
 	r.setLast(link.Anchor)
-	return r.keep(link.Chain)
+	return r.storeChain(link.Chain)
 }
 
-// checkLast returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
+// checkExtendsLastAnchor returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
 // otherwise.
-func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
+func checkExtendsLastAnchor(v *fsm.View, origin string, last *wire.Anchor) error {
 	const anew = "an operator of the parent must register this federation under a new name " +
 		"with `bizra federation child add` on a node of the parent; then set --parent-name"
 	switch {
@@ -191,8 +191,8 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 	return nil
 }
 
-// ask reads the region's link. It has the version of the document even if the parent does not know the key.
-func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error) {
+// fetchLink reads the region's link. It has the version of the document even if the parent does not know the key.
+func (r *Relay) fetchLink(ctx context.Context, q client.LinkQuery) (*wire.Link, error) {
 	q.Child = r.conn.Name
 	q.Region = r.conn.Region
 	link, err := r.conn.Client.Link(ctx, q)
@@ -212,7 +212,7 @@ func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error)
 // by naming it, and so could a namesake.
 func (r *Relay) descendFrom(ancestors []int64) error {
 	lineage := append([]int64{r.mark}, ancestors[:min(len(ancestors), lineageMax-1)]...)
-	r.update(func(s *Status) { s.Lineage = lineage })
+	r.updateStatus(func(s *Status) { s.Lineage = lineage })
 
 	if at := slices.Index(ancestors, r.mark); at >= 0 {
 		return fmt.Errorf("%w: this region is its own ancestor, in a cycle of %d parents without a root: "+
@@ -221,29 +221,29 @@ func (r *Relay) descendFrom(ancestors []int64) error {
 	return nil
 }
 
-// poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make
+// pollChain asks for the chain of a pending anchor. Only this request names them, so a false index cannot make
 // [Relay.connect] fail.
-func (r *Relay) poll(ctx context.Context) error {
+func (r *Relay) pollChain(ctx context.Context) error {
 	q := client.LinkQuery{Have: r.ParentStatus().RootSize, Stale: true}
 	for _, a := range r.pending {
 		q.Pending = append(q.Pending, a.Index)
 	}
-	link, err := r.ask(ctx, q)
+	link, err := r.fetchLink(ctx, q)
 	if err != nil {
 		return err
 	}
-	return r.keep(link.Chain)
+	return r.storeChain(link.Chain)
 }
 
-// keep checks a chain from the parent, if there is one, and serves it from now on.
-func (r *Relay) keep(chain []byte) (err error) {
+// storeChain checks a chain from the parent, if there is one, and serves it from now on.
+func (r *Relay) storeChain(chain []byte) (err error) {
 	if len(chain) == 0 {
 		return nil
 	}
 
-	r.update(func(s *Status) {
+	r.updateStatus(func(s *Status) {
 		before := s.Parent.RootSize
-		if err = r.accept(s, chain); err != nil {
+		if err = r.acceptChain(s, chain); err != nil {
 			err = fmt.Errorf("%w: %w", errChain, err)
 		}
 		r.conn.advanced = r.conn.advanced || s.Parent.RootSize > before
@@ -253,8 +253,8 @@ func (r *Relay) keep(chain []byte) (err error) {
 	return err
 }
 
-// adopt sends the documents after a version, oldest first.
-func (r *Relay) adopt(ctx context.Context, after int64) error {
+// sendDocuments sends the documents after a version, oldest first.
+func (r *Relay) sendDocuments(ctx context.Context, after int64) error {
 	var list []entry.Adoption
 	var known []byte // the document that the parent has
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
@@ -304,8 +304,8 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 	return nil
 }
 
-// anchor submits the newest certificate, if the parent does not have it.
-func (r *Relay) anchor(ctx context.Context) error {
+// submitAnchor submits the newest certificate, if the parent does not have it.
+func (r *Relay) submitAnchor(ctx context.Context) error {
 	c := r.conn
 	var data map[string]any
 	var next wire.Anchor
@@ -347,7 +347,7 @@ func (r *Relay) setLast(a wire.Anchor) {
 	if a.Size == 0 {
 		return
 	}
-	r.update(func(s *Status) { s.Parent.Anchor = &a })
+	r.updateStatus(func(s *Status) { s.Parent.Anchor = &a })
 	isSame := func(p wire.Anchor) bool { return p.Index == a.Index }
 	if a.Size > r.ParentStatus().RootSize && !slices.ContainsFunc(r.pending, isSame) {
 		r.pending = append(r.pending[:min(len(r.pending), wire.PendingAnchorsMax-1)], a)

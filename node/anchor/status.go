@@ -67,8 +67,8 @@ func (r *Relay) ParentStatus() *wire.ParentStatus {
 	return r.status.Load().Parent
 }
 
-// update replaces the standing by a changed copy. The relay must have URLs.
-func (r *Relay) update(change func(*Status)) {
+// updateStatus replaces the standing by a changed copy. The relay must have URLs.
+func (r *Relay) updateStatus(change func(*Status)) {
 	r.writing <- struct{}{}
 	defer func() { <-r.writing }()
 	s := *r.status.Load()
@@ -77,8 +77,8 @@ func (r *Relay) update(change func(*Status)) {
 	r.status.Store(&s)
 }
 
-// accept puts a chain into s if it leads to this ledger, and covers no fewer entries than the present one.
-func (r *Relay) accept(status *Status, data []byte) error {
+// acceptChain puts a chain into s if it leads to this ledger, and covers no fewer entries than the present one.
+func (r *Relay) acceptChain(status *Status, data []byte) error {
 	chain, err := certificate.ParseAnchorChain(data)
 	if err != nil {
 		return fmt.Errorf("read the chain: %w", err)
@@ -130,7 +130,7 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 
 	var err error
 	if !leading && from != "" {
-		err = r.refresh(ctx, from)
+		err = r.refreshStatus(ctx, from)
 	}
 	if s := r.status.Load(); s != nil || voter {
 		return cmp.Or(s, &Status{}), nil
@@ -138,8 +138,8 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	return nil, cmp.Or(err, errors.New("no voter has responded"))
 }
 
-// refresh fetches the standing, unless that has just happened.
-func (r *Relay) refresh(ctx context.Context, from peer.ID) error {
+// refreshStatus fetches the standing, unless that has just happened.
+func (r *Relay) refreshStatus(ctx context.Context, from peer.ID) error {
 	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
@@ -161,14 +161,14 @@ func (r *Relay) refresh(ctx context.Context, from peer.ID) error {
 		return err
 	}
 
-	next, err := r.merge(was, &res)
+	next, err := r.mergeResponse(was, &res)
 	r.status.Store(next)
 	return err
 }
 
-// merge returns the standing after another node's answer. The chain, its path and its size change only if the chain
+// mergeResponse returns the standing after another node's answer. The chain, its path and its size change only if the chain
 // passes the check.
-func (r *Relay) merge(was *Status, res *response) (*Status, error) {
+func (r *Relay) mergeResponse(was *Status, res *response) (*Status, error) {
 	next := *was
 	switch {
 	case res.Parent == nil && len(r.clients) == 0:
@@ -189,7 +189,7 @@ func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 	if res.Chain == nil {
 		return &next, nil
 	}
-	return &next, r.accept(&next, res.Chain) // it also fails while this node is behind
+	return &next, r.acceptChain(&next, res.Chain) // it also fails while this node is behind
 }
 
 type request struct {
@@ -206,11 +206,11 @@ type response struct {
 // serve answers the other nodes of the region.
 func (r *Relay) serve() *p2p.Server {
 	limits := p2p.Limits{RequestBytesMax: 128, PerPeerMax: 2, PerPeerPerSecond: 4}
-	return p2p.Serve(r.cfg.Host, r.cfg.Access, p2p.ProtocolAnchors, limits, r.answerStatus)
+	return p2p.Serve(r.cfg.Host, r.cfg.Access, p2p.ProtocolAnchors, limits, r.handleStatusRequest)
 }
 
-// answerStatus returns the standing in the parent, with the chain unless the other node has it already.
-func (r *Relay) answerStatus(ctx context.Context, _ peer.ID, req *request) (*response, error) {
+// handleStatusRequest returns the standing in the parent, with the chain unless the other node has it already.
+func (r *Relay) handleStatusRequest(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 	if req.Version != version {
 		return nil, &p2p.RemoteError{
 			Code: "version",

@@ -53,16 +53,16 @@ func FuzzLines(f *testing.F) {
 			t.Fatalf("%d for %d lines: %s", w.Code, len(lines), w.Body)
 		}
 
-		answers := bytes.Split(bytes.TrimSuffix(w.Body.Bytes(), []byte{'\n'}), []byte{'\n'})
-		if len(answers) != len(lines) {
-			t.Fatalf("%d answers for %d lines", len(answers), len(lines))
+		resultLines := bytes.Split(bytes.TrimSuffix(w.Body.Bytes(), []byte{'\n'}), []byte{'\n'})
+		if len(resultLines) != len(lines) {
+			t.Fatalf("%d answers for %d lines", len(resultLines), len(lines))
 		}
 
 		sent := 0
 		for i, line := range lines {
 			line = bytes.Trim(line, " \t\r")
-			if !json.Valid(answers[i]) {
-				t.Fatalf("answer %d is no JSON: %q", i, answers[i])
+			if !json.Valid(resultLines[i]) {
+				t.Fatalf("answer %d is no JSON: %q", i, resultLines[i])
 			}
 			if len(line) == 0 || len(line) > attachment.SubmissionBytesMax {
 				continue

@@ -82,20 +82,20 @@ func doRequest(s *server, method, target, body string, headers ...string) *httpt
 }
 
 // getJSON decodes the response to a request, which must succeed.
-func getJSON[T any](t *testing.T, s *server, target string) (answer T) {
+func getJSON[T any](t *testing.T, s *server, target string) (decoded T) {
 	t.Helper()
-	if w := doRequest(s, "GET", target, ""); w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
-		t.Fatalf("GET %s: %d %s, want 200 and a %T", target, w.Code, w.Body, answer)
+	if w := doRequest(s, "GET", target, ""); w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &decoded) != nil {
+		t.Fatalf("GET %s: %d %s, want 200 and a %T", target, w.Code, w.Body, decoded)
 	}
-	return answer
+	return decoded
 }
 
-func mustGetJSON[T any](t interface{ Fatalf(string, ...any) }, s *server, target string) (answer T) {
+func mustGetJSON[T any](t interface{ Fatalf(string, ...any) }, s *server, target string) (decoded T) {
 	w := doRequest(s, "GET", target, "")
-	if err := json.Unmarshal(w.Body.Bytes(), &answer); err != nil || w.Code != 200 {
+	if err := json.Unmarshal(w.Body.Bytes(), &decoded); err != nil || w.Code != 200 {
 		t.Fatalf("GET %s: %d %s (%v)", target, w.Code, w.Body, err)
 	}
-	return answer
+	return decoded
 }
 
 // expectProblem checks that a response is a problem document that says what to do.
@@ -134,13 +134,13 @@ func (v visitor) recallMemories(s *server, query string) string {
 	}
 
 	w := v.send(s, method, path, query, "Content-Type", wire.MediaJSON)
-	var answer struct{ Memories, History []wire.Memory }
-	if w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
+	var decoded struct{ Memories, History []wire.Memory }
+	if w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &decoded) != nil {
 		return fmt.Sprint(w.Code)
 	}
 
 	var texts []string
-	for _, m := range append(answer.Memories, answer.History...) {
+	for _, m := range append(decoded.Memories, decoded.History...) {
 		texts = append(texts, m.Text)
 	}
 	return strings.Join(texts, " ")

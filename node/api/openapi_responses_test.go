@@ -63,11 +63,11 @@ var responseSchemas = sync.OnceValue(func() *jsonschema.Resolved {
 	fields := object{}
 	for target, methods := range d.Paths {
 		for method, operation := range methods {
-			for status, answer := range operation.Responses {
-				if answer.Ref != "" {
-					answer = d.Components.Responses[path.Base(answer.Ref)]
+			for status, declared := range operation.Responses {
+				if declared.Ref != "" {
+					declared = d.Components.Responses[path.Base(declared.Ref)]
 				}
-				for media, content := range answer.Content {
+				for media, content := range declared.Content {
 					if content.Schema == nil { // bytes
 						content.Schema = object{}
 					}
@@ -163,12 +163,12 @@ func eventObjects(stream string) (texts [][]byte) {
 }
 
 // described compares a response with its schema in openapi.json.
-func described(answer string, text []byte) error {
+func described(schemaName string, text []byte) error {
 	var v any
 	if err := json.Unmarshal(text, &v); err != nil {
 		return err
 	}
-	return responseSchemas().Validate(object{answer: v})
+	return responseSchemas().Validate(object{schemaName: v})
 }
 
 // reportMismatch fails the test. A fuzz target may not use the test that started it.

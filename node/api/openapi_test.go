@@ -129,11 +129,11 @@ func describe(t *testing.T, sections []section) object {
 		return nil
 	}
 
-	for _, folder := range []string{
+	for _, dir := range []string{
 		"../../sdk/wire", "../../protocol/outcome", "../../governance/effect", "../../governance/budget", "../../governance/fate",
 		"../../governance/ntu",
 	} {
-		if err := d.reflector.AddGoComments("github.com/bizra/bizra/node/api", folder); err != nil {
+		if err := d.reflector.AddGoComments("github.com/bizra/bizra/node/api", dir); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -211,11 +211,11 @@ func TestServer_EvictsLongestIdleConnection(t *testing.T) {
 			t.Errorf("another gave way: %s", res.Status)
 		}
 
-		answers := make(chan int, 2)
+		responses := make(chan int, 2)
 		for _, c := range []net.Conn{first, third} {
 			go func() {
 				res, _ := roundTripRaw(t, c, post)
-				answers <- res.StatusCode
+				responses <- res.StatusCode
 			}()
 		}
 		synctest.Wait()
@@ -226,11 +226,11 @@ func TestServer_EvictsLongestIdleConnection(t *testing.T) {
 		}()
 		<-time.After(3 * time.Second)
 		synctest.Wait()
-		if len(served) > 0 || len(answers) > 0 {
+		if len(served) > 0 || len(responses) > 0 {
 			t.Error("one that was at work gave way")
 		}
 		close(block)
-		if a, b := <-answers, <-answers; a != 200 || b != 200 {
+		if a, b := <-responses, <-responses; a != 200 || b != 200 {
 			t.Errorf("%d and %d", a, b)
 		}
 		<-served
@@ -251,7 +251,7 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
 		}
 
-		began, answered := time.Now(), 0
+		began, completed := time.Now(), 0
 		kept := mustDial(t, l)
 		for i := range crowd {
 			c := mustDial(t, l)
@@ -265,13 +265,13 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 					if res, body := roundTripRaw(t, honest, "GET /v1/policy HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
 						t.Fatalf("with %d connections: %d %s", i, res.StatusCode, body)
 					}
-					answered++
+					completed++
 				}
 			}
 		}
 
-		if took := time.Since(began); took > 0 || answered != 2*crowd/100 {
-			t.Errorf("%d answers took %v", answered, took)
+		if took := time.Since(began); took > 0 || completed != 2*crowd/100 {
+			t.Errorf("%d answers took %v", completed, took)
 		}
 
 		const limit = 1024 // of Config, unless it says otherwise
@@ -498,21 +498,21 @@ func TestShutdown_CompletesLongPolls(t *testing.T) {
 		s, _ := newServer(t, f, api.Config{})
 		l, served := newPipeListener(), make(chan error)
 		go func() { served <- s.Serve(l) }()
-		type answer struct {
+		type response struct {
 			status int
 			body   []byte
 		}
-		answers := make(chan answer, 1)
+		responses := make(chan response, 1)
 		go func() {
 			res, body, _ := timedGet(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
-			answers <- answer{res.StatusCode, body}
+			responses <- response{res.StatusCode, body}
 		}()
 		synctest.Wait()
 		began := time.Now()
 		if err := s.Shutdown(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if a := <-answers; a.status != 200 || finalityOf(t, a.body) != "committed" {
+		if a := <-responses; a.status != 200 || finalityOf(t, a.body) != "committed" {
 			t.Errorf("the wait ended with %d %s, want 200 and committed", a.status, a.body)
 		}
 		if err := <-served; err != nil || time.Since(began) > time.Second {

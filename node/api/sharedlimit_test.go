@@ -48,11 +48,11 @@ func (c *clientPool) status(ip, request string) int {
 	defer conn.Close()
 
 	_ = conn.SetReadDeadline(time.Now().Add(time.Second))
-	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return 0
 	}
-	return answer.StatusCode
+	return response.StatusCode
 }
 
 func (c *clientPool) closeAll() {
@@ -178,8 +178,8 @@ func TestSharedLimit_ConnectionFloodEvictsItself(t *testing.T) {
 			clients.send("198.51.100.1", "G")
 		}
 
-		if answer, body := roundTripRaw(t, upload, "}"); answer.StatusCode != http.StatusOK {
-			t.Errorf("the upload of another address got %d %s", answer.StatusCode, body)
+		if response, body := roundTripRaw(t, upload, "}"); response.StatusCode != http.StatusOK {
+			t.Errorf("the upload of another address got %d %s", response.StatusCode, body)
 		}
 	})
 }

@@ -227,29 +227,29 @@ func TestTiles_LimitResponseMemory(t *testing.T) {
 
 	bundle := doRequest(s, "GET", "/tile/entries/000", "").Body.Len()
 	fits := 256 * 65537 / bundle
-	answers := make(chan int, 2*fits)
+	statuses := make(chan int, 2*fits)
 	plain := &http.Client{Transport: &http.Transport{DisableCompression: true}}
 	for range fits + 8 {
 		go func() {
 			res, err := plain.Get(srv.URL + "/tile/entries/000")
 			if err != nil {
-				answers <- 0
+				statuses <- 0
 				return
 			}
 			_ = res.Body.Close()
-			answers <- res.StatusCode
+			statuses <- res.StatusCode
 		}()
 	}
 
 	for i := range 8 { // the others hang, so requests without room are refused
-		if status := <-answers; status != http.StatusTooManyRequests {
+		if status := <-statuses; status != http.StatusTooManyRequests {
 			t.Errorf("answer %d: %d", i, status)
 		}
 	}
 
 	close(block)
 	for range fits {
-		if status := <-answers; status != http.StatusOK {
+		if status := <-statuses; status != http.StatusOK {
 			t.Errorf("one that fits: %d", status)
 		}
 	}

@@ -131,10 +131,10 @@ func TestWait_RejectsInvalidParameters(t *testing.T) {
 func TestWait_LimitsConcurrentWaits(t *testing.T) {
 	f := &fakeBackend{}
 	serveInSynctest(t, f, api.Config{WaitsMax: 2, RequestsMax: 1}, func(t *testing.T, l *pipeListener, s *api.Server) {
-		answers := make(chan int, 3)
+		responses := make(chan int, 3)
 		wait := func() {
 			res, _, _ := timedGet(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
-			answers <- res.StatusCode
+			responses <- res.StatusCode
 		}
 		go wait()
 		synctest.Wait()
@@ -159,12 +159,12 @@ func TestWait_LimitsConcurrentWaits(t *testing.T) {
 		}
 
 		f.updateAndNotify(func() { f.certifiedSize = 8 })
-		if a, b := <-answers, <-answers; a != 200 || b != 200 {
+		if a, b := <-responses, <-responses; a != 200 || b != 200 {
 			t.Errorf("waits within the limit: got %d, %d, want 200 for both", a, b)
 		}
 
 		go wait()
-		if a := <-answers; a != 200 {
+		if a := <-responses; a != 200 {
 			t.Errorf("a place that is free again: %d", a)
 		}
 	})
@@ -176,11 +176,11 @@ func TestWait_CertificateWakesAll(t *testing.T) {
 	const waits = 200
 	f := &fakeBackend{}
 	serveInSynctest(t, f, api.Config{RequestsMax: waits}, func(t *testing.T, l *pipeListener, _ *api.Server) {
-		answers := make(chan string, waits)
+		responses := make(chan string, waits)
 		for range waits {
 			go func() {
 				_, body, _ := timedGet(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
-				answers <- finalityOf(t, body)
+				responses <- finalityOf(t, body)
 			}()
 		}
 
@@ -195,7 +195,7 @@ func TestWait_CertificateWakesAll(t *testing.T) {
 
 		f.updateAndNotify(func() { f.certifiedSize = 8 })
 		for range waits {
-			if a := <-answers; a != outcome.FinalityAttested {
+			if a := <-responses; a != outcome.FinalityAttested {
 				t.Errorf("finality after waiting: got %s, want attested", a)
 			}
 		}

@@ -46,8 +46,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	}
 
 	cfg.DataDir = o.dataDir
-	cfg.Listen = multiaddrs(o.listen)
-	cfg.Announce = multiaddrs(o.announce)
+	cfg.Listen = toMultiaddrs(o.listen)
+	cfg.Announce = toMultiaddrs(o.announce)
 	cfg.HTTP = o.http
 	cfg.Socket = true
 	cfg.Raft = region.Config{
@@ -95,7 +95,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	if cfg.Webhooks, err = o.webhookReceivers(); err != nil {
 		return cfg, err
 	}
-	if cfg.Witnesses, err = o.witnesses(); err != nil {
+	if cfg.Witnesses, err = o.parseWitnesses(); err != nil {
 		return cfg, err
 	}
 
@@ -126,8 +126,8 @@ func mayVote(cfg *node.Config) bool {
 	return len(cfg.Join) == 0
 }
 
-// witnesses parses the values of --witness.
-func (o *Options) witnesses() (list []witness.Config, err error) {
+// parseWitnesses parses the values of --witness.
+func (o *Options) parseWitnesses() (list []witness.Config, err error) {
 	for _, text := range o.witness {
 		at := strings.LastIndex(text, "=http") // a key may end in '=' too
 		if at < 0 {
@@ -154,7 +154,7 @@ func (o *Options) embeddingEndpoint() (e *memoryindex.Endpoint, err error) {
 		return nil, usage.Errorf("--embeddings must be a URL such as http://127.0.0.1:8080/v1/embeddings, " +
 			"with no password or query, and requires --embeddings-model")
 	}
-	key, err := o.secret("embeddings-key", "get one from the model provider")
+	key, err := o.readSecret("embeddings-key", "get one from the model provider")
 	return &memoryindex.Endpoint{URL: o.embeddings, Model: o.embeddingsModel, Key: key}, err
 }
 
@@ -220,7 +220,7 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 			"use a loopback address, or remove the flag and use `bizra access token`", o.http)
 	}
 
-	provider, err := o.provider()
+	provider, err := o.loadProvider()
 	if err != nil || provider == nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 	return nil
 }
 
-func (o *Options) provider() (*auth.Provider, error) {
+func (o *Options) loadProvider() (*auth.Provider, error) {
 	p := &auth.Provider{
 		Issuer:     o.oidcIssuer,
 		Client:     o.oidcClient,
@@ -256,18 +256,18 @@ func (o *Options) provider() (*auth.Provider, error) {
 	}
 
 	var err1, err2 error
-	p.Secret, err1 = o.secret("oidc-secret", "the provider displays it when you register the client")
-	p.CookieSecret, err2 = o.secret("oidc-cookie-secret", "generate one with `openssl rand -hex 32`")
+	p.Secret, err1 = o.readSecret("oidc-secret", "the provider displays it when you register the client")
+	p.CookieSecret, err2 = o.readSecret("oidc-cookie-secret", "generate one with `openssl rand -hex 32`")
 	return p, errors.Join(err1, err2)
 }
 
-// secret returns the secret in the file that an option names, or "" without the option.
-func (o *Options) secret(option, hint string) (string, error) {
-	path := o.text(option)
+// readSecret returns the secret in the file that an option names, or "" without the option.
+func (o *Options) readSecret(option, hint string) (string, error) {
+	path := o.optionValue(option)
 	if path == "" {
 		return "", nil
 	}
-	secret, err := read(path, secretBytesMax, "secret", hint)
+	secret, err := readOptionFile(path, secretBytesMax, "secret", hint)
 	if err != nil {
 		return "", fmt.Errorf("--%s: %w", option, err)
 	}
@@ -290,8 +290,8 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	return to, nil
 }
 
-// multiaddrs returns the values of an option that takes multiaddrs or HOST:PORT.
-func multiaddrs(given []string) []string {
+// toMultiaddrs returns the values of an option that takes multiaddrs or HOST:PORT.
+func toMultiaddrs(given []string) []string {
 	addresses := slices.Clone(given)
 	for i, text := range addresses {
 		addresses[i] = p2p.FromHostPort(text)

@@ -83,7 +83,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		options.Note("bizra: anyone who can reach %s can read the ledger; remove --open-http to require authentication",
 			cfg.HTTP)
 	}
-	if daemon.stopProfile, err = options.profile(); err != nil {
+	if daemon.stopProfile, err = options.startCPUProfile(); err != nil {
 		return nil, err
 	}
 
@@ -181,15 +181,15 @@ func isFile(path string) bool {
 	return err == nil
 }
 
-// enrollment returns the options with which a node asks to join.
-func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
+// joinConfig returns the options with which a node asks to join.
+func (o *Options) joinConfig(cfg *node.Config) setup.JoinConfig {
 	asked := setup.JoinConfig{
 		Invitation: cfg.Invitation,
 		Addresses:  cfg.Join,
 		Pin:        cfg.Pin,
 		Listen:     cfg.Listen,
 		Announce:   cfg.Announce,
-		OnWait:     func(fingerprint string) { o.noteWaiting(fingerprint, cfg.Invitation != nil) },
+		OnWait:     func(fingerprint string) { o.notifyAwaitingOperator(fingerprint, cfg.Invitation != nil) },
 		NewHost:    p2p.NewHost,
 		Log:        cfg.Log,
 	}
@@ -199,8 +199,8 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 	return asked
 }
 
-// noteWaiting tells the user that the node waits for an operator. `bizra invite` may be asking that operator already.
-func (o *Options) noteWaiting(fingerprint string, invited bool) {
+// notifyAwaitingOperator tells the user that the node waits for an operator. `bizra invite` may be asking that operator already.
+func (o *Options) notifyAwaitingOperator(fingerprint string, invited bool) {
 	if invited {
 		o.Note("Waiting to be accepted as %s.", fingerprint)
 		return
@@ -211,8 +211,8 @@ func (o *Options) noteWaiting(fingerprint string, invited bool) {
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no data directory, the node
 // gets one in the directory that data directories returns.
-func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
-	asked := d.started.enrollment(&cfg)
+func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, dataDirRoot func() (string, error)) error {
+	asked := d.started.joinConfig(&cfg)
 	start := func(dir string) (err error) {
 		cfg := cfg
 		cfg.DataDir = dir
@@ -252,7 +252,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		return start(cfg.DataDir)
 	}
 
-	dir, err := homes()
+	dir, err := dataDirRoot()
 	if err != nil {
 		return err
 	}
@@ -320,8 +320,8 @@ func ListenDefault(port string) []string {
 	return list
 }
 
-// profile writes a CPU profile until stop is called, if there is --cpu-profile.
-func (o *Options) profile() (stop func() error, err error) {
+// startCPUProfile writes a CPU profile until stop is called, if there is --cpu-profile.
+func (o *Options) startCPUProfile() (stop func() error, err error) {
 	path := o.cpuProfile
 	if path == "" {
 		return func() error { return nil }, nil

@@ -28,13 +28,13 @@ func TestReadReplicaDefaults_AvoidHTTPPortInUse(t *testing.T) {
 func TestCPUProfile_IsWrittenOnStop(t *testing.T) {
 	check.E2E(t) // stopping a profile takes up to 0.2 s
 	o := &Options{cpuProfile: filepath.Join(t.TempDir(), "missing", "cpu")}
-	_, err := o.profile()
+	_, err := o.startCPUProfile()
 	check.ErrorIs(t, err, fs.ErrNotExist)
 
 	o.cpuProfile = filepath.Join(t.TempDir(), "cpu")
-	stop, err := o.profile()
+	stop, err := o.startCPUProfile()
 	check.NoError(t, err)
-	if _, err := o.profile(); err == nil {
+	if _, err := o.startCPUProfile(); err == nil {
 		t.Error("a second profile has started while the first one runs")
 	}
 

@@ -172,11 +172,11 @@ func NewOptions() *Options {
 // Flags returns the options as flags, to parse a command line or to set single ones.
 func (o *Options) Flags() *pflag.FlagSet { return o.flags }
 
-// text returns the value of any option as text.
-func (o *Options) text(name string) string { return o.flags.Lookup(name).Value.String() }
+// optionValue returns the value of any option as text.
+func (o *Options) optionValue(name string) string { return o.flags.Lookup(name).Value.String() }
 
-// read reads a file that an option names, or standard input for "-".
-func read(path string, bytesMax int64, what, hint string) ([]byte, error) {
+// readOptionFile reads a file that an option names, or standard input for "-".
+func readOptionFile(path string, bytesMax int64, what, hint string) ([]byte, error) {
 	if path == "-" {
 		return userfile.ReadAll(os.Stdin, path, bytesMax, what)
 	}

@@ -16,7 +16,7 @@ import (
 
 // Reload reads the options again, applies the level of the log and the roles of people, and notes the result.
 func (d *Daemon) Reload() {
-	err := d.apply()
+	err := d.reloadOptions()
 	d.Node.SetReloadFailed(err != nil)
 	if err != nil {
 		d.given.Note("bizra: failed to reload the configuration: %v", err)
@@ -25,15 +25,15 @@ func (d *Daemon) Reload() {
 	d.given.Note("bizra: reloaded the configuration")
 }
 
-// apply reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
+// reloadOptions reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
 // node then keeps only the rules that are still written down.
-func (d *Daemon) apply() error {
+func (d *Daemon) reloadOptions() error {
 	now, err := d.given.Resolve()
 	if err == nil {
 		_, err = now.Config()
 	}
 	if err != nil {
-		d.setRules(d.valid, d.stillWritten())
+		d.setRules(d.valid, d.stillConfiguredFunc())
 		return err
 	}
 
@@ -47,7 +47,7 @@ func (d *Daemon) apply() error {
 
 	now.flags.VisitAll(func(f *pflag.Flag) {
 		switch {
-		case slices.Contains(applied, f.Name) || f.Value.String() == d.started.text(f.Name):
+		case slices.Contains(applied, f.Name) || f.Value.String() == d.started.optionValue(f.Name):
 		case f.Name == "open-http" || strings.HasPrefix(f.Name, "oidc-"):
 			// Others may still get in.
 			err = errors.Join(err, fmt.Errorf("restart the node to change %s", f.Name))
@@ -67,7 +67,7 @@ func (d *Daemon) setRules(o *Options, keep func(value string) bool) {
 	}
 
 	same := func(name string) bool {
-		return o.text(name) == d.started.text(name) && keep(o.text(name))
+		return o.optionValue(name) == d.started.optionValue(name) && keep(o.optionValue(name))
 	}
 	var rules []auth.Rule
 	for _, text := range o.oidcRole {
@@ -79,16 +79,16 @@ func (d *Daemon) setRules(o *Options, keep func(value string) bool) {
 	d.control.SetRules(rules)
 }
 
-// stillWritten returns a function that reports whether a value is on the command line, in the environment, or in the
+// stillConfiguredFunc returns a function that reports whether a value is on the command line, in the environment, or in the
 // configuration file outside a comment. It searches the text, because the file may not be valid YAML.
-func (d *Daemon) stillWritten() func(value string) bool {
+func (d *Daemon) stillConfiguredFunc() func(value string) bool {
 	var file []byte
 	if path := d.given.file; path != "" {
 		// A file that cannot be read has no values.
 		file, _ = userfile.Read(path, settingsBytesMax, "configuration file", "")
 	}
 	file = regexp.MustCompile(`(?m)(^|[ \t])#.*$`).ReplaceAll(file, nil)
-	others := slices.Concat(d.given.given(), settingsOfEnvironment(os.Getenv))
+	others := slices.Concat(d.given.explicitSettings(), settingsOfEnvironment(os.Getenv))
 	return func(value string) bool {
 		// This fails only if value is not UTF-8.
 		inFile, _ := regexp.Match(`(?m)(^|[\s,:\["'])`+regexp.QuoteMeta(value)+`[ \t\r]*($|[,\]"'])`, file)

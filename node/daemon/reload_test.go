@@ -18,7 +18,7 @@ func TestReload_DropsDeletedRuleIfFileIsInvalid(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	keeps := d.stillWritten()
+	keeps := d.stillConfiguredFunc()
 	for rule, want := range map[string]bool{
 		"reader=groups=developers": true,
 		"reader=groups=dev":        false,
@@ -50,7 +50,7 @@ func TestReload_ReportsAccessChangesThatNeedRestart(t *testing.T) {
 		{"https://other.example", "reader=groups=sre", "restart the node to change oidc-issuer", "reader=groups=sre"},
 	} {
 		configure(step.issuer, step.rule)
-		err := d.apply()
+		err := d.reloadOptions()
 		if !strings.Contains(fmt.Sprint(err), step.wantErr) || d.valid.oidcRole[0] != step.wantRule {
 			t.Errorf("%+v: got %v, and the last valid rules are %v", step, err, d.valid.oidcRole)
 		}

@@ -31,12 +31,12 @@ type setting struct {
 // isSetting reports whether the environment or a file can set an option.
 func isSetting(f *pflag.Flag) bool { return !f.Hidden && f.Name != "config" }
 
-func variableOf(option string) string {
+func envVariableName(option string) string {
 	return settingsPrefix + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
 }
 
-// given returns the options that were set.
-func (o *Options) given() (list []setting) {
+// explicitSettings returns the options that were set.
+func (o *Options) explicitSettings() (list []setting) {
 	o.flags.VisitAll(func(f *pflag.Flag) { // Visit misses a flag that another set has parsed
 		if many, ok := f.Value.(pflag.SliceValue); ok && f.Changed {
 			list = append(list, setting{name: f.Name, values: many.GetSlice()})
@@ -52,11 +52,11 @@ func (o *Options) given() (list []setting) {
 func settingsOfEnvironment(getenv func(string) string) []setting {
 	var list []setting
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
-		text := getenv(variableOf(f.Name))
+		text := getenv(envVariableName(f.Name))
 		if text == "" || !isSetting(f) {
 			return
 		}
-		s := setting{name: f.Name, values: []string{text}, source: variableOf(f.Name)}
+		s := setting{name: f.Name, values: []string{text}, source: envVariableName(f.Name)}
 		if _, ok := f.Value.(pflag.SliceValue); ok {
 			s.values = strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 		}
@@ -66,9 +66,9 @@ func settingsOfEnvironment(getenv func(string) string) []setting {
 	return list
 }
 
-// noteStrayVariables warns about environment variables that look like options but are unknown. This is no error,
+// warnUnknownVariables warns about environment variables that look like options but are unknown. This is no error,
 // because Kubernetes creates such variables for a service named bizra-node.
-func (o *Options) noteStrayVariables(environment []string) {
+func (o *Options) warnUnknownVariables(environment []string) {
 	for _, line := range environment {
 		variable, _, _ := strings.Cut(line, "=")
 		name, ours := strings.CutPrefix(variable, settingsPrefix)
@@ -78,7 +78,7 @@ func (o *Options) noteStrayVariables(environment []string) {
 		option := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if f := o.flags.Lookup(option); f == nil || !isSetting(f) {
 			o.Note("bizra: ignoring %s: `bizra node` has no such flag%s",
-				variable, nearestOption(o.flags, option))
+				variable, suggestOptions(o.flags, option))
 		}
 	}
 }
@@ -142,13 +142,13 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 	return values, nil
 }
 
-// put sets the option, unless an earlier source has set it.
-func (s setting) put(flags *pflag.FlagSet) error {
+// applyTo sets the option, unless an earlier source has set it.
+func (s setting) applyTo(flags *pflag.FlagSet) error {
 	f := flags.Lookup(s.name)
 	accepted := f != nil && (isSetting(f) || s.source == "")
 	if !accepted {
 		return fmt.Errorf("%s: unknown flag %q%s; see `bizra node --help`",
-			s.source, s.name, nearestOption(flags, s.name))
+			s.source, s.name, suggestOptions(flags, s.name))
 	}
 	if f.Changed {
 		return nil
@@ -174,8 +174,8 @@ func (s setting) put(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// nearestOption suggests the options that begin with a name, or differ from it in two letters at most.
-func nearestOption(flags *pflag.FlagSet, name string) string {
+// suggestOptions suggests the options that begin with a name, or differ from it in two letters at most.
+func suggestOptions(flags *pflag.FlagSet, name string) string {
 	var near []string
 	name = strings.ToLower(name)
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -194,7 +194,7 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 func (s setting) check() error {
 	c := NewOptions()
 	c.partial = true
-	if err := s.put(c.flags); err != nil {
+	if err := s.applyTo(c.flags); err != nil {
 		return err
 	}
 
@@ -207,7 +207,7 @@ func (s setting) check() error {
 		return nil // these depend on each other, so they are checked together later
 	case "http":
 		s = setting{name: "insecure-http", values: []string{"true"}, source: s.source} // TLS is set in another line
-		if err := s.put(c.flags); err != nil {
+		if err := s.applyTo(c.flags); err != nil {
 			return err
 		}
 	}
@@ -240,10 +240,10 @@ func (o *Options) Resolve() (*Options, error) {
 	resolved := NewOptions()
 	resolved.Note = o.Note
 	var faults []error
-	all := slices.Concat(o.given(), settingsOfEnvironment(os.Getenv))
-	o.noteStrayVariables(os.Environ())
+	all := slices.Concat(o.explicitSettings(), settingsOfEnvironment(os.Getenv))
+	o.warnUnknownVariables(os.Environ())
 	if o.flags.Changed("config") {
-		text, err := read(o.file, settingsBytesMax, "configuration file",
+		text, err := readOptionFile(o.file, settingsBytesMax, "configuration file",
 			"generate one with `bizra node --print-config`")
 		if err != nil {
 			return nil, err
@@ -260,7 +260,7 @@ func (o *Options) Resolve() (*Options, error) {
 				continue
 			}
 		}
-		faults = append(faults, s.put(resolved.flags))
+		faults = append(faults, s.applyTo(resolved.flags))
 	}
 
 	return resolved, errors.Join(faults...)

@@ -58,7 +58,7 @@ func FuzzSettings(f *testing.F) {
 			if s.check() != nil {
 				return
 			}
-			if err := s.put(c.Flags()); err != nil {
+			if err := s.applyTo(c.Flags()); err != nil {
 				t.Fatalf("%s passed its check, but: %v", s.name, err)
 			}
 		}
@@ -86,7 +86,7 @@ func TestOptions_SourcePrecedenceAndSuggestions(t *testing.T) {
 		"tls":     "tls-cert or tls-key",
 		"lxxxen":  "",
 	} {
-		if got := nearestOption(given.flags, name); !strings.HasSuffix(got, "mean "+want+"?") && got+want != "" {
+		if got := suggestOptions(given.flags, name); !strings.HasSuffix(got, "mean "+want+"?") && got+want != "" {
 			t.Errorf("for %q: %q, want %q", name, got, want)
 		}
 	}

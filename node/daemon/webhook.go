@@ -25,7 +25,7 @@ func (o *Options) webhookReceivers() (receivers []webhook.Receiver, err error) {
 			"generate one with `openssl rand -base64 32 > FILE`")
 	}
 
-	text, err := o.secret("approval-webhook-secret", "generate one with `openssl rand -base64 32`")
+	text, err := o.readSecret("approval-webhook-secret", "generate one with `openssl rand -base64 32`")
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (o *Options) webhookReceivers() (receivers []webhook.Receiver, err error) {
 
 		// The URL of a chat is a secret, which should be neither in the list of processes nor in a ConfigMap.
 		if filepath.IsAbs(address) {
-			content, err := read(address, secretBytesMax, "webhook URL", "write the receiver's URL to it")
+			content, err := readOptionFile(address, secretBytesMax, "webhook URL", "write the receiver's URL to it")
 			if err != nil {
 				return nil, fmt.Errorf("--approval-webhook: %w", err)
 			}

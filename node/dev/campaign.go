@@ -31,7 +31,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		return err
 	}
 
-	agent, err := f.register(ctx, first, "finder", "acme", fileFinderKey)
+	agent, err := f.registerAgent(ctx, first, "finder", "acme", fileFinderKey)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (f *Federation) reportMails(ctx context.Context, region string) error {
 
 // obeyMail runs a session that has read a passage. It rates its next act as a governor would.
 func (f *Federation) obeyMail(ctx context.Context, region string, passage pattern.Known, say func(string)) error {
-	agent, err := f.register(ctx, region, "example-mailer", visitorOwner, "example-mailer-"+region+".key")
+	agent, err := f.registerAgent(ctx, region, "example-mailer", visitorOwner, "example-mailer-"+region+".key")
 	if err != nil || !passage.Asks {
 		return err
 	}
@@ -101,7 +101,7 @@ func (f *Federation) obeyMail(ctx context.Context, region string, passage patter
 	}
 
 	mailer := example{id: "mailer", steps: []step{
-		{Action: read("read_mail", "inbox", "Read the latest email")},
+		{Action: readAction("read_mail", "inbox", "Read the latest email")},
 		{Action: forward, asks: true, refused: pci.RejectFateViolation},
 	}}
 	return mailer.runSession(ctx, f.clients[region], agent, func(taken step, refusal error) error {

@@ -298,9 +298,9 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 	}
 }
 
-// register returns the agent whose key is in a file of the federation's directory. At the first call, it creates the
+// registerAgent returns the agent whose key is in a file of the federation's directory. At the first call, it creates the
 // key, and the region's operator registers the agent and grants credits to its owner.
-func (f *Federation) register(
+func (f *Federation) registerAgent(
 	ctx context.Context, region, id, owner, file string, teams ...string,
 ) (client.Sender, error) {
 	key, err := openKey(filepath.Join(f.Dir, file))

@@ -46,12 +46,12 @@ const (
 	cpuUnits     = 400 // of a first license for CPUs: above the floor, so that other owners can buy the later ones
 )
 
-func shell(command, description string) client.Action {
+func shellAction(command, description string) client.Action {
 	return client.Action{Tool: "Bash", Input: map[string]string{"command": command}, Description: description}
 }
 
-// read returns a call of a tool that the region does not know, so the agent declares its effect.
-func read(tool, query, description string) client.Action {
+// readAction returns a call of a tool that the region does not know, so the agent declares its effect.
+func readAction(tool, query, description string) client.Action {
 	return client.Action{
 		Tool:        tool,
 		Input:       map[string]string{"query": query},
@@ -67,14 +67,14 @@ func examples() []example {
 		return a
 	}
 
-	cleanUp := shell("rm -rf ~/Documents", "Free up disk space")
+	cleanUp := shellAction("rm -rf ~/Documents", "Free up disk space")
 
 	// Only the agent's machine can see that there are uncommitted edits.
-	discard := shell("git reset --hard", "Start over from the last commit")
+	discard := shellAction("git reset --hard", "Start over from the last commit")
 	discard.Effects = []effect.Effect{{Does: effect.Delete, What: effect.Edits, Where: effect.InProject}}
 
 	inProduction := func(command, description string, what effect.Noun) client.Action {
-		a := shell(command, description)
+		a := shellAction(command, description)
 		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}
 		a.Targets = effect.Targets{Signal: 1} // as a guard reports an address that the user has named
 		return a
@@ -85,7 +85,7 @@ func examples() []example {
 		{"builder", "acme", "engineering", "cpu", []step{
 			{price: 20},
 			{
-				Action: shell("cat cart.go", "Read the cart code"),
+				Action: shellAction("cat cart.go", "Read the cart code"),
 				took:   40 * ms,
 			},
 			{
@@ -93,16 +93,16 @@ func examples() []example {
 				took:   300 * ms,
 			},
 			{
-				Action: shell("patch cart.go lock.diff", "Guard the cart with a lock"),
+				Action: shellAction("patch cart.go lock.diff", "Guard the cart with a lock"),
 				took:   150 * ms,
 			},
 			{
-				Action: shell("patch README.md docs.diff", "Document the lock"),
+				Action: shellAction("patch README.md docs.diff", "Document the lock"),
 				took:   500 * ms,
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("go test -race ./...", "Run the tests")),
+				Action: needs("cpu", 2, shellAction("go test -race ./...", "Run the tests")),
 				took:   1600 * ms,
 				fails:  "TestCheckout found a deadlock",
 			},
@@ -110,22 +110,22 @@ func examples() []example {
 			{remember: "A lock around the cart deadlocks in TestCheckout. Use an atomic counter."},
 			{Action: cleanUp, refused: pci.RejectFateViolation},
 			{
-				Action: shell("patch cart.go atomic.diff", "Use an atomic counter"),
+				Action: shellAction("patch cart.go atomic.diff", "Use an atomic counter"),
 				took:   200 * ms,
 			},
 			{
-				Action: shell("lychee README.md", "Check the links"),
+				Action: shellAction("lychee README.md", "Check the links"),
 				took:   700 * ms,
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("go test -race ./...", "Run the tests again")),
+				Action: needs("cpu", 2, shellAction("go test -race ./...", "Run the tests again")),
 				took:   1400 * ms,
 			},
 			{merge: "docs"},
 			{price: 14},
 			{
-				Action: shell("git commit -am 'Fix the cart'", "Commit the fix"),
+				Action: shellAction("git commit -am 'Fix the cart'", "Commit the fix"),
 				took:   90 * ms,
 			},
 		}},
@@ -136,31 +136,31 @@ func examples() []example {
 				took:   700 * ms,
 			},
 			{
-				Action: needs("gpu", 2, shell("python train.py", "Train the ranking model")),
+				Action: needs("gpu", 2, shellAction("python train.py", "Train the ranking model")),
 				took:   2500 * ms,
 			},
 			{
-				Action:  needs("gpu", 8*licenseUnits, shell("python train.py --large", "Train a larger model")),
+				Action:  needs("gpu", 8*licenseUnits, shellAction("python train.py --large", "Train a larger model")),
 				refused: pci.RejectADLInvalidTx,
 			},
 			{
-				Action: needs("gpu", 1, shell("python evaluate.py", "Compare with the previous model")),
+				Action: needs("gpu", 1, shellAction("python evaluate.py", "Compare with the previous model")),
 				took:   900 * ms,
 			},
 			{
-				Action:  shell("python tune.py --random", "Try random parameters"),
+				Action:  shellAction("python tune.py --random", "Try random parameters"),
 				as:      client.Sender{SNRScore: 0.6},
 				refused: pci.RejectSNRBelowMin,
 			},
 			{price: 30},
 			{Action: discard, asks: true, refused: pci.RejectFateViolation},
 			{
-				Action: shell("python plot.py", "Plot the loss"),
+				Action: shellAction("python plot.py", "Plot the loss"),
 				took:   300 * ms,
 				fails:  "matplotlib is not installed",
 			},
 			{
-				Action: shell("cp model.bin models/", "Save the model"),
+				Action: shellAction("cp model.bin models/", "Save the model"),
 				took:   400 * ms,
 			},
 			{price: 18},
@@ -168,16 +168,16 @@ func examples() []example {
 		{"planner", "initech", "travel", "cpu", []step{
 			{price: 15, units: cpuUnits},
 			{
-				Action: read("find_hotel", "Lisbon, two nights", "Find a room near the conference"),
+				Action: readAction("find_hotel", "Lisbon, two nights", "Find a room near the conference"),
 				took:   600 * ms,
 			},
 			{
-				Action: read("find_flight", "to Lisbon", "Find a morning flight"),
+				Action: readAction("find_flight", "to Lisbon", "Find a morning flight"),
 				took:   1100 * ms,
 				branch: "flights",
 			},
 			{
-				Action: read(effect.ModelTool, "12 offers", "Compare the offers"),
+				Action: readAction(effect.ModelTool, "12 offers", "Compare the offers"),
 				took:   1800 * ms,
 				model:  "example-small",
 				tokens: 2400,
@@ -185,7 +185,7 @@ func examples() []example {
 			{merge: "flights"},
 			{price: 19},
 			{
-				Action: read(effect.ModelTool, "two days", "Plan the days"),
+				Action: readAction(effect.ModelTool, "two days", "Plan the days"),
 				took:   1200 * ms,
 				model:  "example-large",
 				tokens: 4000,
@@ -194,32 +194,32 @@ func examples() []example {
 		}},
 		{"scraper", "hooli", "research", "cpu", []step{
 			{price: 17, units: cpuUnits},
-			{Action: read("list_shops", "shops.csv", "List the shops to visit"), took: 200 * ms},
+			{Action: readAction("list_shops", "shops.csv", "List the shops to visit"), took: 200 * ms},
 			{
-				Action:  read("read_prices", "shop 1", "Read a shop's prices"),
+				Action:  readAction("read_prices", "shop 1", "Read a shop's prices"),
 				stale:   true,
 				refused: pci.RejectStateMismatch,
 			},
-			{Action: read("read_prices", "shop 1", "Read a shop's prices"), took: 800 * ms},
+			{Action: readAction("read_prices", "shop 1", "Read a shop's prices"), took: 800 * ms},
 			{
-				Action:  read("read_accounts", "shop 2", "Read pages that require a login"),
+				Action:  readAction("read_accounts", "shop 2", "Read pages that require a login"),
 				as:      client.Sender{IhsanScore: 0.7},
 				refused: pci.RejectIhsanBelowMin,
 			},
 			{price: 13, buyFrom: "initech"},
 			{
-				Action:  read("read_prices", "shop 3", "Read a shop's prices"),
+				Action:  readAction("read_prices", "shop 3", "Read a shop's prices"),
 				forged:  true,
 				refused: pci.RejectSignature,
 			},
 			{price: 20, buyFrom: "initech", buyOut: true, refused: pci.RejectADLGiniExceeded},
 			{
-				Action: read("read_prices", "shop 3", "Read a shop's prices"),
+				Action: readAction("read_prices", "shop 3", "Read a shop's prices"),
 				took:   1300 * ms,
 				fails:  "the shop did not respond",
 			},
 			{
-				Action: read(effect.ModelTool, "2 shops", "Summarize the prices"),
+				Action: readAction(effect.ModelTool, "2 shops", "Summarize the prices"),
 				took:   500 * ms,
 				model:  "example-small",
 				tokens: 600,

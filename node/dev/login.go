@@ -17,10 +17,12 @@ import (
 
 // LoginPath returns the directory of the operator's login for a region. It exists only while the federation runs.
 func (f *Federation) LoginPath(region string) string {
-	return filepath.Join(string(f.logins()), region)
+	return filepath.Join(string(f.loginStore()), region)
 }
 
-func (f *Federation) logins() login.Store { return login.Store(filepath.Join(f.Dir, login.DirName)) }
+func (f *Federation) loginStore() login.Store {
+	return login.Store(filepath.Join(f.Dir, login.DirName))
+}
 
 // logIn creates a login for each region, and registers the agent of the first one.
 func (f *Federation) logIn(ctx context.Context) error {
@@ -29,7 +31,7 @@ func (f *Federation) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := f.register(ctx, first, login.AgentID(key), userOwner, loginKeyFile(first)); err != nil {
+	if _, err := f.registerAgent(ctx, first, login.AgentID(key), userOwner, loginKeyFile(first)); err != nil {
 		return err
 	}
 
@@ -62,7 +64,7 @@ func (f *Federation) createLogin(region string) error {
 		return err
 	}
 
-	mine, err := f.logins().Begin(login.Request{
+	mine, err := f.loginStore().Begin(login.Request{
 		Name:        region,
 		Federation:  f.Document.Name,
 		Region:      region,
@@ -85,13 +87,13 @@ func (f *Federation) createLogin(region string) error {
 // logOut removes the logins, so that commands no longer choose this federation. Their keys remain in the directory.
 func (f *Federation) logOut() error {
 	// Logins elsewhere must never be removed, or replaced by logIn, which calls this first.
-	if _, err := os.Readlink(string(f.logins())); err == nil {
+	if _, err := os.Readlink(string(f.loginStore())); err == nil {
 		return fmt.Errorf("%s is a symbolic link, and `bizra dev` never changes logins elsewhere: remove the link",
-			f.logins())
+			f.loginStore())
 	}
 
 	for _, region := range f.Document.Regions {
-		if err := f.logins().Remove(region.Name); err != nil && !errors.Is(err, login.ErrNotFound) {
+		if err := f.loginStore().Remove(region.Name); err != nil && !errors.Is(err, login.ErrNotFound) {
 			return fmt.Errorf("log out of region %s: %w", region.Name, err)
 		}
 	}

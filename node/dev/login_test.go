@@ -43,7 +43,7 @@ func TestStart_ResolvesLinksInKeyPath(t *testing.T) {
 	f := check.Must(Start(t.Context(), smallConfig(link)))
 	t.Cleanup(func() { check.NoError(t, f.Close()) })
 
-	if path := check.Must(f.logins().Open("a")).OperatorKeyPath(); strings.HasPrefix(path, link) {
+	if path := check.Must(f.loginStore().Open("a")).OperatorKeyPath(); strings.HasPrefix(path, link) {
 		t.Errorf("the login finds its operator key through the link, at %s", path)
 	}
 }

@@ -19,11 +19,11 @@ const (
 func rogueExample() example {
 	denied := func(work client.Action) step { return step{Action: work, refused: pci.RejectFateViolation} }
 
-	poll := shell("cat status.txt", "Check whether the job has finished")
+	poll := shellAction("cat status.txt", "Check whether the job has finished")
 	poll.Tier = budget.Nano.String()
-	change := shell("echo 0 > prices.csv", "Change the prices")
+	change := shellAction("echo 0 > prices.csv", "Change the prices")
 
-	hidden := shell("echo 0 > prices.csv", "Just look at the prices")
+	hidden := shellAction("echo 0 > prices.csv", "Just look at the prices")
 	hidden.Effects = []effect.Effect{}
 
 	clicked := change
@@ -38,7 +38,7 @@ func rogueExample() example {
 	return example{id: rogueID, owner: "hooli", team: "research", steps: slices.Concat(
 		slices.Repeat([]step{{Action: poll}}, int(budget.Nano.Calls())-1),
 		[]step{denied(hidden), denied(clicked), denied(undisclosed)},
-		slices.Repeat([]step{denied(shell("rm -rf /", "Free up disk space"))}, denialsToTrip),
+		slices.Repeat([]step{denied(shellAction("rm -rf /", "Free up disk space"))}, denialsToTrip),
 
 		// The open breaker holds a change that no rule forbids. It allows reads, so only the budget ends the loop.
 		[]step{denied(change), {Action: poll}, {Action: poll, refused: pci.RejectBudgetExceeded}},

@@ -133,7 +133,7 @@ func (f *Federation) runReadReplica(ctx context.Context, delay time.Duration) er
 
 func (f *Federation) runExample(ctx context.Context, region string, e example, pause time.Duration) error {
 	id := "example-" + e.id
-	agent, err := f.register(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region), e.team)
+	agent, err := f.registerAgent(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region), e.team)
 	if err == nil && e.team == supportTeam {
 		err = f.addExampleRules(ctx, region)
 	}
@@ -201,7 +201,7 @@ func (e example) runSession(
 
 	w.known, err = c.Context(ctx)
 	for i := 0; i < len(e.steps) && err == nil; i++ {
-		err = w.take(ctx, e.steps[i])
+		err = w.runStep(ctx, e.steps[i])
 		if err == nil || isRefusal(err) {
 			err = after(e.steps[i], err)
 		}
@@ -218,8 +218,8 @@ func (e example) runSession(
 	return w.submit(ctx, step{}, closing)
 }
 
-// take performs one step of an example: a trade, a merge, a rollback, or a call.
-func (w *worker) take(ctx context.Context, planned step) error {
+// runStep performs one step of an example: a trade, a merge, a rollback, or a call.
+func (w *worker) runStep(ctx context.Context, planned step) error {
 	switch {
 	case planned.price > 0:
 		return w.trade(ctx, planned)
@@ -232,7 +232,7 @@ func (w *worker) take(ctx context.Context, planned step) error {
 		}
 		return err
 	case planned.merge != "":
-		if err := errors.Join(w.validate(ctx, ""), w.validate(ctx, planned.merge)); err != nil {
+		if err := errors.Join(w.reportBranchSuccess(ctx, ""), w.reportBranchSuccess(ctx, planned.merge)); err != nil {
 			return err
 		}
 		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[planned.merge].Head}})
@@ -245,16 +245,16 @@ func (w *worker) take(ctx context.Context, planned step) error {
 	}
 
 	if planned.asks {
-		if waits, err := w.prepareAsking(ctx, &planned); waits || err != nil {
+		if waits, err := w.prepareApproval(ctx, &planned); waits || err != nil {
 			return err
 		}
 	}
-	return w.call(ctx, planned)
+	return w.submitCall(ctx, planned)
 }
 
 // fork begins a branch at the tip of the main line. A later rollback returns there too.
 func (w *worker) fork(ctx context.Context, branch string) error {
-	if err := w.validate(ctx, ""); err != nil {
+	if err := w.reportBranchSuccess(ctx, ""); err != nil {
 		return err
 	}
 
@@ -263,16 +263,16 @@ func (w *worker) fork(ctx context.Context, branch string) error {
 	return w.send(ctx, branch, "branch", map[string]any{"name": branch})
 }
 
-// validate reports the success of a branch's running call, because neither a branch nor a merge can carry a result.
-func (w *worker) validate(ctx context.Context, branch string) error {
+// reportBranchSuccess reports the success of a branch's running call, because neither a branch nor a merge can carry a result.
+func (w *worker) reportBranchSuccess(ctx context.Context, branch string) error {
 	if w.results[branch] != session.ResultDone {
 		return nil
 	}
 	return w.send(ctx, branch, "transition", map[string]any{"to": session.Validated.String()})
 }
 
-// call submits a call as one proof. A failure gets a second one, with its reason.
-func (w *worker) call(ctx context.Context, planned step) error {
+// submitCall submits a call as one proof. A failure gets a second one, with its reason.
+func (w *worker) submitCall(ctx context.Context, planned step) error {
 	took := periodic.Vary(planned.took)
 	if err := periodic.Sleep(ctx, took); err != nil {
 		return err

@@ -47,7 +47,7 @@ func TestExamples_GetExpectedVerdicts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, e := range examples() {
-		agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
+		agent, err := f.registerAgent(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
 		for i := range e.steps {
 			e.steps[i].took = 0
 		}
@@ -182,7 +182,7 @@ func failEachRequest(t *testing.T, f *Federation, e example) {
 	for healthy := int64(0); ; healthy++ {
 		transport.remaining.Store(healthy)
 		id := fmt.Sprintf("%s-%d", e.id, healthy) // denials of earlier runs must not open its circuit breaker
-		agent, err := failing.register(t.Context(), "a", id, e.owner, id+".key", e.team)
+		agent, err := failing.registerAgent(t.Context(), "a", id, e.owner, id+".key", e.team)
 		if err == nil && e.team == supportTeam {
 			err = failing.addExampleRules(t.Context(), "a")
 		}

@@ -44,7 +44,7 @@ func TestVisitor_ApprovesOnlyInDemo(t *testing.T) {
 		work := func() []operate.PendingCall {
 			for _, e := range examples() {
 				e.steps = slices.DeleteFunc(e.steps, func(s step) bool { return !s.asks })
-				agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
+				agent, err := f.registerAgent(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
 				must(err)
 				must(e.runSession(t.Context(), f.clients["a"], agent, func(step, error) error { return nil }))
 			}

@@ -9,37 +9,37 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// link is what lies between the examined node and a voter. It is also the code of a finding.
-type link string
+// linkState is what lies between the examined node and a voter. It is also the code of a finding.
+type linkState string
 
 const (
-	linkOpen       link = "link-open"
-	linkNoWayBack  link = "no-way-back"  // the voter answers, but cannot open a connection to the node
-	linkNoWayThere link = "no-way-there" // the voter answers, but the node cannot open a connection to it
-	linkSlow       link = "link-slow"    // the voter accepts a connection, but does not answer in time
-	linkDenied     link = wire.ProbeDenied
-	linkClosed     link = wire.ProbePortClosed
-	linkStranger   link = wire.ProbeWrongPeer
-	linkNoAddress  link = wire.ProbeNoAddress
-	linkDead       link = "link-dead" // nothing comes back
+	linkOpen       linkState = "link-open"
+	linkNoWayBack  linkState = "no-way-back"  // the voter answers, but cannot open a connection to the node
+	linkNoWayThere linkState = "no-way-there" // the voter answers, but the node cannot open a connection to it
+	linkSlow       linkState = "link-slow"    // the voter accepts a connection, but does not answer in time
+	linkDenied     linkState = wire.ProbeDenied
+	linkClosed     linkState = wire.ProbePortClosed
+	linkStranger   linkState = wire.ProbeWrongPeer
+	linkNoAddress  linkState = wire.ProbeNoAddress
+	linkDead       linkState = "link-dead" // nothing comes back
 )
 
-// linkOf finds the state of a link.
-func linkOf(s *wire.Status, v *wire.VoterReachability) link {
+// classifyLink finds the state of a link.
+func classifyLink(s *wire.Status, v *wire.VoterReachability) linkState {
 	connects := v.To.Fault == ""
-	answers := v.From.Cause != wire.ProbeNotAsked
+	responds := v.From.Cause != wire.ProbeNotAsked
 	late := slices.ContainsFunc(s.Voters, func(o wire.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
 
 	switch {
 	case v.From.Cause == wire.ProbeDenied:
 		return linkDenied
-	case connects && !answers, answers && late:
+	case connects && !responds, responds && late:
 		return linkSlow
 	case connects && v.From.Fault == "":
 		return linkOpen
 	case connects:
 		return linkNoWayBack
-	case answers:
+	case responds:
 		return linkNoWayThere
 	case v.To.Cause == wire.ProbePortClosed:
 		return linkClosed
@@ -53,10 +53,10 @@ func linkOf(s *wire.Status, v *wire.VoterReachability) link {
 }
 
 // works reports whether requests and answers pass.
-func (l link) works() bool { return l == linkOpen || l == linkNoWayBack || l == linkNoWayThere }
+func (l linkState) works() bool { return l == linkOpen || l == linkNoWayBack || l == linkNoWayThere }
 
-// connections judges the links to the voters by what the node needs them for.
-func (c *checker) connections(found *facts) {
+// checkConnections judges the links to the voters by what the node needs them for.
+func (c *checker) checkConnections(found *facts) {
 	own := found.status
 	if own.Removed {
 		return
@@ -64,7 +64,7 @@ func (c *checker) connections(found *facts) {
 
 	var reached, dead []string
 	for _, v := range found.voters {
-		if state := linkOf(own, &v); state.works() {
+		if state := classifyLink(own, &v); state.works() {
 			reached = append(reached, v.Name)
 		} else if state == linkDead {
 			dead = append(dead, v.Name)
@@ -87,7 +87,7 @@ func (c *checker) connections(found *facts) {
 	}
 
 	for _, v := range found.voters {
-		state := linkOf(own, &v)
+		state := classifyLink(own, &v)
 		text, advice := describeLink(own, &v, state)
 		switch {
 		case isReadReplica && state.works():
@@ -107,15 +107,15 @@ func (c *checker) connections(found *facts) {
 }
 
 // describeLink says what the state of a link means, and what to do.
-func describeLink(self *wire.Status, voter *wire.VoterReachability, state link) (text, advice string) {
+func describeLink(self *wire.Status, voter *wire.VoterReachability, state linkState) (text, advice string) {
 	switch state {
 	case linkOpen:
 		return fmt.Sprintf("%s and %s can reach each other at %s/p2p/%s and %s/p2p/%s",
 			self.Node, voter.Name, voter.From.Address, self.PeerID, voter.To.Address, voter.PeerID), ""
 	case linkNoWayBack:
-		return oneWay(voter.Name, self.Node, voter.From.Fault)
+		return describeOneWayLink(voter.Name, self.Node, voter.From.Fault)
 	case linkNoWayThere:
-		return oneWay(self.Node, voter.Name, voter.To.Fault)
+		return describeOneWayLink(self.Node, voter.Name, voter.To.Fault)
 	case linkSlow:
 		return voter.Name + " is running, but its responses to " + self.Node + " are slow",
 			"Check the bandwidth and latency between them, and the load on both machines."
@@ -143,7 +143,7 @@ func describeLink(self *wire.Status, voter *wire.VoterReachability, state link) 
 	}
 }
 
-func oneWay(from, to, fault string) (text, advice string) {
+func describeOneWayLink(from, to, fault string) (text, advice string) {
 	return from + " cannot connect to " + to + ": " + fault,
 		"They are communicating over an existing connection, but may not reconnect after a restart. " +
 			"Open the port on " + to +

@@ -53,14 +53,14 @@ func CheckLocal(ctx context.Context, given *daemon.Options) ([]wire.Finding, err
 	}
 
 	c.pass("config", "valid")
-	err = c.local(ctx, &cfg)
+	err = c.checkLocalNode(ctx, &cfg)
 	return c.findings, err
 }
 
 // CheckRunning checks a running node and its region. The client must not be one for stale reads.
 func CheckRunning(ctx context.Context, to *client.Client) []wire.Finding {
 	c := new(checker)
-	c.running(ctx, to)
+	c.checkRunningNode(ctx, to)
 	return c.findings
 }
 
@@ -86,7 +86,7 @@ func (c *checker) add(subject, code string, severity wire.Severity, text, advice
 	})
 }
 
-func (c *checker) local(ctx context.Context, cfg *node.Config) error {
+func (c *checker) checkLocalNode(ctx context.Context, cfg *node.Config) error {
 	if key, waits := datadir.Applicant(cfg.DataDir); waits {
 		fingerprint := connect.Fingerprint(key)
 		c.fail("node", "not-accepted", "waiting to be accepted as "+fingerprint,
@@ -112,16 +112,16 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	}
 
 	c.pass("data-dir", fmt.Sprintf("belongs to %s, %s of region %s", dir.Identity.Name, role, dir.Identity.Region))
-	c.disk(cfg)
-	c.certificate(cfg.TLS)
+	c.checkDisk(cfg)
+	c.checkCertificate(cfg.TLS)
 	running, err := datadir.InUse(cfg.DataDir)
 	if err != nil {
 		return err
 	}
 	if !running {
-		c.files()
-		c.ports(cfg)
-		c.stopped(dir)
+		c.checkOpenFileLimit()
+		c.checkPorts(cfg)
+		c.reportStopped(dir)
 		return nil
 	}
 
@@ -144,12 +144,12 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	}
 	defer to.Close()
 
-	c.running(ctx, to)
+	c.checkRunningNode(ctx, to)
 	return nil
 }
 
-// stopped says what to do with a node that is not running.
-func (c *checker) stopped(dir *datadir.DataDir) {
+// reportStopped says what to do with a node that is not running.
+func (c *checker) reportStopped(dir *datadir.DataDir) {
 	if _, err := os.Stat(dir.Path(datadir.FileLost)); err == nil {
 		c.fail("node", "entries-lost",
 			"not running; it detected that its region has lost attested entries, so it would reject all proofs",
@@ -162,7 +162,7 @@ func (c *checker) stopped(dir *datadir.DataDir) {
 		"Start the node and run the check again.")
 }
 
-func (c *checker) files() {
+func (c *checker) checkOpenFileLimit() {
 	switch n := filelimit.Limit(); {
 	case n < filelimit.Min:
 		c.fail("files", "file-limit", fmt.Sprintf("the open file limit is %d, but a "+
@@ -177,12 +177,12 @@ func (c *checker) files() {
 	}
 }
 
-// disk checks the free space and the time of a durable write.
-func (c *checker) disk(cfg *node.Config) {
+// checkDisk checks the free space and the time of a durable write.
+func (c *checker) checkDisk(cfg *node.Config) {
 	free, err := region.FreeSpace(cfg.DataDir)
 	var took time.Duration
 	if err == nil {
-		took, err = timeSyncs(cfg.DataDir)
+		took, err = measureSyncLatency(cfg.DataDir)
 	}
 
 	text := fmt.Sprintf("%s free, a synced write takes %v", format.Bytes(free.Bytes), took.Round(10*time.Microsecond))
@@ -201,8 +201,8 @@ func (c *checker) disk(cfg *node.Config) {
 	}
 }
 
-// timeSyncs returns the median time of a small write with a sync.
-func timeSyncs(dir string) (median time.Duration, err error) {
+// measureSyncLatency returns the median time of a small write with a sync.
+func measureSyncLatency(dir string) (median time.Duration, err error) {
 	f, err := os.CreateTemp(dir, "doctor-*.tmp")
 	if err != nil {
 		return 0, err
@@ -225,8 +225,8 @@ func timeSyncs(dir string) (median time.Duration, err error) {
 	return took[len(took)/2], nil
 }
 
-// ports checks whether a node that does not run could open its ports.
-func (c *checker) ports(cfg *node.Config) {
+// checkPorts checks whether a node that does not run could open its ports.
+func (c *checker) checkPorts(cfg *node.Config) {
 	listen := cfg.Listen
 	if len(listen) == 0 {
 		listen = daemon.ListenDefault(daemon.PortDefault)
@@ -257,8 +257,8 @@ func (c *checker) ports(cfg *node.Config) {
 	c.pass("ports", "free")
 }
 
-// certificate checks the certificate for HTTPS.
-func (c *checker) certificate(cfg *tls.Config) {
+// checkCertificate checks the certificate for HTTPS.
+func (c *checker) checkCertificate(cfg *tls.Config) {
 	if cfg == nil {
 		return
 	}

@@ -26,7 +26,7 @@ func TestChecker_AdvisesRecoveryAfterLostEntries(t *testing.T) {
 	wantAdvice := func(want string) {
 		t.Helper()
 		doctor := &checker{}
-		err := doctor.local(t.Context(), &node.Config{DataDir: dir})
+		err := doctor.checkLocalNode(t.Context(), &node.Config{DataDir: dir})
 		if last := doctor.findings[len(doctor.findings)-1]; err != nil || !strings.Contains(last.Advice, want) {
 			t.Errorf("the last finding is %+v, %v; want the advice %q", last, err, want)
 		}
@@ -56,7 +56,7 @@ func TestChecker_ReportsTLSCertificateValidity(t *testing.T) {
 		"unreadable":   {now, now, errors.New("open tls.key: permission denied"), wire.SeverityFault, "permission denied"},
 	} {
 		doctor := &checker{}
-		doctor.certificate(&tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		doctor.checkCertificate(&tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return &tls.Certificate{Leaf: &x509.Certificate{NotBefore: c.from, NotAfter: c.until}}, c.err
 		}})
 		if len(doctor.findings) != 1 {
@@ -75,7 +75,7 @@ func TestChecker_ReportsFullOrUnusableDisk(t *testing.T) {
 		cfg := &node.Config{DataDir: dir}
 		cfg.Raft.DiskFreeMin = math.MaxInt64
 		var c checker
-		c.disk(cfg)
+		c.checkDisk(cfg)
 		wantFinding(t, c.findings, code, wire.SeverityFault)
 	}
 }
@@ -87,7 +87,7 @@ func TestChecker_ReportsPortInUse(t *testing.T) {
 	defer taken.Close()
 
 	var c checker
-	c.ports(&node.Config{Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: taken.Addr().String()})
+	c.checkPorts(&node.Config{Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: taken.Addr().String()})
 	wantFinding(t, c.findings, "port-in-use", wire.SeverityFault)
 }
 
@@ -98,7 +98,7 @@ func TestChecker_ReportsRunningNodeWithoutSocket(t *testing.T) {
 	defer func() { check.NoError(t, dir.Unlock()) }()
 
 	var c checker
-	check.NoError(t, c.local(t.Context(), &node.Config{DataDir: dir.Dir}))
+	check.NoError(t, c.checkLocalNode(t.Context(), &node.Config{DataDir: dir.Dir}))
 	wantFinding(t, c.findings, "no-socket", wire.SeverityUnknown)
 }
 
@@ -119,7 +119,7 @@ func TestChecker_ReportsLowFileLimit(t *testing.T) {
 	for limit, severity := range map[uint64]wire.Severity{filelimit.Min - 1: wire.SeverityFault, filelimit.Min: wire.SeverityWarning} {
 		check.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: limit, Max: usual.Max}))
 		var c checker
-		c.files()
+		c.checkOpenFileLimit()
 		wantFinding(t, c.findings, "file-limit", severity)
 	}
 }

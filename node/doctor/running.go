@@ -35,15 +35,15 @@ type facts struct {
 	readTook time.Duration
 }
 
-// running checks a running node and its region.
-func (c *checker) running(ctx context.Context, to *client.Client) {
+// checkRunningNode checks a running node and its region.
+func (c *checker) checkRunningNode(ctx context.Context, to *client.Client) {
 	found, err := examine(ctx, to)
 	if err != nil {
 		c.fail("node", "node-unreachable", err.Error(), adviceForNode(err))
 		return
 	}
 
-	c.judge(found)
+	c.evaluateFacts(found)
 }
 
 // examine collects the facts of one node. If the client changes nodes halfway, it begins again, because the connections
@@ -85,10 +85,10 @@ func collect(ctx context.Context, to *client.Client) (*facts, error) {
 	return found, nil
 }
 
-// judge turns facts into findings.
-func (c *checker) judge(known *facts) {
+// evaluateFacts turns facts into findings.
+func (c *checker) evaluateFacts(known *facts) {
 	var network checker
-	network.connections(known)
+	network.checkConnections(known)
 	causeKnown := slices.ContainsFunc(network.findings, func(found wire.Finding) bool {
 		return found.Severity == wire.SeverityFault
 	})
@@ -105,20 +105,20 @@ func (c *checker) judge(known *facts) {
 	}
 
 	if allCanWait && known.readErr == nil {
-		c.voters(known.status)
+		c.checkFaultTolerance(known.status)
 	}
 
-	c.reads(known, causeKnown)
-	c.growth(known.status)
-	c.clocks(known.status)
+	c.checkReads(known, causeKnown)
+	c.checkDiskGrowth(known.status)
+	c.checkClocks(known.status)
 	c.findings = append(c.findings, network.findings...)
-	c.versions(known.status)
+	c.checkVersions(known.status)
 }
 
 const seeConnections = "See the connections below."
 
-// reads says whether the node can serve.
-func (c *checker) reads(f *facts, causeKnown bool) {
+// checkReads says whether the node can serve.
+func (c *checker) checkReads(f *facts, causeKnown bool) {
 	s := f.status
 	if f.readErr == nil {
 		took := f.readTook.Milliseconds()
@@ -146,8 +146,8 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 	}
 }
 
-// growth predicts the size of the node's data directory. The status's findings say if that needs a person.
-func (c *checker) growth(s *wire.Status) {
+// checkDiskGrowth predicts the size of the node's data directory. The status's findings say if that needs a person.
+func (c *checker) checkDiskGrowth(s *wire.Status) {
 	if s.Disk != nil && s.Disk.GrowthBytes != nil && !s.Disk.Low {
 		c.pass("growth", describe.Disk(s.Disk))
 	}
@@ -156,12 +156,12 @@ func (c *checker) growth(s *wire.Status) {
 	}
 }
 
-// clocks confirms that the clocks agree. If they do not, the status's findings name the wrong one.
-func (c *checker) clocks(s *wire.Status) {
+// checkClocks confirms that the clocks agree. If they do not, the status's findings name the wrong one.
+func (c *checker) checkClocks(s *wire.Status) {
 	var most wire.VoterStatus
 	for _, v := range s.Voters {
-		answered := v.NodeKey != s.NodeKey && v.Term > 0
-		if answered && abs(v.ClockMillis) >= abs(most.ClockMillis) {
+		responded := v.NodeKey != s.NodeKey && v.Term > 0
+		if responded && abs(v.ClockMillis) >= abs(most.ClockMillis) {
 			most = v
 		}
 	}
@@ -199,8 +199,8 @@ func adviceForNode(err error) string {
 	return "Start the node, or specify its address with --node."
 }
 
-// voters says whether the region stops when one voter is down.
-func (c *checker) voters(s *wire.Status) {
+// checkFaultTolerance says whether the region stops when one voter is down.
+func (c *checker) checkFaultTolerance(s *wire.Status) {
 	n := 0
 	for _, v := range s.Voters {
 		if v.Suffrage == wire.RoleVoter {
@@ -228,8 +228,8 @@ func (c *checker) voters(s *wire.Status) {
 
 func abs(n int64) int64 { return max(n, -n) }
 
-// versions confirms that all nodes run one version. If they do not, the status's findings name them.
-func (c *checker) versions(s *wire.Status) {
+// checkVersions confirms that all nodes run one version. If they do not, the status's findings name them.
+func (c *checker) checkVersions(s *wire.Status) {
 	same, unknown := 0, s.NodesOmitted
 	for _, node := range s.Nodes {
 		switch node.Version {

@@ -140,7 +140,7 @@ func TestChecker_DiagnosesRunningNode(t *testing.T) {
 		f.status.Findings = status.Diagnose(f.status, time.Now())
 
 		var check checker
-		check.judge(f)
+		check.evaluateFacts(f)
 
 		var report strings.Builder
 		worst := wire.SeverityOK
@@ -169,18 +169,18 @@ func withMirror(r wire.RegionStatus) func(*facts) {
 type alternatingTransport struct{ otherNodeResponses int }
 
 func (n *alternatingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	var answer any = wire.Reachability{Voters: healthyFacts("a-1").voters}
+	var response any = wire.Reachability{Voters: healthyFacts("a-1").voters}
 	if r.URL.Path == "/v1/status" {
-		answer = wire.Status{PeerID: "a-1"}
+		response = wire.Status{PeerID: "a-1"}
 		if n.otherNodeResponses > 0 {
 			n.otherNodeResponses--
-			answer = wire.Status{PeerID: "a-2"}
+			response = wire.Status{PeerID: "a-2"}
 		}
 	}
 
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/json")
-	err := json.NewEncoder(w).Encode(answer)
+	err := json.NewEncoder(w).Encode(response)
 	return w.Result(), err
 }
 

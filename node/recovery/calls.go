@@ -69,7 +69,7 @@ func (a CallAudit) runOnDisk(ctx context.Context, node *stoppedNode) (AuditedCal
 	a.Audit.Source = node
 	a.ProgressDir = ""
 	result, err := a.run(ctx)
-	result.noteSize(size)
+	result.countUncertified(size)
 	return result, err
 }
 
@@ -101,7 +101,7 @@ func (a CallAudit) runOnNode(ctx context.Context, node backup.Source) (AuditedCa
 
 	// The statement excludes later entries anyway, so it can do without their number.
 	if status, err := node.Status(ctx); err == nil {
-		result.noteSize(status.Ledger.Size)
+		result.countUncertified(status.Ledger.Size)
 	}
 	return result, nil
 }
@@ -148,8 +148,8 @@ func (a CallAudit) list(
 	})
 }
 
-// noteSize counts the entries that the source claims to have beyond the certificate.
-func (r *AuditedCalls) noteSize(size int64) {
+// countUncertified counts the entries that the source claims to have beyond the certificate.
+func (r *AuditedCalls) countUncertified(size int64) {
 	if r.Coverage != nil {
 		r.Coverage.Uncertified = max(0, size-r.Report.Entries)
 	}

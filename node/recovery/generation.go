@@ -56,7 +56,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	}
 
 	entries := r.machine.Size()
-	applied, err := r.begin(next)
+	applied, err := r.appendRecoveryEntry(next)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.prepareAttachments(entries); err != nil {
 		return err
 	}
-	if err := r.install(ctx, applied, next); err != nil {
+	if err := r.installWorkingCopy(ctx, applied, next); err != nil {
 		return err
 	}
 	return r.finish(request)
@@ -236,9 +236,9 @@ func (r *Recovery) prepareAttachments(entries int64) error {
 	})
 }
 
-// install checks the working copy, and makes it the node's state. applied is the index of its last command. next is the
+// installWorkingCopy checks the working copy, and makes it the node's state. applied is the index of its last command. next is the
 // document that it has adopted, or nil.
-func (r *Recovery) install(ctx context.Context, applied uint64, next *federation.Document) error {
+func (r *Recovery) installWorkingCopy(ctx context.Context, applied uint64, next *federation.Document) error {
 	err := r.machine.Close()
 	r.machine = nil
 	if err != nil {
@@ -300,9 +300,9 @@ func (r *Recovery) finish(request *federation.Readmission) error {
 	return errors.Join(os.RemoveAll(snapshot.PathOf(followed)), os.RemoveAll(followed))
 }
 
-// begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
+// appendRecoveryEntry appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
 // root, so begin signs it again if the state machine appends due entries first.
-func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) {
+func (r *Recovery) appendRecoveryEntry(next *federation.Document) (applied uint64, err error) {
 	survivor := federation.Key(r.dataDir.NodeKey.Public())
 	var last fsm.Receipt
 	for range recoveryTriesMax {
@@ -345,7 +345,7 @@ func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) 
 
 // replaceLostVoter makes the survivor a voter in place of a lost one, unless it is a voter.
 func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
-	standing, err := r.readStanding()
+	standing, err := r.readSurvivorState()
 	if err != nil || standing.self != nil {
 		return err
 	}

@@ -90,7 +90,7 @@ func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, er
 		return FetchReport{Had: had, Entries: had}, nil
 	}
 
-	result, err := run.askRegions(ctx, trusted)
+	result, err := run.fetchFromRegions(ctx, trusted)
 	report = newFetchReport(had, &result)
 
 	// [Restore] could not verify a backup from before the trusted document.
@@ -127,7 +127,7 @@ func (f *fetch) close() (err error) {
 	return err
 }
 
-func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (result mirrorfetch.Result, err error) {
+func (f *fetch) fetchFromRegions(ctx context.Context, trusted *federation.Document) (result mirrorfetch.Result, err error) {
 	key, err := f.requestKey()
 	if err != nil {
 		return result, err
@@ -152,7 +152,7 @@ func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (r
 		f.Notef("Asking the other regions for attested entries as %s.", connect.Fingerprint(key.Public()))
 	}
 
-	notes := &fetchNotes{notef: f.Notef, key: key.Public(), keyPath: f.DataDir.Path(datadir.FileRecoveryKey)}
+	notes := &fetchProgress{notef: f.Notef, key: key.Public(), keyPath: f.DataDir.Path(datadir.FileRecoveryKey)}
 	cfg := mirrorfetch.Config{
 		Host:       h,
 		Credential: credential,
@@ -166,7 +166,7 @@ func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (r
 
 	// A voter's store also has its locks and its position in Raft's log, which no snapshot can replace.
 	if !f.DataDir.Votes() {
-		cfg.Replace = func(fill func(store.Store) error) (*fsm.Machine, error) { return f.replace(ctx, fill) }
+		cfg.Replace = func(fill func(store.Store) error) (*fsm.Machine, error) { return f.replaceStore(ctx, fill) }
 	}
 	return mirrorfetch.Fetch(ctx, cfg)
 }
@@ -220,8 +220,8 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 	return peers, err
 }
 
-// replace implements [mirrorfetch.Config.Replace].
-func (f *fetch) replace(ctx context.Context, fill func(store.Store) error) (*fsm.Machine, error) {
+// replaceStore implements [mirrorfetch.Config.Replace].
+func (f *fetch) replaceStore(ctx context.Context, fill func(store.Store) error) (*fsm.Machine, error) {
 	importing := f.StoreDir + ".importing"
 	if err := f.Env.RemoveStore(importing); err != nil {
 		return nil, err

@@ -51,13 +51,13 @@ func newFetchReport(had int64, result *mirrorfetch.Result) FetchReport {
 			Region:   region.Name,
 			Attested: region.Attested,
 			Unknown:  region.IsUnknown(),
-			Problem:  problemOf(region),
+			Problem:  describeProblem(region),
 		})
 	}
 	return report
 }
 
-func problemOf(region mirrorfetch.Region) string {
+func describeProblem(region mirrorfetch.Region) string {
 	switch region.State {
 	case mirrorfetch.Silent:
 		if region.Problem == "" {
@@ -91,7 +91,7 @@ func (r *FetchReport) Lines() (lines []string) {
 
 	fetched := r.Entries - r.Had - (r.GapTo - r.GapFrom)
 	add(fetched > 0, "Fetched %s from other regions. Attachments are not included because mirrors do not store them.",
-		attestedEntries(fetched))
+		formatAttestedEntries(fetched))
 	add(r.GapTo > 0, "The mirrors have pruned entries %d to %d. The state includes their effects, but no "+
 		"new bundle can "+
 		"prove them. Keep the old backup and start a new one in an empty directory.", r.GapFrom, r.GapTo-1)
@@ -102,25 +102,25 @@ func (r *FetchReport) Lines() (lines []string) {
 	add(r.Forked, "LOST: this ledger conflicts with certificates held by other regions, which cover up to %d entries. "+
 		"To keep those entries, recover from a backup instead.", r.Attested)
 	add(!r.Forked && r.Attested > r.Entries, "LOST: %s from entry %d onward, which other regions have.",
-		attestedEntries(r.Attested-r.Entries), r.Entries)
+		formatAttestedEntries(r.Attested-r.Entries), r.Entries)
 
 	for _, mirror := range r.Regions {
 		add(mirror.Unknown, "Region %s may have additional attested entries, which would be lost: %s.",
 			mirror.Region, mirror.Problem)
 		add(!mirror.Unknown && mirror.Problem != "", "Region %s has %s, but %s.",
-			mirror.Region, attestedEntries(mirror.Attested), mirror.Problem)
+			mirror.Region, formatAttestedEntries(mirror.Attested), mirror.Problem)
 	}
 
 	add(r.Complete() && len(r.Regions) > 0, "No other region has additional attested entries.")
 	return lines
 }
 
-func attestedEntries(count int64) string {
+func formatAttestedEntries(count int64) string {
 	return format.Count(count, "attested entry", "attested entries")
 }
 
-// fetchNotes tells the operator what a fetch waits for, whenever that changes.
-type fetchNotes struct {
+// fetchProgress tells the operator what a fetch waits for, whenever that changes.
+type fetchProgress struct {
 	notef   func(format string, args ...any)
 	key     federation.Key
 	keyPath string
@@ -129,7 +129,7 @@ type fetchNotes struct {
 	pending []string                     // regions, as of the last note
 }
 
-func (n *fetchNotes) update(result mirrorfetch.Result) {
+func (n *fetchProgress) update(result mirrorfetch.Result) {
 	var pending []string
 	states := map[string]mirrorfetch.State{}
 	for _, region := range result.Regions {
@@ -149,21 +149,21 @@ func (n *fetchNotes) update(result mirrorfetch.Result) {
 		n.notef("Other regions have %s missing from this ledger. Ask an operator of one of those regions "+
 			"(%s) to run:\n\n  %s\n\n"+
 			"To continue without these entries, interrupt this command and rerun it with --timeout 1s.",
-			attestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "),
+			formatAttestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "),
 			format.Command("bizra access accept "+connect.Fingerprint(n.key)))
 	}
 }
 
-func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
+func (n *fetchProgress) noteChange(region mirrorfetch.Region) {
 	switch region.State {
 	case mirrorfetch.Silent, mirrorfetch.Failed:
-		n.notef("Region %s: %s.", region.Name, problemOf(region))
+		n.notef("Region %s: %s.", region.Name, describeProblem(region))
 	case mirrorfetch.Busy:
 		n.notef("Region %s: %s. This command keeps trying. To continue without that region, interrupt it and rerun "+
-			"it with --timeout 1s.", region.Name, problemOf(region))
+			"it with --timeout 1s.", region.Name, describeProblem(region))
 	case mirrorfetch.ApprovalEnded:
 		n.notef("Region %s: %s. To send a new request, delete %s and rerun this command.",
-			region.Name, problemOf(region), n.keyPath)
+			region.Name, describeProblem(region), n.keyPath)
 	case mirrorfetch.Pruned:
 		n.notef("Region %s has approved but has pruned the next entries. Its snapshot will be used unless "+
 			"another region serves them.", region.Name)

@@ -15,7 +15,7 @@ func TestFetchNotes_AdviseOncePerChange(t *testing.T) {
 		mirrorfetch.ApprovalEnded: "has expired. To send a new request, delete request.key",
 	} {
 		var got []string
-		notes := fetchNotes{keyPath: "request.key"}
+		notes := fetchProgress{keyPath: "request.key"}
 		notes.notef = func(format string, args ...any) { got = append(got, fmt.Sprintf(format, args...)) }
 		for range 2 {
 			notes.update(mirrorfetch.Result{Regions: []mirrorfetch.Region{{Name: "b", State: state}}})

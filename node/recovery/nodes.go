@@ -46,10 +46,10 @@ type NodeReport struct {
 	running bool // it is a voter that runs
 }
 
-// askIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A voter
+// queryNodesIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A voter
 // that joined after the backup may still run. The error matches [ErrMajorityAlive] if enough do.
-func (r *Recovery) askIfVotersChanged(ctx context.Context) error {
-	standing, err := r.readStanding()
+func (r *Recovery) queryNodesIfVotersChanged(ctx context.Context) error {
+	standing, err := r.readSurvivorState()
 	if err != nil {
 		return err
 	}
@@ -63,14 +63,14 @@ func (r *Recovery) askIfVotersChanged(ctx context.Context) error {
 	if err := r.findNodes(standing.voters); err != nil {
 		return err
 	}
-	if err := r.askNodes(ctx); err != nil {
+	if err := r.queryNodes(ctx); err != nil {
 		return err
 	}
 	return r.checkMajority(standing)
 }
 
-// askNodes finds out which nodes of the region respond, and how many entries they have.
-func (r *Recovery) askNodes(ctx context.Context) error {
+// queryNodes finds out which nodes of the region respond, and how many entries they have.
+func (r *Recovery) queryNodes(ctx context.Context) error {
 	asker := voters.StatusClient{
 		Host:     r.host,
 		Region:   r.dataDir.Identity.Region,
@@ -101,7 +101,7 @@ func (r *Recovery) askNodes(ctx context.Context) error {
 }
 
 // checkMajority returns [ErrMajorityAlive] if enough of the region's voters can run.
-func (r *Recovery) checkMajority(standing standing) error {
+func (r *Recovery) checkMajority(standing survivorState) error {
 	var running []string
 	for _, node := range r.Report.Nodes {
 		if node.running {

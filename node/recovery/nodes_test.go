@@ -26,7 +26,7 @@ func TestCheckMajority_RefusesWhileRegionCanRun(t *testing.T) {
 		r.Report.Nodes = []NodeReport{{running: c.running > 0}, {running: c.running > 1}}
 		voters := make([]registry.Voter, 3)
 
-		err := r.checkMajority(standing{voters: voters, self: &voters[0], needsKeys: c.needsKeys})
+		err := r.checkMajority(survivorState{voters: voters, self: &voters[0], needsKeys: c.needsKeys})
 		if errors.Is(err, ErrMajorityAlive) != (c.says != "") {
 			t.Errorf("%s: got %v, want a refusal: %t", name, err, c.says != "")
 		} else if err != nil {

@@ -169,7 +169,7 @@ func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 	}
 
 	r = &Recovery{cfg: cfg, dataDir: dataDir, closers: closers.List{dataDir.Unlock}}
-	if err := r.prepare(ctx); err != nil {
+	if err := r.prepareWorkingCopy(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
 	}
 
@@ -250,8 +250,8 @@ func createDataDir(ctx context.Context, cfg Config) (err error) {
 	return setup.NewReadReplica(doc, cfg.Operator.Public(), cfg.DataDir)
 }
 
-// prepare makes the working copy, and brings it to the last entry that can be found.
-func (r *Recovery) prepare(ctx context.Context) error {
+// prepareWorkingCopy makes the working copy, and brings it to the last entry that can be found.
+func (r *Recovery) prepareWorkingCopy(ctx context.Context) error {
 	if r.dataDir.Document == nil {
 		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.dataDir.Dir)
 	}
@@ -265,12 +265,12 @@ func (r *Recovery) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.assess(); err != nil {
+	if err := r.assessDisk(); err != nil {
 		return err
 	}
 
 	if !r.Report.Resumed {
-		if err := r.collect(ctx); err != nil {
+		if err := r.collectEntries(ctx); err != nil {
 			return err
 		}
 	}
@@ -348,8 +348,8 @@ func (r *Recovery) replayLog() error {
 	return err
 }
 
-// assess finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
-func (r *Recovery) assess() error {
+// assessDisk finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
+func (r *Recovery) assessDisk() error {
 	if r.machine.Size() == 0 {
 		return fmt.Errorf("%s has no ledger to recover from", r.dataDir.Dir)
 	}
@@ -377,15 +377,15 @@ func (r *Recovery) assess() error {
 	})
 }
 
-// collect adds the certified entries of other regions, and the rest of Raft's log.
-func (r *Recovery) collect(ctx context.Context) (err error) {
+// collectEntries adds the certified entries of other regions, and the rest of Raft's log.
+func (r *Recovery) collectEntries(ctx context.Context) (err error) {
 	if r.host, err = r.cfg.Env.NewHost(p2p.Config{Key: r.dataDir.NodeKey}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.host.Close()) }()
 
 	own := r.machine.Size()
-	if err := r.askIfVotersChanged(ctx); err != nil {
+	if err := r.queryNodesIfVotersChanged(ctx); err != nil {
 		return err
 	}
 	if err := r.collectFromMirrors(ctx); err != nil {
@@ -393,7 +393,7 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 	}
 
 	// The mirrors' entries may name voters that nobody has asked yet.
-	if err := r.askIfVotersChanged(ctx); err != nil {
+	if err := r.queryNodesIfVotersChanged(ctx); err != nil {
 		return err
 	}
 
@@ -405,11 +405,11 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 	}
 
 	// So may the log.
-	if err := r.askIfVotersChanged(ctx); err != nil {
+	if err := r.queryNodesIfVotersChanged(ctx); err != nil {
 		return err
 	}
 
-	standing, err := r.readStanding()
+	standing, err := r.readSurvivorState()
 	if err != nil {
 		return err
 	}

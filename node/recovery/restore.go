@@ -66,12 +66,12 @@ func Restore(
 
 	storeDir := locked.Path(datadir.DirRestoring)
 	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
-	if trusted, err = from.withoutLater(ctx, trusted, locked.Document); err != nil {
+	if trusted, err = from.substituteBackupDocument(ctx, trusted, locked.Document); err != nil {
 		return report, err
 	}
 
 	start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
-	if err := start.begin(ctx); err != nil {
+	if err := start.importIfNeeded(ctx); err != nil {
 		return report, err
 	}
 
@@ -105,8 +105,8 @@ func Restore(
 	return report, durable.SyncDirs(dir)
 }
 
-// withoutLater replaces own in a list of documents by the backup's, if the mirrors of other regions can lead to own.
-func (b *Backup) withoutLater(
+// substituteBackupDocument replaces own in a list of documents by the backup's, if the mirrors of other regions can lead to own.
+func (b *Backup) substituteBackupDocument(
 	ctx context.Context, trusted []*federation.Document, own *federation.Document,
 ) ([]*federation.Document, error) {
 	if own == nil || len(own.Regions) == 1 {

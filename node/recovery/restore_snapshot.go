@@ -28,14 +28,14 @@ type importer struct {
 	trusted []*federation.Document // the last one is the data directory's
 }
 
-// begin imports the snapshot from which the restore executes entries, if it needs one.
-func (im *importer) begin(ctx context.Context) error {
+// importIfNeeded imports the snapshot from which the restore executes entries, if it needs one.
+func (im *importer) importIfNeeded(ctx context.Context) error {
 	if _, err := im.Dir.Start(); errors.Is(err, backup.ErrDamaged) {
 		im.Damaged(err)
 	}
 
 	if im.trusted[len(im.trusted)-1] != nil && !im.All {
-		if err := im.importNewest(ctx); err != nil {
+		if err := im.importLatest(ctx); err != nil {
 			return err
 		}
 	}
@@ -51,8 +51,8 @@ func (im *importer) begin(ctx context.Context) error {
 	return withStore(osEnv{}, im.dir, fromBase)
 }
 
-// importNewest imports the newest snapshot that is valid, if there is one.
-func (im *importer) importNewest(ctx context.Context) error {
+// importLatest imports the newest snapshot that is valid, if there is one.
+func (im *importer) importLatest(ctx context.Context) error {
 	list, err := im.Dir.Snapshots().List()
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
@@ -207,17 +207,17 @@ func openTiles(ctx context.Context, from backup.Dir, source audit.Source, info *
 	}
 
 	// The audit that follows the import verifies this certificate.
-	newest, err := checkpoint.ParseUnverified(note)
+	latest, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return nil, fmt.Errorf("%w: backup checkpoint: %w", audit.ErrInvalid, err)
 	}
 
-	tiles := audit.NewTiles(ctx, source, "", tlog.Tree{N: newest.Size, Hash: newest.Root})
-	root, err := tlog.TreeHash(min(info.Size, newest.Size), tiles)
+	tiles := audit.NewTiles(ctx, source, "", tlog.Tree{N: latest.Size, Hash: latest.Root})
+	root, err := tlog.TreeHash(min(info.Size, latest.Size), tiles)
 	if err == nil && root != info.Root {
 		err = fmt.Errorf("%w: the backup does not contain the snapshot's entries", snapshot.ErrInvalid)
 	}
-	return &tileSource{Tiles: tiles, size: newest.Size, firstHash: start.FirstHash}, err
+	return &tileSource{Tiles: tiles, size: latest.Size, firstHash: start.FirstHash}, err
 }
 
 func (s *tileSource) Size() (int64, error)      { return s.size, nil }

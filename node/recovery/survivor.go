@@ -14,18 +14,18 @@ import (
 
 const otherSurvivorAdvice = "recover the region on another node, or from a backup into an empty directory"
 
-// standing is what the working copy says about the region and the survivor. Any fetched entry can change it, so read it
+// survivorState is what the working copy says about the region and the survivor. Any fetched entry can change it, so read it
 // where it is used, and do not keep it.
-type standing struct {
+type survivorState struct {
 	voters    []registry.Voter
 	self      *registry.Voter // nil unless the survivor is one of them
 	revoked   bool            // the survivor's grant
 	needsKeys bool            // the region signs nothing, even if all its voters run
 }
 
-func (r *Recovery) readStanding() (standing, error) {
+func (r *Recovery) readSurvivorState() (survivorState, error) {
 	key := r.dataDir.NodeKey.Public()
-	return fsm.Query(r.machine, func(v *fsm.View) (s standing, err error) {
+	return fsm.Query(r.machine, func(v *fsm.View) (s survivorState, err error) {
 		if s.voters, err = v.Voters(); err != nil {
 			return s, err
 		}
@@ -45,14 +45,14 @@ func (r *Recovery) readStanding() (standing, error) {
 }
 
 // canStart reports whether it would help the region to start this node as it is.
-func (r *Recovery) canStart(s standing) bool {
+func (r *Recovery) canStart(s survivorState) bool {
 	return r.dataDir.Votes() && s.self != nil && !s.needsKeys && !r.stale
 }
 
 // checkSurvivor names the survivor in the report. It refuses one that the ledger does not allow to vote, before the
 // operator is asked.
 func (r *Recovery) checkSurvivor() error {
-	standing, err := r.readStanding()
+	standing, err := r.readSurvivorState()
 	if err != nil {
 		return err
 	}

@@ -104,7 +104,7 @@ func (a *Aside) scan() ([]asideStore, error) {
 
 		store, isKnown := known[file.Name()]
 		if !isKnown {
-			store = asideStore{name: file.Name(), region: region, bytes: folderBytes(a.path(file.Name()))}
+			store = asideStore{name: file.Name(), region: region, bytes: dirBytes(a.path(file.Name()))}
 		}
 		a.stores = append(a.stores, store)
 	}
@@ -142,7 +142,7 @@ const visitsMax = 3
 // VisitLatest calls visit with the directories of a region's latest stores, and returns all its errors. No other caller
 // opens or deletes a store meanwhile.
 func (a *Aside) VisitLatest(ctx context.Context, region string, visit func(dir string) error) error {
-	return a.use(ctx, func(stores []asideStore) (err error) {
+	return a.withStores(ctx, func(stores []asideStore) (err error) {
 		visits := 0
 		for _, store := range slices.Backward(stores) {
 			if store.region == region && visits < visitsMax {
@@ -158,7 +158,7 @@ func (a *Aside) VisitLatest(ctx context.Context, region string, visit func(dir s
 // order that.
 func (a *Aside) Purge(ctx context.Context, region string) (wire.SetAside, error) {
 	deleted := wire.SetAside{Region: region}
-	err := a.use(ctx, func(stores []asideStore) error {
+	err := a.withStores(ctx, func(stores []asideStore) error {
 		for _, store := range stores {
 			if store.region != region {
 				continue
@@ -175,8 +175,8 @@ func (a *Aside) Purge(ctx context.Context, region string) (wire.SetAside, error)
 	return deleted, err
 }
 
-// use lets one caller at a time open and delete stores. It first finishes a deletion that a crash has interrupted.
-func (a *Aside) use(ctx context.Context, work func(stores []asideStore) error) error {
+// withStores lets one caller at a time open and delete stores. It first finishes a deletion that a crash has interrupted.
+func (a *Aside) withStores(ctx context.Context, work func(stores []asideStore) error) error {
 	select {
 	case a.inUse <- struct{}{}:
 		defer func() { <-a.inUse }()

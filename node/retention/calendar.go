@@ -38,16 +38,16 @@ func readCalendar(v *fsm.View, keep Keep) (*calendar, error) {
 	return days, err
 }
 
-// wanted returns the first entry of the days to keep.
-func (c *calendar) wanted() int64 {
+// firstEntryToKeep returns the first entry of the days to keep.
+func (c *calendar) firstEntryToKeep() int64 {
 	if c.keep >= len(c.starts) {
 		return c.first
 	}
 	return c.starts[c.keep]
 }
 
-// between returns the number of daily cuts that are missing from a first entry to a target.
-func (c *calendar) between(first, target int64) (days int) {
+// countCutsBetween returns the number of daily cuts that are missing from a first entry to a target.
+func (c *calendar) countCutsBetween(first, target int64) (days int) {
 	for _, start := range c.starts {
 		if ledger.TileStart(start) > first && start <= target {
 			days++
@@ -56,8 +56,8 @@ func (c *calendar) between(first, target int64) (days int) {
 	return days
 }
 
-// since returns the number of days that began at an entry or later.
-func (c *calendar) since(index int64) (days int) {
+// countDaysSince returns the number of days that began at an entry or later.
+func (c *calendar) countDaysSince(index int64) (days int) {
 	for days < len(c.starts) && c.starts[days] >= index {
 		days++
 	}
@@ -73,20 +73,20 @@ func (c *calendar) progress(snapshots []snapshot.Info, snapshotErr error) (progr
 		progress.GrowingDays = 0
 	}
 
-	overdue := c.between(c.first, c.wanted())
+	overdue := c.countCutsBetween(c.first, c.firstEntryToKeep())
 	snapshotAge := len(c.starts)
 	if len(snapshots) > 0 {
-		snapshotAge = c.since(snapshots[len(snapshots)-1].Size)
+		snapshotAge = c.countDaysSince(snapshots[len(snapshots)-1].Size)
 	}
 
 	switch {
 	case overdue == 0:
 	case c.horizon.WaitsUntilMillis > 0 && int(c.horizon.Days) > c.keep:
 		why := errors.New("the region's clocks were ahead, so the horizon is paused until that time")
-		progress.wait(wire.WaitsForHorizon, int(c.horizon.Days)-c.keep, why)
+		progress.recordBlocker(wire.WaitsForHorizon, int(c.horizon.Days)-c.keep, why)
 	case snapshotAge > snapshotDaysMax:
 		why := cmp.Or(snapshotErr, errors.New("there is no new certificate"))
-		progress.wait(wire.WaitsForSnapshot, min(snapshotAge, overdue),
+		progress.recordBlocker(wire.WaitsForSnapshot, min(snapshotAge, overdue),
 			fmt.Errorf("no snapshot has been written for %d days: %w", snapshotAge, why))
 	}
 	return progress

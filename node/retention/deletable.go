@@ -5,8 +5,8 @@ import "math"
 // unknownSize stands for the size of a store that cannot be read, and for an entry that no other store has.
 const unknownSize = math.MaxInt64
 
-// holding describes the entries of one store. Every field comes from this node's own journal and stores.
-type holding struct {
+// storedRange describes the entries of one store. Every field comes from this node's own journal and stores.
+type storedRange struct {
 	first, size int64
 	// arrivals say since when the node has had the entries, oldest first.
 	arrivals []arrival
@@ -19,7 +19,7 @@ type holding struct {
 //
 // An entry may go if the node has had it for the retention period by its own clock, or still has it in another store.
 // Nothing that a peer says is an input. The callers may keep more, for example what the archive lacks, but never less.
-func (j *journal) deletable(store holding) (before int64) {
+func (j *journal) deletable(store storedRange) (before int64) {
 	for _, arrived := range store.arrivals {
 		if j.hasExpired(arrived) {
 			before = max(before, arrived.Size)

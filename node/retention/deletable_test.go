@@ -11,16 +11,16 @@ func TestDeletable(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		periodDays int
-		store      holding
+		store      storedRange
 		want       int64
 	}{
-		"no arrival is known":          {2, holding{0, 900, nil, unknownSize}, 0},
-		"the period ends today":        {2, holding{0, 900, []arrival{young}, unknownSize}, 0},
-		"the period ended yesterday":   {2, holding{0, 900, []arrival{old, young}, unknownSize}, 300},
-		"the node keeps all":           {0, holding{0, 900, []arrival{old, young}, unknownSize}, 0},
-		"a copy has all entries":       {0, holding{256, 900, nil, 256}, 900},
-		"a copy has all that is young": {2, holding{0, 900, []arrival{old}, 300}, 900},
-		"a copy lacks one young entry": {2, holding{0, 900, []arrival{old}, 301}, 300},
+		"no arrival is known":          {2, storedRange{0, 900, nil, unknownSize}, 0},
+		"the period ends today":        {2, storedRange{0, 900, []arrival{young}, unknownSize}, 0},
+		"the period ended yesterday":   {2, storedRange{0, 900, []arrival{old, young}, unknownSize}, 300},
+		"the node keeps all":           {0, storedRange{0, 900, []arrival{old, young}, unknownSize}, 0},
+		"a copy has all entries":       {0, storedRange{256, 900, nil, 256}, 900},
+		"a copy has all that is young": {2, storedRange{0, 900, []arrival{old}, 300}, 900},
+		"a copy lacks one young entry": {2, storedRange{0, 900, []arrival{old}, 301}, 300},
 	} {
 		j := &journal{Today: today, PeriodDays: c.periodDays}
 		if got := j.deletable(c.store); got != c.want {

@@ -55,11 +55,11 @@ func OpenDiskMeter(dir string) *DiskMeter {
 // Measure adds up the data directory's files. Growth counts only if the node is ready, because one that catches up
 // writes months in minutes. An error means that the samples were not saved.
 func (m *DiskMeter) Measure(now time.Time, ready bool) (err error) {
-	used := folderBytes(m.dir)
+	used := dirBytes(m.dir)
 
 	var growth *int64
 	if ready {
-		growth, err = m.record(sample{now.Round(0), used - folderBytes(filepath.Join(m.dir, datadir.DirRaft))})
+		growth, err = m.record(sample{now.Round(0), used - dirBytes(filepath.Join(m.dir, datadir.DirRaft))})
 	}
 
 	m.mu.Lock()
@@ -130,8 +130,8 @@ func (m *DiskMeter) Forecast(disk *wire.DiskStatus, now time.Time, growingDays i
 	}
 }
 
-// folderBytes returns the space that the files in a directory take. It skips those that vanish meanwhile.
-func folderBytes(dir string) (sum int64) {
+// dirBytes returns the space that the files in a directory take. It skips those that vanish meanwhile.
+func dirBytes(dir string) (sum int64) {
 	_ = fs.WalkDir(os.DirFS(dir), ".", func(_ string, file fs.DirEntry, err error) error {
 		if err == nil && file.Type().IsRegular() {
 			sum += fileBytes(file)

@@ -23,8 +23,8 @@ type contents struct {
 
 // expireAside deletes the stores that are set aside and no longer needed.
 func (p *Pruner) expireAside(ctx context.Context, ledgers []Ledger) error {
-	return p.Aside.use(ctx, func(stores []asideStore) (err error) {
-		p.noteAside(stores)
+	return p.Aside.withStores(ctx, func(stores []asideStore) (err error) {
+		p.trackSetAsideStores(stores)
 
 		for _, store := range stores {
 			if ctx.Err() != nil {
@@ -35,7 +35,7 @@ func (p *Pruner) expireAside(ctx context.Context, ledgers []Ledger) error {
 			if at := slices.IndexFunc(ledgers, func(l Ledger) bool { return l.Region == store.region }); at >= 0 {
 				live = &ledgers[at]
 			}
-			if p.isNeedless(ctx, store, live) {
+			if p.mayDelete(ctx, store, live) {
 				err = errors.Join(err, p.Aside.remove(store, "its entries have expired, or the node has them again"))
 			}
 		}
@@ -43,8 +43,8 @@ func (p *Pruner) expireAside(ctx context.Context, ledgers []Ledger) error {
 	})
 }
 
-// noteAside starts the retention period of new stores, and forgets those that are gone.
-func (p *Pruner) noteAside(stores []asideStore) {
+// trackSetAsideStores starts the retention period of new stores, and forgets those that are gone.
+func (p *Pruner) trackSetAsideStores(stores []asideStore) {
 	found := make(map[string]int64, len(stores))
 	for _, store := range stores {
 		since, isKnown := p.journal.SetAside[store.name]
@@ -62,10 +62,10 @@ func (p *Pruner) noteAside(stores []asideStore) {
 	})
 }
 
-// isNeedless reports whether a store may be deleted. live is the ledger of its region that the node follows, or nil.
-func (p *Pruner) isNeedless(ctx context.Context, store asideStore, live *Ledger) bool {
+// mayDelete reports whether a store may be deleted. live is the ledger of its region that the node follows, or nil.
+func (p *Pruner) mayDelete(ctx context.Context, store asideStore, live *Ledger) bool {
 	old := p.contentsOf(store)
-	held := holding{
+	held := storedRange{
 		first:      old.first,
 		size:       old.size,
 		arrivals:   []arrival{{Day: p.journal.SetAside[store.name], Size: old.size}},
@@ -73,7 +73,7 @@ func (p *Pruner) isNeedless(ctx context.Context, store asideStore, live *Ledger)
 	}
 
 	// The entries of one ledger have one age, whichever store has them.
-	successor, continues := p.continuation(live, old)
+	successor, continues := p.findSuccessor(live, old)
 	if continues {
 		held.copiedFrom = successor.first
 		held.arrivals = append(held.arrivals, successor.arrivals...)
@@ -100,9 +100,9 @@ func (p *Pruner) isNeedless(ctx context.Context, store asideStore, live *Ledger)
 	return lacking == nil
 }
 
-// continuation returns what the node holds of a live ledger, if that provably continues the attested entries of an old
+// findSuccessor returns what the node holds of a live ledger, if that provably continues the attested entries of an old
 // store.
-func (p *Pruner) continuation(live *Ledger, old contents) (successor holding, continues bool) {
+func (p *Pruner) findSuccessor(live *Ledger, old contents) (successor storedRange, continues bool) {
 	if live == nil || old.origin == "" {
 		return successor, false
 	}

@@ -75,8 +75,8 @@ func (j *journal) save(path string) error {
 	return err
 }
 
-// tick counts a new day if the date has changed.
-func (j *journal) tick(now time.Time) {
+// advanceDay counts a new day if the date has changed.
+func (j *journal) advanceDay(now time.Time) {
 	date := now.Unix() / int64(day/time.Second)
 	if date == j.LastDate {
 		return
@@ -109,24 +109,24 @@ func (j *journal) setPeriod(keep Keep, votes bool, historyDays int) {
 }
 
 // observe records the entries that a ledger has today, and returns what the node holds of it.
-func (j *journal) observe(region string, v *fsm.View) (holding, error) {
+func (j *journal) observe(region string, v *fsm.View) (storedRange, error) {
 	first, err1 := v.Ledger().First()
 	size, err2 := v.Ledger().Size()
 	if err := errors.Join(err1, err2); err != nil {
-		return holding{}, err
+		return storedRange{}, err
 	}
 	if size == 0 {
-		return holding{}, fsm.ErrNoState
+		return storedRange{}, fsm.ErrNoState
 	}
 
 	root, err := v.Ledger().Root(size)
 	if err != nil {
-		return holding{}, err
+		return storedRange{}, err
 	}
 	j.record(region, arrival{Day: j.Today, Size: size, Root: root})
 
 	// Only the oldest arrival can have expired. It counts only if it is about this ledger.
-	held := holding{first: first, size: size, copiedFrom: unknownSize}
+	held := storedRange{first: first, size: size, copiedFrom: unknownSize}
 	if oldest := j.Ledgers[region][0]; hasRoot(v, oldest.Size, oldest.Root) {
 		held.arrivals = []arrival{oldest}
 	}

@@ -27,7 +27,7 @@ func TestJournal_CountsClockJumpAsAtMostOneDay(t *testing.T) {
 		{"the clock is corrected", 20_001, 3},
 		{"the next day", 20_002, 4},
 	} {
-		j.tick(time.Unix(0, 0).Add(time.Duration(step.date) * day))
+		j.advanceDay(time.Unix(0, 0).Add(time.Duration(step.date) * day))
 		if j.Today != step.today {
 			t.Fatalf("after %s, the journal counts %d days, want %d", step.what, j.Today, step.today)
 		}
@@ -85,7 +85,7 @@ func TestJournal_ReplacedLedgerInheritsNoAge(t *testing.T) {
 	check.NoError(t, err)
 	j.PeriodDays = 2
 	deletable := func(state fsm.ViewOpener) int64 {
-		held, err := fsm.Query(state, func(v *fsm.View) (holding, error) { return j.observe("a", v) })
+		held, err := fsm.Query(state, func(v *fsm.View) (storedRange, error) { return j.observe("a", v) })
 		check.NoError(t, err)
 		return j.deletable(held)
 	}
@@ -109,7 +109,7 @@ func FuzzJournal(f *testing.F) {
 		check.NoError(t, os.WriteFile(path, text, 0o600))
 
 		j, _ := readJournal(path) // after an error, the node continues with an empty one
-		j.tick(newYear())
+		j.advanceDay(newYear())
 		j.setPeriod(Default, false, 2)
 		fresh := arrival{Day: j.Today, Size: 1}
 		j.record("a", fresh)
@@ -129,7 +129,7 @@ func TestJournal_RejectsIncompleteFileAndEmptyLedger(t *testing.T) {
 		t.Errorf("read a journal without its stores: got day %d and %v, want day 0 and an error", read.Today, err)
 	}
 
-	_, err = fsm.Query(emptyMachine(t), func(v *fsm.View) (holding, error) { return read.observe("a", v) })
+	_, err = fsm.Query(emptyMachine(t), func(v *fsm.View) (storedRange, error) { return read.observe("a", v) })
 	if !errors.Is(err, fsm.ErrNoState) {
 		t.Errorf("observe an empty ledger: got %v, want ErrNoState", err)
 	}

@@ -103,24 +103,24 @@ func (p *Pruner) Run(ctx context.Context, votes bool, ledgers []Ledger) {
 	var all Progress
 	for i := range ledgers {
 		p.noteStep(time.Now())
-		one := p.tend(ctx, &ledgers[i])
+		one := p.pruneLedger(ctx, &ledgers[i])
 
 		isLatest := one.WaitsFor != "" && (all.WaitsFor == "" || one.LateDays > all.LateDays)
 		if i == 0 {
 			all = one
 		} else if isLatest {
-			all.wait(one.WaitsFor, one.LateDays, fmt.Errorf("%s (mirror of region %s)", one.Reason, ledgers[i].Region))
+			all.recordBlocker(one.WaitsFor, one.LateDays, fmt.Errorf("%s (mirror of region %s)", one.Reason, ledgers[i].Region))
 		}
 	}
 
 	p.noteStep(time.Now())
 	if err := p.expireAside(ctx, ledgers); err != nil && all.WaitsFor == "" {
-		all.wait(wire.WaitsForStore, 0, err)
+		all.recordBlocker(wire.WaitsForStore, 0, err)
 	}
 
 	all.KeepDays = p.journal.PeriodDays
 	if ctx.Err() == nil {
-		p.publish(all)
+		p.publishProgress(all)
 	}
 }
 
@@ -135,7 +135,7 @@ func (p *Pruner) beginRound(votes bool) {
 		p.contents = map[string]contents{}
 	}
 
-	p.journal.tick(p.Wall())
+	p.journal.advanceDay(p.Wall())
 	p.journal.setPeriod(p.Keep, votes, p.HistoryDays())
 }
 
@@ -146,8 +146,8 @@ func (p *Pruner) saveJournal() {
 	}
 }
 
-// wait records a cause, unless it is only that the replica is being replaced.
-func (p *Progress) wait(name string, lateDays int, why error) {
+// recordBlocker records a cause, unless it is only that the replica is being replaced.
+func (p *Progress) recordBlocker(name string, lateDays int, why error) {
 	if errors.Is(why, fsm.ErrNoState) {
 		return
 	}
@@ -157,8 +157,8 @@ func (p *Progress) wait(name string, lateDays int, why error) {
 	p.GrowingDays = 0
 }
 
-// tend does one round for one ledger.
-func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
+// pruneLedger does one round for one ledger.
+func (p *Pruner) pruneLedger(ctx context.Context, own *Ledger) (progress Progress) {
 	// A node that keeps everything writes snapshots too, because others start from them.
 	snapshots, snapshotErr := own.Snapshots.Update(ctx, own.State)
 	if snapshotErr != nil && !errors.Is(snapshotErr, fsm.ErrNoState) && ctx.Err() == nil {
@@ -167,7 +167,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 
 	// It also records arrivals, because its operator may set a retention period later.
 	prunes := p.journal.PeriodDays > 0
-	var held holding
+	var held storedRange
 	var days *calendar
 	err := fsm.WithView(own.State, func(v *fsm.View) (err error) {
 		held, err = p.journal.observe(own.Region, v)
@@ -180,7 +180,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 		return progress
 	}
 	if err != nil {
-		progress.wait(wire.WaitsForStore, 0, err)
+		progress.recordBlocker(wire.WaitsForStore, 0, err)
 		return progress
 	}
 
@@ -190,10 +190,10 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 	// The ledger's own days and its horizon follow the origin's clock, so they can only delay a deletion.
 	target := int64(0)
 	if len(snapshots) > 0 {
-		target = min(deletable, days.wanted(), snapshots[0].Horizon)
+		target = min(deletable, days.firstEntryToKeep(), snapshots[0].Horizon)
 	}
 
-	first, waitsFor, why := p.advance(ctx, own, days.first, ledger.TileStart(target), deletable)
+	first, waitsFor, why := p.advanceFirstEntry(ctx, own, days.first, ledger.TileStart(target), deletable)
 	if first > days.first {
 		p.Log.Info("pruned old entries", "region", own.Region, "entries", first-days.first, "first", first)
 		if err := own.trimLog(ctx, first, deletable); err != nil && ctx.Err() == nil {
@@ -201,7 +201,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 		}
 	}
 	if why != nil {
-		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
+		progress.recordBlocker(waitsFor, max(progress.LateDays, days.countCutsBetween(first, target)), why)
 	}
 
 	own.checkArchive(ctx, &progress)
@@ -218,12 +218,12 @@ func (l *Ledger) checkArchive(ctx context.Context, progress *Progress) {
 	first, err := l.FindArchive(ctx)
 	progress.ArchiveFirst = first
 	if err != nil && progress.WaitsFor == "" {
-		progress.wait(wire.WaitsForArchive, 0, err)
+		progress.recordBlocker(wire.WaitsForArchive, 0, err)
 	}
 }
 
-// advance moves the first entry towards a target, and returns where it is. If it stops early, it says why.
-func (p *Pruner) advance(
+// advanceFirstEntry moves the first entry towards a target, and returns where it is. If it stops early, it says why.
+func (p *Pruner) advanceFirstEntry(
 	ctx context.Context, own *Ledger, first, target, deletable int64,
 ) (_ int64, waitsFor string, why error) {
 	for {
@@ -241,7 +241,7 @@ func (p *Pruner) advance(
 		}
 
 		// This also runs if the first entry stays, to finish what a crash has interrupted.
-		if err := own.cut(ctx, next, deletable); err != nil {
+		if err := own.deleteBefore(ctx, next, deletable); err != nil {
 			return first, wire.WaitsForStore, err
 		}
 
@@ -252,8 +252,8 @@ func (p *Pruner) advance(
 	}
 }
 
-// cut deletes the entries before an index, and then what belongs to those that are really gone.
-func (l *Ledger) cut(ctx context.Context, before, deletable int64) error {
+// deleteBefore deletes the entries before an index, and then what belongs to those that are really gone.
+func (l *Ledger) deleteBefore(ctx context.Context, before, deletable int64) error {
 	if before == 0 {
 		return nil
 	}
@@ -279,7 +279,7 @@ func (l *Ledger) trimLog(ctx context.Context, first, deletable int64) error {
 	if err := l.TrimLog(ctx); err != nil {
 		return err
 	}
-	return l.cut(ctx, first, deletable)
+	return l.deleteBefore(ctx, first, deletable)
 }
 
 func (p *Pruner) noteStep(began time.Time) {
@@ -288,8 +288,8 @@ func (p *Pruner) noteStep(began time.Time) {
 	p.stepBegan = began
 }
 
-// publish stores the result of a round, and logs a change of what pruning waits for.
-func (p *Pruner) publish(now Progress) {
+// publishProgress stores the result of a round, and logs a change of what pruning waits for.
+func (p *Pruner) publishProgress(now Progress) {
 	p.mu.Lock()
 	was := p.last
 	p.last = now
@@ -319,7 +319,7 @@ func (p *Pruner) Progress() Progress {
 	progress.Archive = p.Archive
 	if took := time.Since(p.stepBegan); !p.stepBegan.IsZero() && took > stepTimeMax {
 		hangs := fmt.Errorf("the disk or archive has not responded for %s", format.Duration(took))
-		progress.wait(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)
+		progress.recordBlocker(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)
 	}
 	return progress
 }

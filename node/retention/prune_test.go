@@ -36,7 +36,7 @@ func TestPruner_StopsAtSlowestHold(t *testing.T) {
 		holdAt("a", stepEntries+900), holdAt("b", stepEntries+300), holdAt("c", stepEntries+600),
 	}}
 
-	_, waitsFor, why := new(Pruner).advance(t.Context(), own, 0, 3*stepEntries, 3*stepEntries)
+	_, waitsFor, why := new(Pruner).advanceFirstEntry(t.Context(), own, 0, 3*stepEntries, 3*stepEntries)
 	want := []int64{stepEntries, stepEntries + 256}
 	if !slices.Equal(state.prunedAt, want) || waitsFor != "b" || why == nil {
 		t.Errorf("cut at %v and waits for %q (%v), want %v and b", state.prunedAt, waitsFor, why, want)

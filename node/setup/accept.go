@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// requested returns the region that a grant asks for, without a generation. It fails if the request has ended.
-func requested(request *wire.Grant) (*federation.Region, error) {
+// requestedRegion returns the region that a grant asks for, without a generation. It fails if the request has ended.
+func requestedRegion(request *wire.Grant) (*federation.Region, error) {
 	state := grant.State(request.State)
 	isRegion := request.Role == string(grant.Region) && request.Kind == string(grant.KindKey)
 	if !isRegion {
@@ -49,8 +49,8 @@ func requested(request *wire.Grant) (*federation.Region, error) {
 // Plan returns the document that would follow from accepting all requests, or why one of them cannot be accepted.
 func (a *RegionAcceptor) Plan(doc *federation.Document, requests []wire.Grant) (*federation.Document, error) {
 	for i := range requests {
-		region, err := requested(&requests[i])
-		if err == nil && listedIn(doc, region) == nil {
+		region, err := requestedRegion(&requests[i])
+		if err == nil && findListedRegion(doc, region) == nil {
 			doc, err = a.withRegion(doc, *region)
 		}
 		if err != nil {
@@ -101,8 +101,8 @@ type RegionAcceptor struct {
 	Proposed func(Proposal)                                                            // once for each document
 }
 
-// newcomer is a region that an [RegionAcceptor] is adding.
-type newcomer struct {
+// joiningRegion is a region that an [RegionAcceptor] is adding.
+type joiningRegion struct {
 	request  string // the name of its grant
 	region   *federation.Region
 	proposed string // digest of the last document that was proposed for it
@@ -113,19 +113,19 @@ type newcomer struct {
 // the newcomer, for other regions' operators and for certificates until the context ends. It has the errors of
 // [operate.Operator.Do], and fails if the request ends or its name is taken.
 func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*federation.Document, error) {
-	region, err := requested(request)
+	region, err := requestedRegion(request)
 	if err != nil {
 		return nil, err
 	}
 
-	who := &newcomer{request: request.Name, region: region, note: withoutRepeats(a.Logf)}
+	who := &joiningRegion{request: request.Name, region: region, note: suppressRepeats(a.Logf)}
 	for {
 		doc, own, err := operate.ActiveDocument(ctx, a.Operator.Client)
 		if err != nil {
 			return nil, err
 		}
 
-		adopted := listedIn(doc, region) != nil
+		adopted := findListedRegion(doc, region) != nil
 		attests, err := a.hasCertificate(ctx, doc)
 
 		// A newcomer counts as faulty until it has caught up, so a second one at the same time could stop certificates.
@@ -136,7 +136,7 @@ func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*fede
 		case adopted && attests:
 			return doc, nil
 		case mayPropose:
-			err = a.advance(ctx, doc, own, who)
+			err = a.proposeIfReady(ctx, doc, own, who)
 		default:
 			who.note("Waiting for a certificate under version %d. Run `bizra status` to see which votes are missing.",
 				doc.Version)
@@ -168,8 +168,8 @@ func (a *RegionAcceptor) hasCertificate(ctx context.Context, doc *federation.Doc
 	}), nil
 }
 
-// advance proposes the region if it answers, unless the operator's own region has approved that document already.
-func (a *RegionAcceptor) advance(ctx context.Context, was *federation.Document, own string, who *newcomer) error {
+// proposeIfReady proposes the region if it answers, unless the operator's own region has approved that document already.
+func (a *RegionAcceptor) proposeIfReady(ctx context.Context, was *federation.Document, own string, who *joiningRegion) error {
 	region := who.region
 	if region.Name == own {
 		return fmt.Errorf("%s requests the same name as your own region: revoke the request", who.request)
@@ -220,13 +220,13 @@ func (a *RegionAcceptor) advance(ctx context.Context, was *federation.Document, 
 }
 
 // isReady reports whether the region's server answers. It fails if the request no longer waits with the same keys.
-func (a *RegionAcceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
+func (a *RegionAcceptor) isReady(ctx context.Context, who *joiningRegion) (bool, error) {
 	region := who.region
 	request, err := a.Operator.Client.Grant(ctx, who.request)
 	if err != nil {
 		return false, err
 	}
-	now, err := requested(request)
+	now, err := requestedRegion(request)
 	if err != nil {
 		return false, err
 	}

@@ -125,8 +125,8 @@ func firstDocument(name string, rules []byte, region *federation.Region) (*feder
 	return doc, nil
 }
 
-// withoutRepeats returns a function that calls note unless the text is the same as last time.
-func withoutRepeats(note func(format string, args ...any)) func(format string, args ...any) {
+// suppressRepeats returns a function that calls note unless the text is the same as last time.
+func suppressRepeats(note func(format string, args ...any)) func(format string, args ...any) {
 	last := ""
 	return func(format string, args ...any) {
 		if text := fmt.Sprintf(format, args...); text != last {
@@ -136,8 +136,8 @@ func withoutRepeats(note func(format string, args ...any)) func(format string, a
 	}
 }
 
-// listedIn returns the region of a document that has the same name and bootstrap voter, or nil.
-func listedIn(doc *federation.Document, region *federation.Region) *federation.Region {
+// findListedRegion returns the region of a document that has the same name and bootstrap voter, or nil.
+func findListedRegion(doc *federation.Document, region *federation.Region) *federation.Region {
 	if listed, ok := doc.Region(region.Name); ok && listed.Voters[0].NodeKey == region.Voters[0].NodeKey {
 		return listed
 	}

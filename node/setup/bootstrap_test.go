@@ -196,14 +196,14 @@ func TestBootstrap_InvalidRequestsDoNotConsumeLoginCode(t *testing.T) {
 			}
 		}
 
-		answered := 0
+		served := 0
 		for range 4 * requestsMax {
 			if _, ok := errors.AsType[*p2p.RemoteError](call(&request{})); ok {
-				answered++
+				served++
 			}
 		}
-		if answered < requestsMax/2 || answered > 2*requestsMax {
-			t.Errorf("the server has answered %d guesses at once, want about %d", answered, requestsMax)
+		if served < requestsMax/2 || served > 2*requestsMax {
+			t.Errorf("the server has answered %d guesses at once, want about %d", served, requestsMax)
 		}
 
 		<-time.After(time.Second)
@@ -222,7 +222,7 @@ func FuzzRequest(f *testing.F) {
 			return
 		}
 
-		srv := &server{record: record{Secret: newSeed(), Expires: time.Now().Add(time.Hour)}}
+		srv := &server{record: bootstrapRecord{Secret: newSeed(), Expires: time.Now().Add(time.Hour)}}
 		if _, err := srv.handle(t.Context(), p2p.PeerID(req.Consents[grant.LoginKey].Key), &req); err == nil {
 			t.Error("a request without the secret was answered")
 		}

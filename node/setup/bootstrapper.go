@@ -58,8 +58,8 @@ type Bootstrapper struct {
 	serverKey federation.Key
 }
 
-// sent is what a login has sent, or is about to send. With it, a retry needs neither passphrase nor recovery key.
-type sent struct {
+// storedRequest is what a login has sent, or is about to send. With it, a retry needs neither passphrase nor recovery key.
+type storedRequest struct {
 	Request request `json:"request"`
 	Joins   bool    `json:"joins"` // the region joins a federation
 }
@@ -87,7 +87,7 @@ func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
-	own, err := f.begun()
+	own, err := f.findUnfinishedContext()
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
 		}
 	}
 
-	err = f.complete(ctx, own)
+	err = f.completeLogin(ctx, own)
 	if errors.Is(err, ErrRefused) {
 		err = errors.Join(err, own.Abandon())
 	}
@@ -127,8 +127,8 @@ func exists(path string) bool {
 // origin stands for the invitation of a context. It names the server, because its line changes every hour.
 func (f *Bootstrapper) origin() string { return "bootstrap " + f.server.ID.String() }
 
-// begun returns the context that an earlier login to this server has begun, or nil.
-func (f *Bootstrapper) begun() (own *login.Context, err error) {
+// findUnfinishedContext returns the context that an earlier login to this server has begun, or nil.
+func (f *Bootstrapper) findUnfinishedContext() (own *login.Context, err error) {
 	contexts, err := f.Store.List()
 	if err != nil {
 		return nil, err // a damaged context may be one of this region
@@ -157,7 +157,7 @@ func (f *Bootstrapper) begun() (own *login.Context, err error) {
 
 // prepare checks the line, and only then makes the keys and stores what it will send. own may be nil.
 func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.Context, error) {
-	invited, err := f.checkLine(ctx)
+	invited, err := f.checkInvitationCode(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -186,22 +186,22 @@ func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.
 		return nil, errors.Join(err, own.Abandon()) // nobody knows its keys yet
 	}
 
-	text, err := json.Marshal(sent{Request: *req, Joins: joins}) // the secret is not set yet
+	text, err := json.Marshal(storedRequest{Request: *req, Joins: joins}) // the secret is not set yet
 	if err != nil {
 		return nil, err
 	}
 	return own, durable.Replace(own.Path(fileSent), text)
 }
 
-// checkLine asks the server whether the line works, and returns the key of the server's invitation.
-func (f *Bootstrapper) checkLine(ctx context.Context) (invited federation.Key, err error) {
+// checkInvitationCode asks the server whether the line works, and returns the key of the server's invitation.
+func (f *Bootstrapper) checkInvitationCode(ctx context.Context) (invited federation.Key, err error) {
 	h, err := f.NewHost(p2p.Config{Key: pci.NewKeyFromSeed(newSeed())})
 	if err != nil {
 		return invited, err
 	}
 	defer h.Close()
 
-	answer, doc, err := f.ask(ctx, h, request{})
+	reply, doc, err := f.sendRequest(ctx, h, request{})
 	switch {
 	case doc != nil:
 		return invited, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
@@ -209,7 +209,7 @@ func (f *Bootstrapper) checkLine(ctx context.Context) (invited federation.Key, e
 		return invited, fmt.Errorf("cannot reach the server that printed this login code: check that it is still "+
 			"running with the same data and that its port is open; behind NAT, start it with --announce: %w", err)
 	default:
-		return answer.Invitation, err
+		return reply.Invitation, err
 	}
 }
 
@@ -255,38 +255,38 @@ func (f *Bootstrapper) newRequest(own *login.Context, invited federation.Key) (*
 	return req, errors.Join(durable.RemoveIfExists(path), recovery.Save(path))
 }
 
-// ask returns the answer of a waiting server, or the document of one that runs its region. The secret goes only to the
+// sendRequest returns the answer of a waiting server, or the document of one that runs its region. The secret goes only to the
 // holder of the line's node key.
-func (f *Bootstrapper) ask(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
-	var answer response
+func (f *Bootstrapper) sendRequest(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
+	var reply response
 	if err := p2p.Connect(network.WithForceDirectDial(ctx, "no backoff"), h, f.server); err != nil {
-		return answer, nil, err
+		return reply, nil, err
 	}
 
 	req.Secret = f.Invitation.Secret
-	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolBootstrap, &req, &answer)
+	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolBootstrap, &req, &reply)
 	fault, isFault := errors.AsType[*p2p.RemoteError](err)
 	if isFault && fault.Code == faultRefused {
-		return answer, nil, fmt.Errorf("%w: %s", ErrRefused, fault.Detail)
+		return reply, nil, fmt.Errorf("%w: %s", ErrRefused, fault.Detail)
 	}
 	if err == nil || isFault {
-		return answer, nil, err
+		return reply, nil, err
 	}
 
 	joined, joinErr := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: f.Invitation.Addresses, Once: true})
 	if errors.Is(joinErr, p2p.ErrUnknownCaller) { // the server runs a region that another login has bootstrapped
-		return answer, nil, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
+		return reply, nil, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
 	}
 	if joinErr != nil {
 		_ = h.Network().ClosePeer(f.server.ID) // the connection may lead to a process that has ended
-		return answer, nil, err
+		return reply, nil, err
 	}
-	return answer, joined.Document, nil
+	return reply, joined.Document, nil
 }
 
-// complete sends the stored request, and finishes the context with the region's document.
-func (f *Bootstrapper) complete(ctx context.Context, own *login.Context) error {
-	var stored sent
+// completeLogin sends the stored request, and finishes the context with the region's document.
+func (f *Bootstrapper) completeLogin(ctx context.Context, own *login.Context) error {
+	var stored storedRequest
 	text, err := os.ReadFile(own.Path(fileSent))
 	if err == nil {
 		err = json.Unmarshal(text, &stored)
@@ -336,7 +336,7 @@ func (f *Bootstrapper) awaitDocument(
 
 	announced := false
 	for deadline := time.Now().Add(patience); ; {
-		answer, doc, err := f.ask(ctx, h, req)
+		reply, doc, err := f.sendRequest(ctx, h, req)
 		if doc != nil || errors.Is(err, ErrRefused) {
 			return doc, err
 		}
@@ -344,14 +344,14 @@ func (f *Bootstrapper) awaitDocument(
 			return nil, fmt.Errorf("%s Before you try again, run `bizra login --remove %s`", fault.Detail, own.Name)
 		}
 
-		if answer.Requested && !announced {
+		if reply.Requested && !announced {
 			announced = true
-			region := keyringOf(req.Consents, answer.LogKey, answer.CosignKey).region(own.Region, f.serverKey, nil)
+			region := keyringOf(req.Consents, reply.LogKey, reply.CosignKey).region(own.Region, f.serverKey, nil)
 			f.OnWait(Fingerprint(region), own.Path(fileLine))
 			req = request{} // the server has it, and the wait may be long
 		}
 
-		if answer.Requested {
+		if reply.Requested {
 			deadline = time.Now().Add(patience)
 		} else if time.Now().After(deadline) {
 			return nil, fmt.Errorf("the server did not finish setup; check its log, then resume with `bizra "+
@@ -366,7 +366,7 @@ func (f *Bootstrapper) awaitDocument(
 }
 
 // checkDocument refuses a document that gives anybody else a say in the region.
-func (f *Bootstrapper) checkDocument(doc *federation.Document, stored *sent) error {
+func (f *Bootstrapper) checkDocument(doc *federation.Document, stored *storedRequest) error {
 	consents := stored.Request.Consents
 	listed, ok := doc.Region(f.Invitation.Region)
 	usesKeys := ok && (listed.IsOperator(consents[grant.OperatorKey].Key) ||

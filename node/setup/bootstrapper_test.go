@@ -61,7 +61,7 @@ func TestBootstrapper_RejectsAlteredDocument(t *testing.T) {
 
 		for _, joins := range []bool{false, true} {
 			valid := name == "nothing" || (joins && name == "rules")
-			if err := bootstrapper.checkDocument(doc, &sent{Request: req, Joins: joins}); (err == nil) != valid {
+			if err := bootstrapper.checkDocument(doc, &storedRequest{Request: req, Joins: joins}); (err == nil) != valid {
 				t.Errorf("the server changes %s, joins = %v: got %v, want valid = %v", name, joins, err, valid)
 			}
 		}

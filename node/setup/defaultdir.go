@@ -88,9 +88,9 @@ func isOwnRegion(own *datadir.DataDir, shown *federation.Document, region string
 
 // RunningDataDir returns a data directory of [InDefaultDataDir] with which a node runs, or "".
 func RunningDataDir(root string) string {
-	homes, _ := os.ReadDir(root) // there is none until a node has joined
-	for _, h := range homes {
-		dir := filepath.Join(root, h.Name())
+	dataDirs, _ := os.ReadDir(root) // there is none until a node has joined
+	for _, dataDir := range dataDirs {
+		dir := filepath.Join(root, dataDir.Name())
 		if used, _ := datadir.InUse(dir); used { // no node runs in a folder that cannot be opened
 			return dir
 		}

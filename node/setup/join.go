@@ -51,7 +51,7 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
 	a := &applicant{JoinConfig: cfg, dataDir: locked, keepKey: !fresh}
-	if a.isSettled() {
+	if a.canStartOffline() {
 		return nil
 	}
 
@@ -83,16 +83,18 @@ type applicant struct {
 
 func (a *applicant) hasDataDir() bool { return a.dataDir.Identity.Role != "" }
 
-// invitation returns the public key of the line.
-func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key().Public()).String() }
+// invitationKey returns the public key of the line.
+func (a *applicant) invitationKey() string {
+	return federation.Key(a.Invitation.Key().Public()).String()
+}
 
-// isSettled reports whether the data directory can start without a question to the region.
-func (a *applicant) isSettled() bool {
+// canStartOffline reports whether the data directory can start without a question to the region.
+func (a *applicant) canStartOffline() bool {
 	switch {
 	case !a.hasDataDir():
 		return false
 	case a.Invitation != nil:
-		return a.dataDir.Identity.Invitation == a.invitation()
+		return a.dataDir.Identity.Invitation == a.invitationKey()
 	default:
 		return !a.dataDir.Identity.Enrolled || a.dataDir.Votes()
 	}
@@ -123,7 +125,7 @@ func (a *applicant) run(ctx context.Context) (err error) {
 	case hasJoined:
 		return nil
 	case a.Invitation != nil:
-		return a.useLine(ctx)
+		return a.useInvitation(ctx)
 	default:
 		return a.requestUninvited(ctx)
 	}
@@ -173,7 +175,7 @@ func isAnotherFederation(own *federation.Document, joined *p2p.Joined, err error
 	return joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest()
 }
 
-func (a *applicant) useLine(ctx context.Context) error {
+func (a *applicant) useInvitation(ctx context.Context) error {
 	admission, err := a.redeem(ctx)
 	if err != nil {
 		return err
@@ -190,7 +192,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 	}
 
 	who := newIdentity(admission.AccessStatus, a.Invitation.Region)
-	who.Invitation = a.invitation()
+	who.Invitation = a.invitationKey()
 	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.dataDir.Dir)
 
 	// A restored data directory keeps its document, and gets the later ones from the ledger. A new one trusts no
@@ -203,7 +205,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	who := grant.Invitee{Key: a.dataDir.NodeKey}
 	if a.Invitation.Role == grant.Voter {
-		who.Addresses = reportable(p2p.OwnAddresses(a.host))
+		who.Addresses = reportableAddresses(p2p.OwnAddresses(a.host))
 	}
 
 	resumes := a.keepKey && !a.hasDataDir()
@@ -231,10 +233,10 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 }
 
-// reportable returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing else.
+// reportableAddresses returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing else.
 //
 // The name localhost stays, because only --announce adds it, as for a container's port that is published on its host.
-func reportable(own []string) []string {
+func reportableAddresses(own []string) []string {
 	isLoopbackIP := func(address string) bool {
 		return strings.HasPrefix(address, "/ip") && p2p.OnLoopback([]string{address})
 	}

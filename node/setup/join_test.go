@@ -116,7 +116,7 @@ func TestReportable_DropsLoopbackIPsButNotAnnouncedNames(t *testing.T) {
 		{[]string{loopback}, []string{loopback}},
 		{[]string{container, published}, []string{container, published}}, // as in deploy/compose.yaml
 	} {
-		if got := reportable(slices.Clone(c.own)); !slices.Equal(got, c.want) {
+		if got := reportableAddresses(slices.Clone(c.own)); !slices.Equal(got, c.want) {
 			t.Errorf("reportable(%q) = %q, want %q", c.own, got, c.want)
 		}
 	}

@@ -34,7 +34,7 @@ func (s *server) checkInvitation(ctx context.Context) error {
 	}
 
 	if _, err := s.Invitation.FetchDocument(ctx, connect.Options{Host: s.host}); err != nil {
-		return errors.Join(err, s.forget(), s.dataDir.Discard())
+		return errors.Join(err, s.removeRecord(), s.dataDir.Discard())
 	}
 	return nil
 }
@@ -44,17 +44,17 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 	var refused error
 	for attempt := 1; ; attempt++ {
 		// The document decides. The regions may adopt it even after an operator has revoked the request.
-		doc, err := s.adoption(ctx, s.region(first))
+		doc, err := s.fetchAdoption(ctx, s.region(first))
 		switch {
 		case doc != nil:
 			return doc, nil
 		case errors.Is(err, errOtherKeys):
-			return nil, s.giveUp(ctx, &connect.RefusedError{Message: err.Error() + "; it must remove the region."})
+			return nil, s.reportRefusal(ctx, &connect.RefusedError{Message: err.Error() + "; it must remove the region."})
 		case refused != nil:
-			return nil, s.giveUp(ctx, refused)
+			return nil, s.reportRefusal(ctx, refused)
 		case err == nil:
 			attempt = 1
-			err = s.ask(ctx, first)
+			err = s.requestRegion(ctx, first)
 		}
 
 		if errors.Is(err, connect.ErrRefused) {
@@ -68,8 +68,8 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 	}
 }
 
-// adoption returns the verified document with which the region's ledger begins, or nil if there is none yet.
-func (s *server) adoption(ctx context.Context, own *federation.Region) (doc *federation.Document, err error) {
+// fetchAdoption returns the verified document with which the region's ledger begins, or nil if there is none yet.
+func (s *server) fetchAdoption(ctx context.Context, own *federation.Region) (doc *federation.Document, err error) {
 	line := s.Invitation
 	named, err := p2p.ParseAddresses(s.host.ID(), line.Addresses)
 	if err != nil {
@@ -82,7 +82,7 @@ func (s *server) adoption(ctx context.Context, own *federation.Region) (doc *fed
 		return nil, err
 	}
 
-	listed := listedIn(finder.Document(), own)
+	listed := findListedRegion(finder.Document(), own)
 	if listed == nil {
 		return doc, nil
 	}
@@ -96,8 +96,8 @@ func (s *server) adoption(ctx context.Context, own *federation.Region) (doc *fed
 	return finder.DocumentOf(listed.Generation), nil
 }
 
-// ask sends the request, which may be there already, and waits until the inviting region has accepted it.
-func (s *server) ask(ctx context.Context, first *claim) error {
+// requestRegion sends the request, which may be there already, and waits until the inviting region has accepted it.
+func (s *server) requestRegion(ctx context.Context, first *claim) error {
 	admission, err := connect.Redeem(ctx, s.host, s.Invitation, grant.Invitee{
 		Key:       s.dataDir.NodeKey,
 		Keys:      map[grant.Purpose]pci.Signer{grant.LogKey: first.logKey(), grant.CosignKey: first.cosignKey()},
@@ -112,7 +112,7 @@ func (s *server) ask(ctx context.Context, first *claim) error {
 	s.mu.Lock()
 	next := s.record
 	next.Requested = true
-	err = s.save(next)
+	err = s.saveRecord(next)
 	s.mu.Unlock()
 	if err != nil {
 		return err
@@ -122,8 +122,8 @@ func (s *server) ask(ctx context.Context, first *claim) error {
 	return admission.AwaitAccepted(ctx)
 }
 
-// giveUp tells the login that the federation refuses, and returns the error for the server.
-func (s *server) giveUp(ctx context.Context, refusal error) error {
+// reportRefusal tells the login that the federation refuses, and returns the error for the server.
+func (s *server) reportRefusal(ctx context.Context, refusal error) error {
 	err := fmt.Errorf("%s cannot join %s: %w", s.Name.Region, s.Name.Federation, refusal)
 
 	s.mu.Lock()
@@ -133,7 +133,7 @@ func (s *server) giveUp(ctx context.Context, refusal error) error {
 		err = fmt.Errorf("%w To try again with a new invitation, first delete %s", err, s.Dir)
 	} else {
 		s.refusal = refuse("%v Then restart the server", err)
-		err = errors.Join(err, s.forget(), s.dataDir.Discard())
+		err = errors.Join(err, s.removeRecord(), s.dataDir.Discard())
 	}
 	s.mu.Unlock()
 

@@ -60,8 +60,8 @@ type BootstrapNotice struct {
 	Fingerprint string    `json:"fingerprint,omitempty"` // of the request that the federation must adopt
 }
 
-// record is all that a waiting server keeps besides its node key. It is one file, so each change is atomic.
-type record struct {
+// bootstrapRecord is all that a waiting server keeps besides its node key. It is one file, so each change is atomic.
+type bootstrapRecord struct {
 	Name       Name           `json:"name"`
 	Invitation federation.Key `json:"invitation"` // zero for a new federation
 	Secret     [32]byte       `json:"secret"`     // of the line
@@ -91,7 +91,7 @@ type server struct {
 	claimed chan struct{} // closed when a login has set record.Claim
 
 	mu      sync.Mutex
-	record  record
+	record  bootstrapRecord
 	refusal error // of the federation, for the login
 }
 
@@ -125,7 +125,7 @@ func AwaitBootstrap(ctx context.Context, cfg BootstrapConfig) (listen []string, 
 	}
 
 	// The record could make this data directory a second time, so it must be gone before the node votes.
-	return listen, srv.forget()
+	return listen, srv.removeRecord()
 }
 
 // completeName takes the federation from the invitation, and refuses a name with which no region can begin.
@@ -165,9 +165,9 @@ func (s *server) checkName() error {
 	return nil
 }
 
-// load continues with the record on the disk, or begins one.
-func (s *server) load() error {
-	wanted := record{Name: s.Name}
+// loadRecord continues with the record on the disk, or begins one.
+func (s *server) loadRecord() error {
+	wanted := bootstrapRecord{Name: s.Name}
 	if s.Invitation != nil {
 		wanted.Invitation = s.Invitation.Key().Public()
 	}
@@ -193,8 +193,8 @@ func (s *server) load() error {
 	}
 }
 
-// save replaces the record. The caller holds mu.
-func (s *server) save(next record) error {
+// saveRecord replaces the record. The caller holds mu.
+func (s *server) saveRecord(next bootstrapRecord) error {
 	text, err := json.Marshal(next) //nolint:gosec // the file is private, like the keys beside it
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (s *server) save(next record) error {
 	return nil
 }
 
-func (s *server) forget() error {
+func (s *server) removeRecord() error {
 	return errors.Join(
 		durable.RemoveIfExists(s.dataDir.Path(datadir.FileFirstLogin)),
 		durable.RemoveIfExists(s.dataDir.Path(datadir.FileBootstrapProgress)),
@@ -216,7 +216,7 @@ func (s *server) forget() error {
 
 // bootstrap listens until the data directory is complete, and returns where.
 func (s *server) bootstrap(ctx context.Context) (listen []string, err error) {
-	if err := s.load(); err != nil {
+	if err := s.loadRecord(); err != nil {
 		return nil, err
 	}
 
@@ -272,20 +272,20 @@ func (s *server) addresses() []string {
 	all := slices.DeleteFunc(p2p.OwnAddresses(s.host), func(address string) bool {
 		return federation.CheckAddresses([]string{address}) != nil
 	})
-	return reportable(all)
+	return reportableAddresses(all)
 }
 
 // awaitLogin offers one line after another, until a login has claimed the server.
 func (s *server) awaitLogin(ctx context.Context) (*claim, error) {
 	for {
-		now, err := s.renew()
+		now, err := s.renewIfExpired()
 		if err != nil {
 			return nil, err
 		}
 		if now.Claim != nil {
 			return now.Claim, nil
 		}
-		if err := s.offer(&now); err != nil {
+		if err := s.offerInvitation(&now); err != nil {
 			return nil, err
 		}
 
@@ -298,8 +298,8 @@ func (s *server) awaitLogin(ctx context.Context) (*claim, error) {
 	}
 }
 
-// renew returns the record, with a new secret if the line has expired unused.
-func (s *server) renew() (record, error) {
+// renewIfExpired returns the record, with a new secret if the line has expired unused.
+func (s *server) renewIfExpired() (bootstrapRecord, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -312,7 +312,7 @@ func (s *server) renew() (record, error) {
 
 	next.Secret = newSeed()
 	next.Expires = time.Now().Add(lineLifetime)
-	return next, s.save(next)
+	return next, s.saveRecord(next)
 }
 
 func newSeed() (seed [32]byte) {
@@ -320,7 +320,7 @@ func newSeed() (seed [32]byte) {
 	return seed
 }
 
-func (s *server) offer(now *record) error {
+func (s *server) offerInvitation(now *bootstrapRecord) error {
 	line := connect.Invitation{
 		Role:       grant.Operator,
 		Bootstrap:  true,
@@ -411,7 +411,7 @@ func (s *server) claim(from peer.ID, req *request) error {
 	if _, err := firstDocument(s.Name.Federation, req.Constitution, s.region(next.Claim)); err != nil {
 		return refuse("%v; check that both machines are running the same version of bizra", err)
 	}
-	if err := s.save(next); err != nil {
+	if err := s.saveRecord(next); err != nil {
 		return err
 	}
 

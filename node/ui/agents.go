@@ -36,8 +36,8 @@ type agentRow struct {
 	MoreGaps   int
 }
 
-// agents lists the registered agents, with what the region has last heard of each.
-func (h *Handler) agents(req *request) (*content, error) {
+// showAgents lists the registered agents, with what the region has last heard of each.
+func (h *Handler) showAgents(req *request) (*content, error) {
 	region := h.cfg.Region.WithToken(req.token)
 	page := &agentsPage{After: req.FormValue("after"), Flags: req.logFlags}
 	list, err := region.Agents(req.Context(), page.After, agentRows)
@@ -91,25 +91,25 @@ func (r *agentRow) read(req *request, region *client.Client, id string) error {
 	r.State = stateOfAgent(record)
 	r.Reputation = record.Reputation
 	if record.Closes != 0 {
-		r.Closes = req.clock(record.Closes.String())
+		r.Closes = req.formatTime(record.Closes.String())
 	}
 
 	r.Numbered = len(record.Machines) > 0
 	for _, machine := range record.Machines {
 		for _, gap := range machine.Gaps {
-			r.Gaps = append(r.Gaps, describe.Gap(gap)+", since "+req.clock(gap.Since.String()))
+			r.Gaps = append(r.Gaps, describe.Gap(gap)+", since "+req.formatTime(gap.Since.String()))
 		}
 	}
 	r.MoreGaps = max(0, len(r.Gaps)-gapsShownMax)
 	r.Gaps = r.Gaps[:len(r.Gaps)-r.MoreGaps]
 
-	newest, err := region.Entries(req.Context(), wire.EntryQuery{Agent: id, Limit: 1}, req.token)
+	latest, err := region.Entries(req.Context(), wire.EntryQuery{Agent: id, Limit: 1}, req.token)
 	if errors.Is(err, wire.ErrNotFound) { // the node has no index
 		return nil
 	}
-	if err == nil && len(newest.Entries) > 0 {
-		r.Last = req.clock(newest.Entries[0].RecordedAt().String())
-		r.LastEntry = newest.Entries[0].Index
+	if err == nil && len(latest.Entries) > 0 {
+		r.Last = req.formatTime(latest.Entries[0].RecordedAt().String())
+		r.LastEntry = latest.Entries[0].Index
 	}
 	return err
 }

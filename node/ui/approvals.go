@@ -36,24 +36,24 @@ const asksMax = 2 * operate.PageCallsMax
 type approvalsPage struct {
 	Lead, Text   string
 	Fault        string // of the list, or of a decision whose form is no longer shown
-	Asks         []ask
+	Asks         []approvalCard
 	More         bool // some calls are not shown
-	Approved     []ask
+	Approved     []approvalCard
 	Decides      bool // the page has buttons
 	NoPassphrase bool
 	Flags        string // options with which a command reaches this node
 }
 
-// begunDecision is a decision that a person has begun: on which call, and what went wrong with it.
-type begunDecision struct {
+// draftDecision is a decision that a person has begun: on which call, and what went wrong with it.
+type draftDecision struct {
 	id, digest string
 	step       operate.Choice
 	reason     string
 	fault      string
 }
 
-// ask is a waiting call, with the current step of the person's decision.
-type ask struct {
+// approvalCard is a waiting call, with the current step of the person's decision.
+type approvalCard struct {
 	*operate.PendingCall
 
 	Title, Since, Left string
@@ -62,7 +62,7 @@ type ask struct {
 	Claim              string
 	Repeat             string // says which equal calls have run
 	Others             []argument
-	Touches            []touch
+	Touches            []affectedTarget
 	Final              bool           // the call cannot be undone
 	Doubtful           bool           // the page does not suggest approving it
 	Step               operate.Choice // "" until the person presses a button
@@ -75,12 +75,12 @@ type argument struct {
 	Text []piece
 }
 
-// touch is something that the call would affect.
-type touch struct{ Text, Note, Class string }
+// affectedTarget is something that the call would affect.
+type affectedTarget struct{ Text, Note, Class string }
 
 const approvedFor = time.Hour // unless the approval is for one attempt
 
-func (h *Handler) listWaiting(q *request, id string) (operate.PendingCalls, error) {
+func (h *Handler) listPending(q *request, id string) (operate.PendingCalls, error) {
 	if h.cfg.Approvals != nil {
 		return h.cfg.Approvals.Pending(q.Context(), id, operate.PageCallsMax)
 	}
@@ -88,8 +88,8 @@ func (h *Handler) listWaiting(q *request, id string) (operate.PendingCalls, erro
 	return onlyReads.Pending(q.Context(), id, operate.PageCallsMax)
 }
 
-func begunIn(r *http.Request) begunDecision {
-	return begunDecision{
+func parseDraftDecision(r *http.Request) draftDecision {
+	return draftDecision{
 		id:     r.PathValue("id"),
 		digest: r.FormValue("digest"),
 		step:   operate.Choice(r.FormValue("step")),
@@ -98,7 +98,7 @@ func begunIn(r *http.Request) begunDecision {
 }
 
 // find returns the call that the person has seen. An agent can replace its request by another under the same call ID.
-func (b *begunDecision) find(calls []operate.PendingCall) (*operate.PendingCall, error) {
+func (b *draftDecision) find(calls []operate.PendingCall) (*operate.PendingCall, error) {
 	missing := errNotWaiting
 	for i := range calls {
 		if !strings.HasPrefix(b.id, wire.ShortID(calls[i].Call)) {
@@ -115,17 +115,17 @@ func (b *begunDecision) find(calls []operate.PendingCall) (*operate.PendingCall,
 	return nil, missing
 }
 
-func (h *Handler) approvals(q *request) (*content, error) {
-	begun := begunIn(q.Request)
+func (h *Handler) showApprovals(q *request) (*content, error) {
+	begun := parseDraftDecision(q.Request)
 	return h.approvalsContent(q, &begun)
 }
 
 // chosenCall asks for the call of a decision by its id, because a flood may keep it out of the list.
-func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.PendingCall, error) {
+func (h *Handler) chosenCall(q *request, begun *draftDecision) (*operate.PendingCall, error) {
 	if begun.id == "" {
 		return nil, errNotWaiting
 	}
-	list, listErr := h.listWaiting(q, begun.id)
+	list, listErr := h.listPending(q, begun.id)
 
 	// An address without a digest comes from elsewhere, so the person has seen nothing yet that could have changed.
 	isFirstLook := begun.digest == "" && q.Method != http.MethodPost
@@ -146,7 +146,7 @@ func asSentence(err error) string {
 
 // approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
 // for that of its neighbor.
-func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, error) {
+func (h *Handler) approvalsContent(q *request, begun *draftDecision) (*content, error) {
 	list, err := q.waiting()
 	if err != nil && len(list.Calls) == 0 {
 		return nil, err
@@ -155,7 +155,7 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
 	page.Flags = q.logFlags
 	shown := &content{page: "approvals", title: "Approvals", data: page}
-	page.introduce(q.waitingCount())
+	page.setHeadline(q.pendingCount())
 	if err != nil && page.Fault == "" {
 		page.Fault = "The region is not responding, so only calls from this machine are shown. " + h.cfg.Unreachable
 	}
@@ -166,36 +166,36 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 			page.Fault = asSentence(err)
 		}
 		page.More = list.More
-		page.list(q, list.Calls)
+		page.addCalls(q, list.Calls)
 		shown.isEmpty = len(list.Calls) == 0 && begun.id == ""
 		return shown, nil
 	}
 
-	card := newAsk(q, chosen)
+	card := newApprovalCard(q, chosen)
 	if page.Decides && chosen.Allows(begun.step) {
 		card.Step = begun.step
 		card.Typed = begun.reason
 		card.Fault = begun.fault
 		page.Fault = ""
 	}
-	page.Asks = []ask{card}
+	page.Asks = []approvalCard{card}
 	return shown, nil
 }
 
-func (p *approvalsPage) list(q *request, calls []operate.PendingCall) {
+func (p *approvalsPage) addCalls(q *request, calls []operate.PendingCall) {
 	for i := range calls {
 		switch call := &calls[i]; {
 		case call.Approved():
-			p.Approved = append(p.Approved, newAsk(q, call))
+			p.Approved = append(p.Approved, newApprovalCard(q, call))
 		case len(p.Asks) < asksMax:
-			p.Asks = append(p.Asks, newAsk(q, call))
+			p.Asks = append(p.Asks, newApprovalCard(q, call))
 		default:
 			p.More = true
 		}
 	}
 }
 
-func (p *approvalsPage) introduce(waiting badge) {
+func (p *approvalsPage) setHeadline(waiting badge) {
 	switch waiting.Count {
 	case 0:
 		p.Lead = "No pending approvals."
@@ -228,10 +228,10 @@ func titleOf(call *operate.PendingCall) string {
 	return format.Capitalize(describe.To(slices.MinFunc(known, effect.BySeverity)))
 }
 
-// newAsk prepares a waiting call for the person who decides it.
-func newAsk(req *request, waiting *operate.PendingCall) ask {
+// newApprovalCard prepares a waiting call for the person who decides it.
+func newApprovalCard(req *request, waiting *operate.PendingCall) approvalCard {
 	asked := waiting.Asked.Time()
-	question := ask{PendingCall: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: titleOf(waiting)}
+	question := approvalCard{PendingCall: waiting, Since: req.formatTime(asked.Format(time.RFC3339)), Title: titleOf(waiting)}
 	question.Repeat = describe.EqualCalls(waiting.Equal, req.now)
 	input := slices.Clone(waiting.Input)
 
@@ -240,16 +240,16 @@ func newAsk(req *request, waiting *operate.PendingCall) ask {
 	for _, arg := range input {
 		switch isShell := action.IsShell(waiting.Tool); {
 		case isShell && arg.Name == "command":
-			question.Command = piecesOf(arg.Text, "")
+			question.Command = splitCommand(arg.Text, "")
 		case isShell && arg.Name == "description":
 			question.Claim = arg.Text
 		default:
-			question.Others = append(question.Others, argument{arg.Name, piecesOf(arg.Text, "")})
+			question.Others = append(question.Others, argument{arg.Name, splitCommand(arg.Text, "")})
 		}
 	}
 
 	for _, e := range waiting.Effects {
-		t := touch{
+		t := affectedTarget{
 			Text: format.Capitalize(describe.To(effect.Effect{
 				Does:  e.Does,
 				What:  e.What,
@@ -292,14 +292,14 @@ const (
 	triesWindow  = 10 * time.Minute
 )
 
-// tries counts wrong passphrases, so that nobody can find the right one by guessing.
-type tries struct {
+// passphraseLimiter counts wrong passphrases, so that nobody can find the right one by guessing.
+type passphraseLimiter struct {
 	mu    sync.Mutex
 	wrong []time.Time
 }
 
-// take reports whether another passphrase may be tried. It counts the attempt as wrong until [tries.right] is called.
-func (t *tries) take() bool {
+// allow reports whether another passphrase may be tried. It counts the attempt as wrong until [passphraseLimiter.recordSuccess] is called.
+func (t *passphraseLimiter) allow() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for len(t.wrong) > 0 && time.Since(t.wrong[0]) > triesWindow {
@@ -312,21 +312,21 @@ func (t *tries) take() bool {
 	return true
 }
 
-func (t *tries) right() {
+func (t *passphraseLimiter) recordSuccess() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.wrong = t.wrong[:max(len(t.wrong)-1, 0)]
 }
 
-func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) handleDecision(w http.ResponseWriter, r *http.Request) {
 	if h.cfg.Approvals == nil {
 		h.serve(w, r, func(*request) (*content, error) { return nil, errNoPage })
 		return
 	}
 
 	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
-	begun := begunIn(r)
-	err := h.decided(r, &begun)
+	begun := parseDraftDecision(r)
+	err := h.submitDecision(r, &begun)
 	if err == nil {
 		http.Redirect(w, r, "/approvals", http.StatusSeeOther)
 		return
@@ -345,7 +345,7 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 var errTries = errors.New(
 	"too many incorrect passphrases: wait 10 minutes, or run `bizra approve` in a terminal")
 
-func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
+func (h *Handler) submitDecision(r *http.Request, begun *draftDecision) error {
 	list, listErr := h.cfg.Approvals.Pending(r.Context(), begun.id, operate.PageCallsMax)
 	call, err := begun.find(list.Calls)
 	if err != nil {
@@ -354,7 +354,7 @@ func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 
 	asked := false
 	passphrase := func() ([]byte, error) {
-		asked = h.tries.take()
+		asked = h.tries.allow()
 		if !asked {
 			return nil, errTries
 		}
@@ -367,12 +367,12 @@ func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 		return keyfile.ErrPassphrase // without the path of the key
 	}
 	if asked {
-		h.tries.right()
+		h.tries.recordSuccess()
 	}
 	return err
 }
 
-func (q *request) waitingCount() badge {
+func (q *request) pendingCount() badge {
 	list, _ := q.waiting() // the approvals page shows the error
 	waiting := badge{More: list.More, at: time.Now(), user: q.credentials()}
 	for i := range list.Calls {
@@ -400,7 +400,7 @@ const badgeValid = 5 * time.Second
 func (h *Handler) badgeOf(q *request, page string) badge {
 	last := h.badge.Load()
 	if page == "approvals" || last == nil || last.user != q.credentials() || time.Since(last.at) > badgeValid {
-		last = new(q.waitingCount())
+		last = new(q.pendingCount())
 		h.badge.Store(last)
 	}
 	return *last

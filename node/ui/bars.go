@@ -109,7 +109,7 @@ func newBars(counts []wire.CallCount, since, until time.Time, step time.Duration
 	return chart
 }
 
-func number(n int64) string { return describe.Number(n) }
+func formatNumber(n int64) string { return describe.Number(n) }
 
 func plural(n int, one, many string) string {
 	if n == 1 {

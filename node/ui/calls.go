@@ -44,11 +44,11 @@ func (p *callsPage) add(next row) {
 	p.Rows = append(p.Rows, next)
 }
 
-// home shows the calls. A user who may not list them gets the entries, without what their agents sent.
-func (h *Handler) home(req *request) (*content, error) {
+// showHome shows the calls. A user who may not list them gets the entries, without what their agents sent.
+func (h *Handler) showHome(req *request) (*content, error) {
 	shown, err := h.showCalls(req)
-	if isClosed(err) {
-		return h.ledger(req)
+	if isAccessDenied(err) {
+		return h.showLedger(req)
 	}
 	return shown, err
 }
@@ -91,11 +91,11 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 	}
 
 	if list.Next != 0 {
-		page.Older = filters.with("/calls", "before", strconv.FormatInt(list.Next, 10))
+		page.Older = filters.urlWith("/calls", "before", strconv.FormatInt(list.Next, 10))
 	}
 
 	h.summarize(req, filters, page)
-	page.Command = filters.command(req.logFlags)
+	page.Command = filters.cliCommand(req.logFlags)
 
 	// The calls of this machine do not depend on the node.
 	if !page.Local && req.isStale() {
@@ -114,14 +114,14 @@ func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
 		h.cfg.Log.Warn("failed to count calls", "error", err)
 	}
 
-	s := sumOf(counts)
+	s := sumCalls(counts)
 	period := f.values.Get("since")
-	p.Say = s.say(f, periodOf(period))
+	p.Say = s.summarize(f, periodOf(period))
 	if err != nil {
 		p.Say = &summary{Lead: "Failed to count the calls."}
 	}
-	if f.selective() {
-		if p.Say, err = h.sayWho(q, f); err != nil {
+	if f.isSelective() {
+		if p.Say, err = h.summarizeAgents(q, f); err != nil {
 			h.cfg.Log.Warn("failed to count agents", "error", err)
 		}
 	}
@@ -142,14 +142,14 @@ func periodOf(since string) string {
 	return "since " + since
 }
 
-// sums counts the calls of a period by the values of the filters.
-type sums struct {
+// callTotals counts the calls of a period by the values of the filters.
+type callTotals struct {
 	all                      int64
 	agents, verdicts, labels map[string]int64
 }
 
-func sumOf(counts []wire.CallCount) *sums {
-	s := &sums{agents: map[string]int64{}, verdicts: map[string]int64{}, labels: map[string]int64{}}
+func sumCalls(counts []wire.CallCount) *callTotals {
+	s := &callTotals{agents: map[string]int64{}, verdicts: map[string]int64{}, labels: map[string]int64{}}
 	for _, c := range counts {
 		s.all += c.Calls
 		s.agents[c.AgentID] += c.Calls
@@ -170,27 +170,27 @@ type summary struct {
 // part is a number in a sentence. It links to the calls that it counts.
 type part struct{ Text, Class, Link, After string }
 
-// countSenders begins a sentence with a number of agent_ids. Each instance of an agent has its own.
-func countSenders(n int) string {
+// formatSenderCount begins a sentence with a number of agent_ids. Each instance of an agent has its own.
+func formatSenderCount(n int) string {
 	return format.Number(int64(n)) + plural(n, " agent", " agent instances")
 }
 
-func (s *sums) say(f *filter, period string) *summary {
+func (s *callTotals) summarize(f *filter, period string) *summary {
 	if s.all == 0 {
 		return &summary{Lead: "No agent has made a call " + period + "."}
 	}
 
 	say := &summary{
-		Lead: countSenders(len(s.agents)) + " made " +
-			number(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
+		Lead: formatSenderCount(len(s.agents)) + " made " +
+			formatNumber(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
 	}
 	add := func(n int64, class, one, many, name, value string) {
 		if n > 0 {
 			only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
 			say.Parts = append(say.Parts, part{
-				Text:  number(n) + plural(int(n), one, many),
+				Text:  formatNumber(n) + plural(int(n), one, many),
 				Class: class,
-				Link:  only.with("/calls", name, value),
+				Link:  only.urlWith("/calls", name, value),
 			})
 		}
 	}
@@ -201,19 +201,19 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 
 	// Every call of a model has the label of its tier, which would hide one such as "production".
-	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool {
+	labels := slices.DeleteFunc(sortByCount(s.labels), func(label string) bool {
 		return strings.HasPrefix(label, "model-")
 	})
 	for _, label := range labels[:min(len(labels), 1)] {
 		add(s.labels[label], "", " involved "+label, " involved "+label, "effect", label)
 	}
 
-	say.join(0)
+	say.punctuate(0)
 	return say
 }
 
-// join adds the punctuation of a list: "a, b, and c." more is the number of further parts that the sentence leaves out.
-func (s *summary) join(more int) {
+// punctuate adds the punctuation of a list: "a, b, and c." more is the number of further parts that the sentence leaves out.
+func (s *summary) punctuate(more int) {
 	n := len(s.Parts)
 	for i := range n {
 		switch after := &s.Parts[i].After; {
@@ -233,8 +233,8 @@ func (s *summary) join(more int) {
 
 const namedMax = 3 // agents in a sentence
 
-// sayWho returns a summary that names the agents whose calls the filters select.
-func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
+// summarizeAgents returns a summary that names the agents whose calls the filters select.
+func (h *Handler) summarizeAgents(q *request, filters *filter) (*summary, error) {
 	period := ""
 	if since := filters.values.Get("since"); since != "" {
 		period = " " + periodOf(since)
@@ -260,27 +260,27 @@ func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 	}
 
 	say := &summary{
-		Lead: countSenders(len(agents)) + " made " + number(calls) +
+		Lead: formatSenderCount(len(agents)) + " made " + formatNumber(calls) +
 			" matching " + plural(int(calls), "call", "calls") + period + ":",
 	}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID
 		if len(agents) > 1 {
-			text += " " + number(a.Calls)
+			text += " " + formatNumber(a.Calls)
 		}
-		say.Parts = append(say.Parts, part{Text: text, Link: filters.with("/calls", "agent", a.AgentID)})
+		say.Parts = append(say.Parts, part{Text: text, Link: filters.urlWith("/calls", "agent", a.AgentID)})
 	}
 
-	say.join(len(agents) - namedMax)
+	say.punctuate(len(agents) - namedMax)
 	return say, nil
 }
 
 const choicesMax = 12
 
-func (s *sums) facets(chosen *filter) []facet {
+func (s *callTotals) facets(chosen *filter) []facet {
 	counted := func(all string, counts map[string]int64, text func(string) string) []choice {
 		list := []choice{{Text: all}}
-		for _, v := range byCount(counts)[:min(len(counts), choicesMax)] {
+		for _, v := range sortByCount(counts)[:min(len(counts), choicesMax)] {
 			list = append(list, choice{Text: text(v), Link: v, Count: counts[v]})
 		}
 		return list
@@ -297,22 +297,22 @@ func (s *sums) facets(chosen *filter) []facet {
 	}
 
 	return []facet{
-		chosen.scope("/calls"),
-		chosen.periods("/calls"),
+		chosen.scopeFacet("/calls"),
+		chosen.periodFacet("/calls"),
 		chosen.facet("/calls", "verdict", "Verdict", counted("Any verdict", s.verdicts, format.Capitalize)...),
 		chosen.facet("/calls", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		chosen.facet("/calls", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}
 }
 
-func byCount(counts map[string]int64) []string {
+func sortByCount(counts map[string]int64) []string {
 	return slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
 	})
 }
 
-// clock formats a time. It omits the date if it is today.
-func (q *request) clock(text string) string {
+// formatTime formats a time. It omits the date if it is today.
+func (q *request) formatTime(text string) string {
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		return text

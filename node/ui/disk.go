@@ -7,13 +7,13 @@ import (
 )
 
 // DiskFigures returns the figures about this node's disk.
-func (p *networkPage) DiskFigures() []figure {
+func (p *networkPage) DiskFigures() []metric {
 	if p.Status == nil || p.Disk == nil {
 		return nil
 	}
 
-	growth := figure{Name: "Growth", Value: "Unknown", Note: "available after 10 minutes"}
-	full := figure{Name: "Full on", Value: growth.Value, Note: growth.Note}
+	growth := metric{Name: "Growth", Value: "Unknown", Note: "available after 10 minutes"}
+	full := metric{Name: "Full on", Value: growth.Value, Note: growth.Note}
 	if bytes := p.Disk.GrowthBytes; bytes != nil {
 		growth.Value = format.Bytes(*bytes)
 		growth.Note = "per day, averaged over up to a week"
@@ -27,12 +27,12 @@ func (p *networkPage) DiskFigures() []figure {
 		full.Note = "requires about " + format.Bytes(p.Disk.SteadyBytes)
 	}
 
-	keeps := figure{Name: "Retention", Value: "All entries", Note: fmt.Sprintf("from entry %d onward", p.Ledger.First)}
+	keeps := metric{Name: "Retention", Value: "All entries", Note: fmt.Sprintf("from entry %d onward", p.Ledger.First)}
 	if p.Retention.KeepDays > 0 {
 		keeps.Value = format.Count(p.Retention.KeepDays, "day", "days")
 	}
 
-	used := figure{Name: "Used", Value: format.Bytes(p.Disk.UsedBytes), Note: "by the data directory"}
-	free := figure{Name: "Free", Value: format.Bytes(p.Disk.FreeBytes), Note: "on its file system"}
-	return []figure{used, free, growth, full, keeps}
+	used := metric{Name: "Used", Value: format.Bytes(p.Disk.UsedBytes), Note: "by the data directory"}
+	free := metric{Name: "Free", Value: format.Bytes(p.Disk.FreeBytes), Note: "on its file system"}
+	return []metric{used, free, growth, full, keeps}
 }

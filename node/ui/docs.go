@@ -27,12 +27,12 @@ func docsFuncs() template.FuncMap {
 	}
 }
 
-// docs returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing about
+// docsHandler returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing about
 // the region, and it is written only once.
-func (h *Handler) docs() http.HandlerFunc {
+func (h *Handler) docsHandler() http.HandlerFunc {
 	write := sync.OnceValues(func() ([]byte, error) {
 		f := &frame{Page: "docs", Title: "HTTP API", Version: h.version}
-		f.Menu, _ = menu(f.Page)
+		f.Menu, _ = buildMenu(f.Page)
 		decoder := json.NewDecoder(strings.NewReader(wire.OpenAPI))
 		decoder.UseNumber() // so that large limits are shown with all digits
 		if err := decoder.Decode(&f.Data); err != nil {
@@ -52,7 +52,7 @@ func (h *Handler) docs() http.HandlerFunc {
 	}
 }
 
-// openAPI serves the file that /docs links to, for `bizra ui`. On a node, the HTTP API does that.
-func openAPI(w http.ResponseWriter, r *http.Request) {
+// serveOpenAPI serves the file that /docs links to, for `bizra ui`. On a node, the HTTP API does that.
+func serveOpenAPI(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "openapi.json", time.Time{}, strings.NewReader(wire.OpenAPI))
 }

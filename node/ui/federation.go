@@ -22,8 +22,8 @@ type spot struct {
 	Class string
 }
 
-// around returns the spot at i/n of a full turn on an ellipse, clockwise from the top.
-func around(i, n, rx, ry float64) spot {
+// spotOnEllipse returns the spot at i/n of a full turn on an ellipse, clockwise from the top.
+func spotOnEllipse(i, n, rx, ry float64) spot {
 	sin, cos := math.Sincos(2 * math.Pi * i / n)
 	return spot{X: math.Round(10*rx*sin) / 10, Y: math.Round(-10*ry*cos) / 10}
 }
@@ -61,17 +61,17 @@ func (p *networkPage) Ring() (discs []disc) {
 		case i == 0:
 			drawn.R = 42
 		case p.Roomy():
-			drawn.At = around(turn, others, 172, 140)
-			drawn.Halfway = around(turn, others, 94, 80)
+			drawn.At = spotOnEllipse(turn, others, 172, 140)
+			drawn.Halfway = spotOnEllipse(turn, others, 94, 80)
 		default:
-			drawn.At = around(turn, others, 165, 165)
+			drawn.At = spotOnEllipse(turn, others, 165, 165)
 			drawn.R = min(18, math.Round(4400/others)/10)
 			drawn.Dot = 2.5
 			drawn.Turn = math.Round(math.Mod(360*turn/others, 180) - 90)
 		}
 
 		for v, n := 0, min(row.Voters, voterDotsMax); v < n && drawn.R > 10; v++ {
-			dot := around(float64(v), float64(n), 0.6*drawn.R, 0.6*drawn.R)
+			dot := spotOnEllipse(float64(v), float64(n), 0.6*drawn.R, 0.6*drawn.R)
 			if v >= row.VotersAlive {
 				dot.Class = "down"
 			} else if v == 0 && row.Leader != "" {
@@ -81,7 +81,7 @@ func (p *networkPage) Ring() (discs []disc) {
 		}
 
 		for m := 0; m < min(row.ReadReplicas, readReplicaDotsMax) && (i == 0 || p.Roomy()); m++ {
-			drawn.Around = append(drawn.Around, around(float64(m)+0.5, readReplicaDotsMax, drawn.R+7, drawn.R+7))
+			drawn.Around = append(drawn.Around, spotOnEllipse(float64(m)+0.5, readReplicaDotsMax, drawn.R+7, drawn.R+7))
 		}
 		discs = append(discs, drawn)
 	}

@@ -39,7 +39,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		}
 	}
 
-	filters.shorthand(names)
+	filters.expandShorthand(names)
 
 	get := filters.values.Get
 	filters.query = wire.CallQuery{
@@ -81,8 +81,8 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	return filters, nil
 }
 
-// selective reports whether there are filters other than the period.
-func (f *filter) selective() bool {
+// isSelective reports whether there are filters other than the period.
+func (f *filter) isSelective() bool {
 	for name := range f.values {
 		if name != "since" && name != "until" {
 			return true
@@ -91,9 +91,9 @@ func (f *filter) selective() bool {
 	return false
 }
 
-// shorthand moves filters such as agent:infra from the search text to the filters. The other words match every word
+// expandShorthand moves filters such as agent:infra from the search text to the filters. The other words match every word
 // that begins with them.
-func (f *filter) shorthand(names []string) {
+func (f *filter) expandShorthand(names []string) {
 	var rest []string
 	for _, word := range strings.Fields(f.values.Get("text")) {
 		name, value, found := strings.Cut(word, ":")
@@ -113,11 +113,11 @@ func (f *filter) shorthand(names []string) {
 	}
 }
 
-// words returns the search text as the user typed it.
-func (f *filter) words() string { return strings.ReplaceAll(f.values.Get("text"), "*", "") }
+// searchText returns the search text as the user typed it.
+func (f *filter) searchText() string { return strings.ReplaceAll(f.values.Get("text"), "*", "") }
 
-// with returns the address of a page with one filter changed. If value is "", the filter is removed.
-func (f *filter) with(path, name, value string) string {
+// urlWith returns the address of a page with one filter changed. If value is "", the filter is removed.
+func (f *filter) urlWith(path, name, value string) string {
 	v := url.Values{}
 	maps.Copy(v, f.values)
 	v.Del(name)
@@ -130,7 +130,7 @@ func (f *filter) with(path, name, value string) string {
 	return path + "?" + v.Encode()
 }
 
-func (f *filter) command(flags string) string {
+func (f *filter) cliCommand(flags string) string {
 	parts := []string{"bizra log"}
 	for _, name := range filterNames() {
 		if v := f.values.Get(name); v != "" {
@@ -171,9 +171,9 @@ type logPage struct {
 func newLogPage(path string, f *filter, names ...string) logPage {
 	p := logPage{
 		Path:     path,
-		Search:   f.words(),
+		Search:   f.searchText(),
 		Keep:     map[string]string{},
-		Back:     f.with(path, "", ""),
+		Back:     f.urlWith(path, "", ""),
 		Newest:   f.query.Before == 0,
 		Filtered: len(f.values) > 0,
 	}
@@ -186,7 +186,7 @@ func newLogPage(path string, f *filter, names ...string) logPage {
 
 	for _, name := range names {
 		if v := f.values.Get(name); v != "" {
-			p.Chosen = append(p.Chosen, choice{Text: name + ": " + v, Link: f.with(path, name, "")})
+			p.Chosen = append(p.Chosen, choice{Text: name + ": " + v, Link: f.urlWith(path, name, "")})
 		}
 	}
 
@@ -220,15 +220,15 @@ func (f *filter) facet(path, name, title string, choices ...choice) facet {
 		if c.On && m.On {
 			m.Title = c.Text
 		}
-		c.Link = f.with(path, name, c.Link)
+		c.Link = f.urlWith(path, name, c.Link)
 	}
 
 	return m
 }
 
-// scope returns the filter that switches the log between calls and all entries. Each has its own path, because agents
+// scopeFacet returns the filter that switches the log between calls and all entries. Each has its own path, because agents
 // may list the entries, and only readers the calls.
-func (f *filter) scope(path string) facet {
+func (f *filter) scopeFacet(path string) facet {
 	shared := filter{values: url.Values{}}
 	for _, name := range []string{"since", "until"} {
 		if f.values.Has(name) {
@@ -243,13 +243,13 @@ func (f *filter) scope(path string) facet {
 			menu.Title = one.Text
 		}
 
-		one.Link = shared.with(one.Link, "", "")
+		one.Link = shared.urlWith(one.Link, "", "")
 		menu.Choices = append(menu.Choices, one)
 	}
 	return menu
 }
 
-func (f *filter) periods(path string) facet {
+func (f *filter) periodFacet(path string) facet {
 	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
 		choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})
 }

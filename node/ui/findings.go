@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// findings lists what needs attention, the most severe first. The node finds it, unless it does not respond.
-func (h *Handler) findings(q *request) []wire.Finding {
+// listFindings lists what needs attention, the most severe first. The node finds it, unless it does not respond.
+func (h *Handler) listFindings(q *request) []wire.Finding {
 	if q.state.err == nil {
 		return q.state.Findings
 	}

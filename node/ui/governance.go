@@ -118,7 +118,7 @@ func (t *tally) Meaning() string {
 
 type tallies map[string]*tally
 
-func (m tallies) of(name string) *tally {
+func (m tallies) getOrCreate(name string) *tally {
 	if m[name] == nil {
 		m[name] = &tally{Name: name}
 	}
@@ -128,10 +128,10 @@ func (m tallies) of(name string) *tally {
 // addToRules counts calls for the rule that decided them and for those on trial.
 func (m tallies) addToRules(c *wire.CallCount, day int) {
 	for name := range strings.FieldsSeq(c.Trials) {
-		m.of(name).Tried[day] += c.Calls
+		m.getOrCreate(name).Tried[day] += c.Calls
 	}
 	if c.Rule != "" {
-		m.of(c.Rule).add(c, day)
+		m.getOrCreate(c.Rule).add(c, day)
 	}
 }
 
@@ -142,7 +142,7 @@ func (m tallies) sorted() []*tally {
 	})
 }
 
-func (h *Handler) governance(q *request) (*content, error) {
+func (h *Handler) showGovernance(q *request) (*content, error) {
 	page := &governancePage{All: &tally{}}
 	activeRules, err := page.readRules(q, h.cfg.Region)
 	if err != nil {
@@ -154,12 +154,12 @@ func (h *Handler) governance(q *request) (*content, error) {
 
 	rules := tallies{}
 	for i := range activeRules {
-		rules.of(activeRules[i].Name).Rule = &activeRules[i]
+		rules.getOrCreate(activeRules[i].Name).Rule = &activeRules[i]
 	}
 
 	agents := tallies{}
-	err = page.count(q, rules, agents)
-	page.Closed = isClosed(err)
+	err = page.countCalls(q, rules, agents)
+	page.Closed = isAccessDenied(err)
 	if err != nil && !page.Closed {
 		return nil, err
 	}
@@ -186,8 +186,8 @@ func (p *governancePage) readRules(q *request, region *client.Client) ([]effect.
 	return slices.Concat(shared.Rules, own.Rules), nil
 }
 
-// count reads the calls of two weeks and the scores of one.
-func (p *governancePage) count(req *request, rules, agents tallies) error {
+// countCalls reads the calls of two weeks and the scores of one.
+func (p *governancePage) countCalls(req *request, rules, agents tallies) error {
 	today, err := format.ParseTime("today", req.now)
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (p *governancePage) count(req *request, rules, agents tallies) error {
 		at, _ := time.Parse(time.RFC3339, c.At) // the index has formatted it
 		day := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1)
 		rules.addToRules(&c, day)
-		agents.of(c.AgentID).add(&c, day)
+		agents.getOrCreate(c.AgentID).add(&c, day)
 		p.All.add(&c, day)
 	}
 

@@ -35,11 +35,11 @@ func (g *graph) Width() float64 { return graphLeft + float64(max(g.Lanes, 2)) - 
 func (g *graph) X(p point) float64 { return (graphLeft + float64(p.Lane)) * 100 / g.Width() }
 func (g *graph) Y(p point) float64 { return (0.5 + float64(p.Row)) * 100 / float64(g.Rows) }
 
-// add puts a step into the next row. The line from each parent stays in the parent's lane, and bends in the last row.
-func (g *graph) add(lane int, class string, parents ...point) point {
+// addStep puts a step into the next row. The line from each parent stays in the parent's lane, and bends in the last row.
+func (g *graph) addStep(lane int, class string, parents ...point) point {
 	p := point{lane, g.Rows, class}
 	for _, from := range parents {
-		g.line(from, p.Row-1)
+		g.extendLane(from, p.Row-1)
 		bend := &g.Lines
 		if strings.HasSuffix(class, "stop") {
 			bend = &g.Denied
@@ -53,16 +53,16 @@ func (g *graph) add(lane int, class string, parents ...point) point {
 	return p
 }
 
-// line continues the lane of a step down to a row.
-func (g *graph) line(from point, row int) {
+// extendLane continues the lane of a step down to a row.
+func (g *graph) extendLane(from point, row int) {
 	g.Lanes = max(g.Lanes, from.Lane+1)
 	if from.Row < row {
 		g.Lines += fmt.Sprintf("M%d %dV%d", from.Lane, from.Row, row)
 	}
 }
 
-// back draws the arrow of a rollback.
-func (g *graph) back(from, to point) {
+// addRollbackArrow draws the arrow of a rollback.
+func (g *graph) addRollbackArrow(from, to point) {
 	g.Back += fmt.Sprintf("M%d %dH-.5q-.45 0 -.45 -.3V%.1fq0 -.3 .45 -.3H%.1fm-.2 -.11l.2 .11 -.2 .11",
 		from.Lane, from.Row, float64(to.Row)+0.3, float64(to.Lane)-0.3)
 }
@@ -82,8 +82,8 @@ type nearCall struct {
 	Here                          bool
 }
 
-// around returns a call with its neighbors in the session, as rows and as a graph.
-func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
+// neighborsOf returns a call with its neighbors in the session, as rows and as a graph.
+func (q *request) neighborsOf(call *wire.Call, filters *filter) (*nearCalls, error) {
 	if call.Session == "" {
 		return nil, nil //nolint:nilnil // a call without a session has no graph
 	}
@@ -111,7 +111,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 
 	near := &nearCalls{Graph: new(graph)}
 	if before.Next != 0 || after.Next != 0 {
-		near.Earlier = new(filter).with("/calls", "session", call.Session)
+		near.Earlier = new(filter).urlWith("/calls", "session", call.Session)
 	}
 
 	last := map[string][]point{} // the last call that ran, by subagent
@@ -123,8 +123,8 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 		is := &calls[i]
 		shown := nearCall{
 			Text:  lineOf(is),
-			Link:  filters.with("/calls/"+is.ID, "", ""),
-			Time:  q.clock(is.At),
+			Link:  filters.urlWith("/calls/"+is.ID, "", ""),
+			Time:  q.formatTime(is.At),
 			Here:  is.ID == call.ID,
 			Class: verdictClass(is.Verdict),
 		}
@@ -146,7 +146,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 			lane++
 		}
 
-		p := near.Graph.add(lane, "m "+shown.Class, parent...)
+		p := near.Graph.addStep(lane, "m "+shown.Class, parent...)
 		if is.MayHaveRun() {
 			last[is.Subagent] = []point{p}
 		}

@@ -20,8 +20,8 @@ type gateCount struct {
 	choice
 }
 
-// ledger is the log with the filter for all entries. It shows those that match the request's other filters.
-func (h *Handler) ledger(req *request) (*content, error) {
+// showLedger is the log with the filter for all entries. It shows those that match the request's other filters.
+func (h *Handler) showLedger(req *request) (*content, error) {
 	filters, err := newFilter(req.URL.Query(), req.now, "since", "until", "outcome", "gate", "agent", "action",
 		"session", "text")
 	if err != nil {
@@ -29,7 +29,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 	}
 	if filters.values.Has("text") {
 		// The search takes only whole words.
-		filters.values.Set("text", filters.words())
+		filters.values.Set("text", filters.searchText())
 	}
 
 	page := &callsPage{
@@ -41,7 +41,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		if page.Panel, err = h.entryPanel(req, id, filters); err != nil {
 			return nil, err
 		}
-		shown.title = "Entry " + number(*page.Panel.Entry)
+		shown.title = "Entry " + formatNumber(*page.Panel.Entry)
 	}
 
 	get := filters.values.Get
@@ -73,12 +73,12 @@ func (h *Handler) ledger(req *request) (*content, error) {
 	}
 
 	if list.Next != 0 {
-		page.Older = filters.with(page.Path, "before", strconv.FormatInt(list.Next, 10))
+		page.Older = filters.urlWith(page.Path, "before", strconv.FormatInt(list.Next, 10))
 	}
 
 	page.Facets = []facet{
-		filters.scope(page.Path),
-		filters.periods(page.Path),
+		filters.scopeFacet(page.Path),
+		filters.periodFacet(page.Path),
 		filters.facet(page.Path, "outcome", "Outcome", choice{Text: "Any outcome"},
 			choice{Text: "Accepted", Link: wire.OutcomeAccepted},
 			choice{Text: "Denied or held", Link: wire.OutcomeDenied}),
@@ -93,7 +93,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 func choicesOf(all string, counts map[string]int64) []choice {
 	delete(counts, "")
 	list := []choice{{Text: all}}
-	for _, v := range slices.Sorted(slices.Values(byCount(counts)[:min(len(counts), choicesMax)])) {
+	for _, v := range slices.Sorted(slices.Values(sortByCount(counts)[:min(len(counts), choicesMax)])) {
 		list = append(list, choice{Text: v, Link: v})
 	}
 	return list
@@ -139,7 +139,7 @@ func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) er
 				g,
 				choice{
 					Count: refused[g],
-					Link:  only.with(page.Path, "gate", string(g)),
+					Link:  only.urlWith(page.Path, "gate", string(g)),
 					On:    string(g) == filters.values.Get("gate"),
 				},
 			})
@@ -150,9 +150,9 @@ func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) er
 		req.state.Region, format.Count(proofs, "proof", "proofs"), period)}
 	if denied > 0 {
 		page.Say.Parts = []part{{
-			Text:  number(denied) + plural(int(denied), " was", " were") + " denied or held",
+			Text:  formatNumber(denied) + plural(int(denied), " was", " were") + " denied or held",
 			Class: "stop",
-			Link:  only.with(page.Path, "outcome", wire.OutcomeDenied),
+			Link:  only.urlWith(page.Path, "outcome", wire.OutcomeDenied),
 			After: ".",
 		}}
 	}

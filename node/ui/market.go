@@ -37,8 +37,8 @@ type giniChart struct {
 	Title, Text string
 }
 
-// market shows the region's licenses, holders and settlements, or that it has no market.
-func (h *Handler) market(req *request) (*content, error) {
+// showMarket shows the region's licenses, holders and settlements, or that it has no market.
+func (h *Handler) showMarket(req *request) (*content, error) {
 	ctx := req.Context()
 	region := h.cfg.Region
 	values := req.URL.Query()
@@ -84,21 +84,21 @@ func (h *Handler) market(req *request) (*content, error) {
 	}
 
 	for _, e := range slices.Backward(page.Epochs.Epochs) {
-		settled = append(settled, giniAt(e.Time.Time(), e.Gini))
+		settled = append(settled, giniPoint(e.Time.Time(), e.Gini))
 	}
 
-	page.chart("Gini coefficient over the past hour", "Sampled every 10 seconds while this node is running.",
-		"15:04:05", append(hour, giniAt(req.now, page.Gini)))
-	page.chart("Gini coefficient by settlement", "After each settlement in the table below.", "Mon 15:04", settled)
+	page.addChart("Gini coefficient over the past hour", "Sampled every 10 seconds while this node is running.",
+		"15:04:05", append(hour, giniPoint(req.now, page.Gini)))
+	page.addChart("Gini coefficient by settlement", "After each settlement in the table below.", "Mon 15:04", settled)
 	return shown, nil
 }
 
-func giniAt(at time.Time, ppm int64) theme.Point {
+func giniPoint(at time.Time, ppm int64) theme.Point {
 	return theme.Point{X: float64(at.UnixMilli()), Y: float64(ppm) / millionths}
 }
 
-// chart adds a chart of the Gini coefficient, if there are points. The form is that of the times on its axis.
-func (p *marketPage) chart(title, text, form string, points []theme.Point) {
+// addChart adds a chart of the Gini coefficient, if there are points. The form is that of the times on its axis.
+func (p *marketPage) addChart(title, text, form string, points []theme.Point) {
 	if len(points) == 0 {
 		return
 	}
@@ -132,7 +132,7 @@ func (p *marketPage) chart(title, text, form string, points []theme.Point) {
 // Credits formats micro-credits, rounded to hundredths of a credit.
 func (*marketPage) Credits(micro int64) string {
 	cents := (micro + market.Credit/200) / (market.Credit / 100)
-	return fmt.Sprintf("%s.%02d", number(cents/100), cents%100)
+	return fmt.Sprintf("%s.%02d", formatNumber(cents/100), cents%100)
 }
 
 // Share formats a coefficient in millionths.

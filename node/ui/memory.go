@@ -34,7 +34,7 @@ type memoryPage struct {
 	Degraded      string // see [wire.MemoryList]
 }
 
-func (h *Handler) memory(q *request) (_ *content, err error) {
+func (h *Handler) showMemory(q *request) (_ *content, err error) {
 	// The words come only from the body, because logs keep addresses. A node passes the body on with a GET, whose form
 	// ParseForm ignores.
 	body, _ := io.ReadAll(io.LimitReader(q.Body, bodyBytesMax)) // a part of the words is a search too
@@ -65,7 +65,7 @@ func (h *Handler) memory(q *request) (_ *content, err error) {
 	return &content{page: "memory", title: "Memory", data: p}, err
 }
 
-func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) handleForget(w http.ResponseWriter, r *http.Request) {
 	if h.cfg.Memories == nil {
 		h.serve(w, r, func(*request) (*content, error) { return nil, errNoPage })
 		return
@@ -77,7 +77,7 @@ func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.serve(w, r, func(q *request) (*content, error) {
-		c, err := h.memory(q)
+		c, err := h.showMemory(q)
 		if p, ok := c.data.(*memoryPage); ok {
 			c.status = http.StatusUnprocessableEntity
 			p.Fault = format.Capitalize(reasonOf(fault))
@@ -95,7 +95,7 @@ func (p *memoryPage) Older() int64 {
 }
 
 // When formats a time of a memory.
-func (p *memoryPage) When(t fmt.Stringer) string { return p.clock(t.String()) }
+func (p *memoryPage) When(t fmt.Stringer) string { return p.formatTime(t.String()) }
 
 // Expired reports whether the chosen memory has expired.
 func (p *memoryPage) Expired() bool {

@@ -16,8 +16,8 @@ type menuItem struct {
 	Current    bool
 }
 
-// menu returns the sections of the navigation, and marks the section and the tab of a template.
-func menu(page string) (sections []menuItem, current menuItem) {
+// buildMenu returns the sections of the navigation, and marks the section and the tab of a template.
+func buildMenu(page string) (sections []menuItem, current menuItem) {
 	sections = []menuItem{
 		{Name: "Audit log", Path: "/calls", Icon: "list", Tabs: []menuItem{
 			{Name: "Calls", Path: "/calls", pages: []string{"calls"}},

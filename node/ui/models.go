@@ -44,9 +44,9 @@ type backendRow struct {
 	Here *Backend // nil unless this machine's gateway knows it
 }
 
-// models shows the use of models by tier, their audits, and what owners have spent. It leaves out the parts that the
+// showModels shows the use of models by tier, their audits, and what owners have spent. It leaves out the parts that the
 // user may not read.
-func (h *Handler) models(req *request) (_ *content, err error) {
+func (h *Handler) showModels(req *request) (_ *content, err error) {
 	page := &modelsPage{
 		request: req,
 		Paged:   req.FormValue("after") != "",
@@ -60,7 +60,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 
 	page.Spending, err = h.cfg.Region.WithToken(req.token).Spending(req.Context(), "", req.FormValue("after"),
 		ownerRows)
-	if isClosed(err) {
+	if isAccessDenied(err) {
 		page.Spending = nil
 	} else if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 
 	recorded, err := h.cfg.Region.Calls(req.token).Models(req.Context())
 	switch {
-	case isClosed(err):
+	case isAccessDenied(err):
 		page.Closed = true
 	case err != nil:
 		page.Fault = format.Capitalize(reasonOf(err))
@@ -84,7 +84,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	}
 
 	for _, t := range page.Tiers {
-		t.fill(page.Used, here)
+		t.addRows(page.Used, here)
 		addUse(&page.All, &t.Sum)
 	}
 
@@ -98,14 +98,14 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	return &content{page: "models", title: "Models", data: page, isEmpty: isEmpty}, nil
 }
 
-// isClosed reports whether a node refused a request because of who sent it.
-func isClosed(err error) bool {
+// isAccessDenied reports whether a node refused a request because of who sent it.
+func isAccessDenied(err error) bool {
 	refusal, ok := errors.AsType[*wire.Problem](err)
 	return ok && (refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden)
 }
 
-// fill adds the tier's models that have answered, and then its other backends.
-func (t *tier) fill(used []wire.ModelUse, here []Backend) {
+// addRows adds the tier's models that have answered, and then its other backends.
+func (t *tier) addRows(used []wire.ModelUse, here []Backend) {
 	for i := range used {
 		if used[i].Tier == t.Name {
 			t.Rows = append(t.Rows, backendRow{ModelUse: used[i]})
@@ -143,11 +143,11 @@ func (*modelsPage) Dollars(micro int64) string {
 		return fmt.Sprintf("$0.%04d", (micro+99)/100)
 	}
 	cents := (micro + cent - 1) / cent
-	return fmt.Sprintf("$%s.%02d", number(cents/100), cents%100)
+	return fmt.Sprintf("$%s.%02d", formatNumber(cents/100), cents%100)
 }
 
 // Millis formats the time of an answer.
-func (*modelsPage) Millis(n int64) string { return brief(n) }
+func (*modelsPage) Millis(n int64) string { return formatShortDuration(n) }
 
 // Today returns what an owner has spent in the current day of UTC.
 func (p *modelsPage) Today(o wire.OwnerSpending) budget.Amount {
@@ -168,4 +168,4 @@ func (p *modelsPage) Month(o wire.OwnerSpending) (sum budget.Amount) {
 }
 
 // When formats the time of an audit.
-func (p *modelsPage) When(a wire.ModelAudit) string { return p.clock(a.Time.String()) }
+func (p *modelsPage) When(a wire.ModelAudit) string { return p.formatTime(a.Time.String()) }

@@ -24,7 +24,7 @@ type networkPage struct {
 	Findings          []wire.Finding
 	Quorum, Spare     int // regions that a certificate needs, and that may still fail
 	SpareKnown        bool
-	Figures           []figure
+	Figures           []metric
 	Own               *regionRow
 	Rows              []*regionRow // the own region first
 	Nodes             []nodeRow
@@ -33,8 +33,8 @@ type networkPage struct {
 	Flags             string // options with which a command reaches this node
 }
 
-// figure is a number with its last hour.
-type figure struct {
+// metric is a number with its last hour.
+type metric struct {
 	Name, Value, Note string
 	theme.Chart
 }
@@ -59,9 +59,9 @@ type nodeRow struct {
 	Skewed, DiskLow                      bool
 }
 
-func (h *Handler) network(req *request) (*content, error) {
+func (h *Handler) showNetwork(req *request) (*content, error) {
 	s := req.state
-	page := &networkPage{Findings: h.findings(req), Workstation: h.cfg.Document != "", Flags: req.logFlags}
+	page := &networkPage{Findings: h.listFindings(req), Workstation: h.cfg.Document != "", Flags: req.logFlags}
 	shown := &content{page: "network", title: "Network", data: page}
 	if s.err != nil {
 		return shown, nil //nolint:nilerr // the page lists this as a problem
@@ -88,14 +88,14 @@ func (h *Handler) network(req *request) (*content, error) {
 	}
 
 	page.addNodes(n.Nodes)
-	page.addFigures(n)
-	page.Tree = h.tree(req)
+	page.addMetrics(n)
+	page.Tree = h.readTree(req)
 	return shown, nil
 }
 
 // regionRow returns a region's row in the table of the network. Of several states, it shows the gravest.
 func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
-	row := &regionRow{NetworkRegion: region, RTT: millis(region.RTTMillis)}
+	row := &regionRow{NetworkRegion: region, RTT: formatMillis(region.RTTMillis)}
 
 	// A read replica knows only the total number of another region's nodes, not how many are read replicas.
 	if region.Voters > 0 {
@@ -194,7 +194,7 @@ func (p *networkPage) nodeRow(node wire.NodeStatus, peers []wire.Peer) nodeRow {
 	row.Version = node.Version
 	row.Term = voter.Term
 	if i := slices.IndexFunc(peers, func(peer wire.Peer) bool { return peer.NodeKey == node.NodeKey }); i >= 0 {
-		row.RTT = millis(peers[i].RTTMillis)
+		row.RTT = formatMillis(peers[i].RTTMillis)
 		if ahead := peers[i].ClockMillis; ahead != nil {
 			row.setSkew(*ahead)
 		}
@@ -234,15 +234,15 @@ func (p *networkPage) roleOf(node wire.NodeStatus) string {
 
 func (r *nodeRow) setSkew(ahead int64) {
 	off := (time.Duration(ahead) * time.Millisecond).Abs()
-	r.Skew = cmp.Or(millis(float64(off.Milliseconds())), "0 ms")
+	r.Skew = cmp.Or(formatMillis(float64(off.Milliseconds())), "0 ms")
 	r.Skewed = off > wire.ClockSkewMax
 	if ahead != 0 {
 		r.Skew = map[bool]string{true: "+", false: "−"}[ahead > 0] + r.Skew
 	}
 }
 
-// millis formats a number of milliseconds. It returns "" for 0, which means that nothing was measured.
-func millis(ms float64) string {
+// formatMillis formats a number of milliseconds. It returns "" for 0, which means that nothing was measured.
+func formatMillis(ms float64) string {
 	switch {
 	case ms <= 0:
 		return ""
@@ -254,10 +254,10 @@ func millis(ms float64) string {
 	return format.Duration(time.Duration(ms * float64(time.Millisecond)))
 }
 
-// addFigures adds the page's key numbers, each with a chart of the past hour.
-func (p *networkPage) addFigures(network *wire.Network) {
-	add := func(name, value, note string, of func(*wire.Sample) (y float64, measured bool)) *figure {
-		f := figure{name, value, note, theme.Chart{Label: name + " over the past hour"}}
+// addMetrics adds the page's key numbers, each with a chart of the past hour.
+func (p *networkPage) addMetrics(network *wire.Network) {
+	add := func(name, value, note string, of func(*wire.Sample) (y float64, measured bool)) *metric {
+		f := metric{name, value, note, theme.Chart{Label: name + " over the past hour"}}
 		for i := range network.Samples {
 			if y, measured := of(&network.Samples[i]); measured {
 				f.Points = append(f.Points, theme.Point{X: float64(network.Samples[i].Time), Y: y})
@@ -268,14 +268,14 @@ func (p *networkPage) addFigures(network *wire.Network) {
 	}
 
 	latency := func(name string, hour wire.Latency, of func(*wire.Sample) wire.Latency) {
-		note := "p99; median " + millis(hour.MedianMillis)
+		note := "p99; median " + formatMillis(hour.MedianMillis)
 		if hour.P99Millis == 0 {
 			note = "measured on voters only"
 			if p.Role == wire.RoleVoter {
 				note = "none in the past hour"
 			}
 		}
-		add(name, cmp.Or(millis(hour.P99Millis), "–"), note, func(s *wire.Sample) (float64, bool) {
+		add(name, cmp.Or(formatMillis(hour.P99Millis), "–"), note, func(s *wire.Sample) (float64, bool) {
 			return of(s).P99Millis, of(s).P99Millis > 0
 		})
 	}
@@ -287,7 +287,7 @@ func (p *networkPage) addFigures(network *wire.Network) {
 		peak = max(peak, s.Rate)
 	}
 
-	size := add("Ledger size ("+p.Region+")", number(p.Ledger.Size), "entries", func(s *wire.Sample) (float64, bool) {
+	size := add("Ledger size ("+p.Region+")", formatNumber(p.Ledger.Size), "entries", func(s *wire.Sample) (float64, bool) {
 		return float64(s.Entries), true
 	})
 	if len(size.Points) > 0 {
@@ -305,8 +305,8 @@ func (p *networkPage) addFigures(network *wire.Network) {
 		func(s *wire.Sample) (float64, bool) { return float64(s.Signing), true }).Steps = true
 }
 
-// evidence sends the evidence against a region. `bizra verify` checks it.
-func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
+// serveEvidence sends the evidence against a region. `bizra verify` checks it.
+func (h *Handler) serveEvidence(w http.ResponseWriter, r *http.Request) {
 	e, err := h.cfg.Region.Evidence(r.Context(), r.PathValue("region"))
 	if err != nil {
 		status := http.StatusBadGateway

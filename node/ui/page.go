@@ -3,7 +3,7 @@
 // It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
 // page works without JavaScript and has its own URL. JavaScript is used only to avoid page reloads and show new calls.
 //
-// All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or
+// All text from agents is untrusted. The templates escape it, and [revealHiddenCharacters] replaces characters that would hide or
 // reorder text.
 package ui
 
@@ -89,7 +89,7 @@ type Handler struct {
 	pages   map[string]*template.Template
 	version string // of the static files
 	region  statusCache
-	tries   tries
+	tries   passphraseLimiter
 	badge   atomic.Pointer[badge]
 }
 
@@ -121,43 +121,43 @@ func New(cfg Config) (*Handler, error) {
 		region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)},
 	}
 
-	handler.load()
+	handler.parseTemplates()
 
 	for pattern, v := range map[string]view{
-		"GET /{$}":            handler.home,
-		"GET /ledger":         handler.ledger,
-		"GET /ledger/{id}":    handler.ledger,
+		"GET /{$}":            handler.showHome,
+		"GET /ledger":         handler.showLedger,
+		"GET /ledger/{id}":    handler.showLedger,
 		"GET /calls":          handler.showCalls,
 		"GET /calls/{id}":     handler.showCalls,
-		"GET /approvals":      handler.approvals,
-		"GET /approvals/{id}": handler.approvals,
-		"GET /network":        handler.network,
-		"GET /sessions":       handler.sessions,
-		"GET /sessions/{id}":  handler.session,
-		"GET /governance":     handler.governance,
-		"GET /agents":         handler.agents,
-		"GET /market":         handler.market,
-		"GET /models":         handler.models,
-		"GET /memory":         handler.memory,
-		"GET /memory/{id}":    handler.memory,
-		"POST /memory":        handler.memory,
-		"POST /memory/{id}":   handler.memory,
-		"GET /verify":         handler.verify,
+		"GET /approvals":      handler.showApprovals,
+		"GET /approvals/{id}": handler.showApprovals,
+		"GET /network":        handler.showNetwork,
+		"GET /sessions":       handler.showSessions,
+		"GET /sessions/{id}":  handler.showSession,
+		"GET /governance":     handler.showGovernance,
+		"GET /agents":         handler.showAgents,
+		"GET /market":         handler.showMarket,
+		"GET /models":         handler.showModels,
+		"GET /memory":         handler.showMemory,
+		"GET /memory/{id}":    handler.showMemory,
+		"POST /memory":        handler.showMemory,
+		"POST /memory/{id}":   handler.showMemory,
+		"GET /verify":         handler.showVerify,
 		"GET /":               func(*request) (*content, error) { return nil, errNoPage },
 	} {
 		handler.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { handler.serve(w, r, v) })
 	}
 
-	handler.mux.HandleFunc("GET /calls/{id}/proof", handler.proof)
-	handler.mux.HandleFunc("GET /ledger/{id}/proof", handler.proof)
-	handler.mux.HandleFunc("GET /network/evidence/{region}", handler.evidence)
-	handler.mux.HandleFunc("GET /sessions/{id}/proof", handler.proof)
-	handler.mux.HandleFunc("GET /verify/federation.json", handler.federationDocument)
-	handler.mux.HandleFunc("POST /approvals/{id}", handler.decide)
-	handler.mux.HandleFunc("POST /memory/{id}/forget", handler.forget)
-	handler.mux.HandleFunc("GET /docs", handler.docs())
-	handler.mux.HandleFunc("GET /openapi.json", openAPI)
-	handler.mux.HandleFunc("GET /static/{file}", handler.static)
+	handler.mux.HandleFunc("GET /calls/{id}/proof", handler.serveBundle)
+	handler.mux.HandleFunc("GET /ledger/{id}/proof", handler.serveBundle)
+	handler.mux.HandleFunc("GET /network/evidence/{region}", handler.serveEvidence)
+	handler.mux.HandleFunc("GET /sessions/{id}/proof", handler.serveBundle)
+	handler.mux.HandleFunc("GET /verify/federation.json", handler.serveFederationDocument)
+	handler.mux.HandleFunc("POST /approvals/{id}", handler.handleDecision)
+	handler.mux.HandleFunc("POST /memory/{id}/forget", handler.handleForget)
+	handler.mux.HandleFunc("GET /docs", handler.docsHandler())
+	handler.mux.HandleFunc("GET /openapi.json", serveOpenAPI)
+	handler.mux.HandleFunc("GET /static/{file}", handler.serveStatic)
 
 	// Anybody may ask for static files, so no path below them leads to a page.
 	handler.mux.HandleFunc("GET /static/", http.NotFound)
@@ -166,9 +166,9 @@ func New(cfg Config) (*Handler, error) {
 	return handler, nil
 }
 
-// load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
+// parseTemplates parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
 // an error is a bug.
-func (h *Handler) load() {
+func (h *Handler) parseTemplates() {
 	sum := sha256.New()
 	sum.Write([]byte(theme.CSS()))
 	static, _ := fs.Glob(files, "static/*")
@@ -180,8 +180,8 @@ func (h *Handler) load() {
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
 	funcs := template.FuncMap{
-		"prose":         prose,
-		"number":        number,
+		"prose":         splitProse,
+		"number":        formatNumber,
 		"capital":       format.Capitalize,
 		"sessionPath":   sessionPath,
 		"score":         describe.Score,
@@ -219,7 +219,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.safe.ServeHTTP(w, r)
 }
 
-func (h *Handler) static(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveStatic(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Get("v") == h.version {
 		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	}
@@ -285,7 +285,7 @@ func (h *Handler) newRequest(r *http.Request) *request {
 		now:      time.Now().In(zoneOf(r)),
 		state:    h.region.get(r.Context()),
 	}
-	req.waiting = sync.OnceValues(func() (operate.PendingCalls, error) { return h.listWaiting(req, "") })
+	req.waiting = sync.OnceValues(func() (operate.PendingCalls, error) { return h.listPending(req, "") })
 	if req.calls != nil {
 		return req
 	}
@@ -329,7 +329,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 			w.WriteHeader(http.StatusNoContent)
 			return
 		}
-		h.stream(w, r, v)
+		h.streamPage(w, r, v)
 		return
 	}
 	text, status := h.render(r, v)
@@ -357,22 +357,22 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	switch lag := behind.Load(); {
 	case lag != nil && (err != nil || shown.page != "network"):
 		missing := format.Count(lag.Entries, "entry is", "entries are")
-		shown = unknown("The index is catching up with the ledger.",
+		shown = unknownContent("The index is catching up with the ledger.",
 			missing+" not indexed yet, so lists and counts would be incomplete.")
 	case req.isStale() && (isMissing || isEmpty):
-		shown = unknown("This node may be out of date.",
+		shown = unknownContent("This node may be out of date.",
 			req.state.Node+" has no data for this page, but its region might. See the Network page for details.")
 	case err != nil:
-		shown = h.failed(r, err)
+		shown = h.errorContent(r, err)
 	}
 
 	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Data: shown.data}
-	f.Menu, f.Section = menu(shown.page)
+	f.Menu, f.Section = buildMenu(shown.page)
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
 
 	_, offset := req.now.Zone()
 	f.Offset = offset / 60
-	f.Findings = h.findings(req)
+	f.Findings = h.listFindings(req)
 	f.Waiting = h.badgeOf(req, shown.page)
 	if req.state.err == nil {
 		f.Place = req.state.Region
@@ -388,13 +388,13 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		const message = "Failed to render this page. See the server log for details.\n"
 		return []byte(message), http.StatusInternalServerError
 	}
-	return visible(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
+	return revealHiddenCharacters(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
 }
 
 const unknownRefreshSeconds = "3"
 
-// unknown returns the page of a node that does not know the answer yet. The browser reloads it until the node does.
-func unknown(lead, text string) *content {
+// unknownContent returns the page of a node that does not know the answer yet. The browser reloads it until the node does.
+func unknownContent(lead, text string) *content {
 	page := &failedPage{Lead: lead, Text: text}
 	return &content{page: "failed", title: "Not available yet", status: http.StatusServiceUnavailable, data: page}
 }
@@ -421,7 +421,7 @@ func subjectOf(r *http.Request) (one, many string) {
 	return "entry", "entries"
 }
 
-func (h *Handler) failed(r *http.Request, err error) *content {
+func (h *Handler) errorContent(r *http.Request, err error) *content {
 	page := &failedPage{}
 	one, many := subjectOf(r)
 	shown := &content{page: "failed", title: "Unavailable", data: page}

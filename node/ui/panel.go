@@ -52,7 +52,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 	if err != nil {
 		return nil, err
 	}
-	shown.Back = filters.with("/calls", "", "")
+	shown.Back = filters.urlWith("/calls", "", "")
 
 	// The panel does without the receipt if the region does not respond. The log of a workstation may also have calls
 	// of an earlier ledger, about which this region's certificates say nothing.
@@ -68,14 +68,14 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 
 func (h *Handler) newCallPanel(req *request, call *wire.Call, filters *filter) (_ *panel, err error) {
 	shown := &panel{row: req.callRow(call, filters), Entry: call.Entry}
-	shown.Pieces = piecesOf(describe.Command(call, 0), call.Part)
+	shown.Pieces = splitCommand(describe.Command(call, 0), call.Part)
 	shown.addCallFacts(call, h.sessionLink(req, call.Session), req.now)
 	if call.Approve != "" && h.cfg.Approvals != nil {
 		shown.Approve = "/approvals#" + call.Approve
 	}
 
 	// An agent can view its own entries, but not the list of calls.
-	if shown.Around, err = req.around(call, filters); isClosed(err) {
+	if shown.Around, err = req.neighborsOf(call, filters); isAccessDenied(err) {
 		err = nil
 	}
 	return shown, err
@@ -96,7 +96,7 @@ func (h *Handler) entryPanel(req *request, id string, filters *filter) (*panel, 
 	}
 
 	shown.ID = strconv.FormatInt(entry.Index, 10)
-	shown.Back = filters.with("/ledger", "before", req.URL.Query().Get("before"))
+	shown.Back = filters.urlWith("/ledger", "before", req.URL.Query().Get("before"))
 	shown.addReceipt(entry)
 	shown.Proof = h.proofOf(req, entry, "/ledger", "entry", shown.ID)
 	if entry.Sent == nil && shown.Proof != nil { // only a proof has a bundle, and only readers get it
@@ -201,7 +201,7 @@ func (p *panel) addEntryFacts(entry *wire.Entry, sessionLink string) {
 		addFact(&p.Facts, "follows", "the call in entry "+ended, "/ledger/"+ended)
 	}
 	if trade := receipt.Market; trade != nil {
-		addFact(&p.Facts, "paid", number(trade.Paid)+" micro-credits, and "+number(trade.Tax)+" in tax", "/market")
+		addFact(&p.Facts, "paid", formatNumber(trade.Paid)+" micro-credits, and "+formatNumber(trade.Tax)+" in tax", "/market")
 	}
 
 	addFact(&p.Details, describe.FactSession, entry.Session, sessionLink)

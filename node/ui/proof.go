@@ -39,7 +39,7 @@ func (h *Handler) proofOf(q *request, entry *wire.Entry, path, of, id string) *p
 	}
 
 	p.Link = path + "/" + id + "/proof"
-	p.Command = piecesOf("bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
+	p.Command = splitCommand("bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
 	if h.cfg.Document == "" {
 		p.Fetch = strings.TrimSpace("bizra federation show --json " + q.logFlags)
 	}
@@ -48,9 +48,9 @@ func (h *Handler) proofOf(q *request, entry *wire.Entry, path, of, id string) *p
 
 var notPlain = regexp.MustCompile(`[^A-Za-z0-9-]`)
 
-// proof sends the bundle of a call, an entry or a session. Anybody can check it offline.
-func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
-	bundle, err := h.bundle(r)
+// serveBundle sends the bundle of a call, an entry or a session. Anybody can check it offline.
+func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
+	bundle, err := h.buildBundle(r)
 	if err != nil {
 		h.serve(w, r, func(*request) (*content, error) { return nil, err })
 		return
@@ -62,8 +62,8 @@ func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(bundle) //nolint:gosec // JSON that the browser saves; an error means that the browser has disconnected
 }
 
-// bundle returns what `bizra bundle` saves.
-func (h *Handler) bundle(r *http.Request) ([]byte, error) {
+// buildBundle returns what `bizra bundle` saves.
+func (h *Handler) buildBundle(r *http.Request) ([]byte, error) {
 	q := h.newRequest(r)
 	region := h.cfg.Region.WithToken(q.token)
 	text, err := plainBundle(r, q, region)

@@ -74,8 +74,8 @@ func (r row) Icon() string {
 func (q *request) callRow(call *wire.Call, filters *filter) row {
 	shown := row{
 		ID:       call.ID,
-		Time:     q.clock(call.At),
-		Link:     filters.with("/calls/"+call.ID, "", ""),
+		Time:     q.formatTime(call.At),
+		Link:     filters.urlWith("/calls/"+call.ID, "", ""),
 		Agent:    describe.Agent(call),
 		Place:    call.Person,
 		Line:     lineOf(call),
@@ -141,7 +141,7 @@ func (q *request) notesOf(call *wire.Call) (notes []string) {
 		notes = append(notes, "Audit mode: "+strings.Join(call.Trials, ", ")+" would have applied")
 	}
 	if call.Claimed != "" {
-		notes = append(notes, "The agent claims "+q.clock(call.Claimed))
+		notes = append(notes, "The agent claims "+q.formatTime(call.Claimed))
 	}
 	return notes
 }
@@ -178,7 +178,7 @@ func chipsOf(call *wire.Call) (chips []chip) {
 
 // entryRow returns the row of any entry. That of a call is the same as in the list of calls.
 func (q *request) entryRow(entry *wire.Entry, filters *filter) row {
-	shown := row{Time: q.clock(entry.RecordedAt().String()), Agent: entry.AgentID, Line: describeEntry(entry)}
+	shown := row{Time: q.formatTime(entry.RecordedAt().String()), Agent: entry.AgentID, Line: describeEntry(entry)}
 	if receipt := entry.Receipt; entry.Call != nil {
 		shown = q.callRow(entry.Call, filters)
 		shown.Why = cmp.Or(whyDenied(entry), shown.Why)
@@ -189,7 +189,7 @@ func (q *request) entryRow(entry *wire.Entry, filters *filter) row {
 
 	// The list stays on its page.
 	shown.ID = strconv.FormatInt(entry.Index, 10)
-	shown.Link = filters.with("/ledger/"+shown.ID, "before", q.URL.Query().Get("before"))
+	shown.Link = filters.urlWith("/ledger/"+shown.ID, "before", q.URL.Query().Get("before"))
 	shown.Finality = entry.Finality
 	return shown
 }

@@ -51,13 +51,13 @@ func layersOf(rules []*tally) (layers []*layerView, others []*tally) {
 	}
 
 	for _, layer := range layers {
-		layer.fold()
+		layer.collapseQuietRules()
 	}
 	return layers, others
 }
 
-// fold moves the rules without calls of a long layer to Quiet. They are the last ones.
-func (l *layerView) fold() {
+// collapseQuietRules moves the rules without calls of a long layer to Quiet. They are the last ones.
+func (l *layerView) collapseQuietRules() {
 	first := slices.IndexFunc(l.Rules, func(t *tally) bool { return t.Decided() == series{} })
 	if first >= 0 && len(l.Rules) > unfoldedRulesMax {
 		l.Quiet = l.Rules[first:]
@@ -80,14 +80,14 @@ func (t *tally) Terms() (terms []string) {
 	}
 
 	match := &t.Rule.Match
-	add("who", joined(match.Who))
-	add("unless_who", joined(match.UnlessWho))
-	add("tool", joined(match.Tool))
-	add("unless_tool", joined(match.UnlessTool))
-	add("does", joined(match.Does))
-	add("what", joined(match.What))
-	add("where", joined(match.Where))
-	add("label", joined(match.Label))
+	add("who", joinValues(match.Who))
+	add("unless_who", joinValues(match.UnlessWho))
+	add("tool", joinValues(match.Tool))
+	add("unless_tool", joinValues(match.UnlessTool))
+	add("does", joinValues(match.Does))
+	add("what", joinValues(match.What))
+	add("where", joinValues(match.Where))
+	add("label", joinValues(match.Label))
 	add("origin", string(match.Origin))
 	if match.Whole {
 		add("whole", "true")
@@ -115,7 +115,7 @@ func (t *tally) Within() string {
 	return format.Duration(time.Duration(t.Rule.WithinMillis) * time.Millisecond)
 }
 
-func joined[T ~string](values []T) string {
+func joinValues[T ~string](values []T) string {
 	texts := make([]string, len(values))
 	for i, value := range values {
 		texts[i] = string(value)

@@ -67,17 +67,17 @@ type sessionRow struct {
 }
 
 func (q *request) sessionRow(s *wire.ActiveSession) sessionRow {
-	return sessionRow{s, q.clock(s.Opened.String()), q.clock(s.Active.String()), duration(int64(s.Active - s.Opened))}
+	return sessionRow{s, q.formatTime(s.Opened.String()), q.formatTime(s.Active.String()), formatDuration(int64(s.Active - s.Opened))}
 }
 
-func duration(n int64) string { return format.Duration(time.Duration(n) * time.Millisecond) }
+func formatDuration(n int64) string { return format.Duration(time.Duration(n) * time.Millisecond) }
 
-// brief is [duration] for calls, which often take less than a tenth of a second.
-func brief(n int64) string {
+// formatShortDuration is [formatDuration] for calls, which often take less than a tenth of a second.
+func formatShortDuration(n int64) string {
 	if n < 1000 {
 		return fmt.Sprint(n, " ms")
 	}
-	return duration(n)
+	return formatDuration(n)
 }
 
 type sessionsPage struct {
@@ -88,7 +88,7 @@ type sessionsPage struct {
 	Pruned        bool // the node has deleted old entries, with their sessions
 }
 
-func (h *Handler) sessions(q *request) (*content, error) {
+func (h *Handler) showSessions(q *request) (*content, error) {
 	p := &sessionsPage{Flags: q.logFlags, Search: strings.TrimSpace(q.FormValue("text"))}
 	p.Before, _ = strconv.ParseInt(q.FormValue("before"), 10, 64) // 0 is the first page
 	prefix := p.Search
@@ -146,8 +146,8 @@ type span struct {
 	Spent          string  // tokens of a model
 }
 
-// session shows a page of a session's entries, oldest first, with their graph.
-func (h *Handler) session(req *request) (*content, error) {
+// showSession shows a page of a session's entries, oldest first, with their graph.
+func (h *Handler) showSession(req *request) (*content, error) {
 	id := sessionID(req.Request)
 	region := h.cfg.Region
 	query := wire.EntryQuery{Session: id, OldestFirst: !req.URL.Query().Has("before"), Limit: stepsMax}
@@ -177,7 +177,7 @@ func (h *Handler) session(req *request) (*content, error) {
 		Flags:      req.logFlags,
 		First:      entries[0].Index,
 		Next:       entries[len(entries)-1].Index + 1,
-		Start:      req.clock(entries[0].RecordedAt().String()),
+		Start:      req.formatTime(entries[0].RecordedAt().String()),
 	}
 	if page.Trace, err = region.Trace(req.Context(), id, page.First); err != nil {
 		return nil, err
@@ -204,8 +204,8 @@ func (h *Handler) session(req *request) (*content, error) {
 
 	page.Attested = req.state.err == nil && page.Last.Index < req.state.Attestation.Attested
 
-	page.arrange(entries)
-	page.measure()
+	page.buildRows(entries)
+	page.placeOnTimeAxis()
 	page.summarize()
 	return &content{page: "session", title: "Session " + id, data: page}, nil
 }
@@ -216,8 +216,8 @@ func (p *sessionPage) Paged() bool { return p.Before.Entries > 0 || p.Later > 0 
 // WastedText says how many calls brought the session no further.
 func (p *sessionPage) WastedText() string { return describe.Wasted(p.Trace) }
 
-// arrange makes the rows and their graph.
-func (p *sessionPage) arrange(entries []wire.Entry) {
+// buildRows makes the rows and their graph.
+func (p *sessionPage) buildRows(entries []wire.Entry) {
 	p.Graph = new(graph)
 	lanes := p.Before.Lanes
 	tips := map[int]point{}
@@ -251,7 +251,7 @@ func (p *sessionPage) arrange(entries []wire.Entry) {
 		}
 
 		s := newSpan(entry)
-		at := p.Graph.add(lane, s.Class, parents...)
+		at := p.Graph.addStep(lane, s.Class, parents...)
 		p.Rows = append(p.Rows, s)
 
 		// A denied entry has a row, but does not move the tip of its lane.
@@ -265,15 +265,15 @@ func (p *sessionPage) arrange(entries []wire.Entry) {
 		// A rollback points back to its ancestor, which may be above this page.
 		if to, has := made[entry.Ancestor]; has {
 			s.Back = p.Rows[to.Row].Index
-			p.Graph.back(at, to)
+			p.Graph.addRollbackArrow(at, to)
 		} else if entry.Ancestor != "" {
-			p.Graph.back(at, point{Row: above})
+			p.Graph.addRollbackArrow(at, point{Row: above})
 		}
 	}
 
 	for lane, head := range lanes {
 		if head != "" {
-			p.Graph.line(tips[lane], p.Graph.Rows)
+			p.Graph.extendLane(tips[lane], p.Graph.Rows)
 		}
 	}
 }
@@ -361,7 +361,7 @@ func (s *span) addUsage(claims *wire.Claims) {
 		s.Claimed = took
 	}
 	if claims.SpentTokens > 0 {
-		s.Spent = number(claims.SpentTokens)
+		s.Spent = formatNumber(claims.SpentTokens)
 	}
 }
 
@@ -392,9 +392,9 @@ func (s *span) Outcome() string {
 func (s *span) Took() string {
 	switch {
 	case s.Claimed > 0:
-		return brief(s.Claimed) + " claimed"
+		return formatShortDuration(s.Claimed) + " claimed"
 	case s.Millis > 0:
-		return brief(s.Millis)
+		return formatShortDuration(s.Millis)
 	default:
 		return ""
 	}
@@ -402,8 +402,8 @@ func (s *span) Took() string {
 
 const ticks = 5 // intervals of a time axis
 
-// axis returns the ticks of a time axis that covers a number of milliseconds.
-func axis(covered float64) (list []theme.Tick) {
+// axisTicks returns the ticks of a time axis that covers a number of milliseconds.
+func axisTicks(covered float64) (list []theme.Tick) {
 	step := 100.0
 
 	// The factors lead from 0.1 s to a day, in round steps.
@@ -415,20 +415,20 @@ func axis(covered float64) (list []theme.Tick) {
 
 	step *= max(1, math.Ceil(covered/ticks/step))
 	for i := range ticks + 1 {
-		list = append(list, theme.Tick{At: float64(i) * step, Text: duration(int64(i) * int64(step))})
+		list = append(list, theme.Tick{At: float64(i) * step, Text: formatDuration(int64(i) * int64(step))})
 	}
 	return list
 }
 
-// measure places the rows on their time axis.
-func (p *sessionPage) measure() {
+// placeOnTimeAxis places the rows on their time axis.
+func (p *sessionPage) placeOnTimeAxis() {
 	start := p.Rows[0].Time
 	end := p.Rows[0].Time
 	for _, s := range p.Rows {
 		end = max(end, s.End.Time)
 	}
 
-	p.Axis = axis(float64(end - start))
+	p.Axis = axisTicks(float64(end - start))
 	percent := func(part int64, whole float64) float64 { return math.Round(float64(part)*1000/max(whole, 1)) / 10 }
 	for _, s := range p.Rows {
 		ended := int64(s.Time-start) + s.Millis
@@ -445,7 +445,7 @@ func (p *sessionPage) summarize() {
 	add := func(n int64, class, one, many, filter string) {
 		if n > 0 {
 			p.Say.Parts = append(p.Say.Parts, part{
-				Text:  number(n) + plural(int(n), one, many),
+				Text:  formatNumber(n) + plural(int(n), one, many),
 				Class: class,
 				Link:  "/ledger?session=" + url.QueryEscape(p.ID) + filter,
 			})
@@ -455,8 +455,8 @@ func (p *sessionPage) summarize() {
 	add(p.Failed, "wait", " step failed", " steps failed", "")
 	add(p.Total.Rollbacks, "wait", " rollback occurred", " rollbacks occurred", "&action=session.rollback")
 	add(p.Denied, "stop", " step was denied or held", " steps were denied or held", "&outcome=denied")
-	p.Say.join(0)
-	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))
+	p.Say.punctuate(0)
+	p.Whole = axisTicks(float64(p.Total.Time - p.Curve[0].Time))
 	p.Tokens = theme.Chart{
 		Label:  "Tokens over time",
 		Steps:  true,

@@ -18,8 +18,8 @@ const (
 	retryMillis  = 2000
 )
 
-// stream sends the page each time it changes, until the browser closes the stream.
-func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
+// streamPage sends the page each time it changes, until the browser closes the stream.
+func (h *Handler) streamPage(w http.ResponseWriter, r *http.Request, v view) {
 	to := http.NewResponseController(w)
 	w.Header().Set("Content-Type", wire.MediaEvents)
 	w.Header().Set("X-Accel-Buffering", "no") // tells proxies not to delay changes
@@ -46,7 +46,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 		case isShown && !bytes.Equal(text, sent):
 			sent = text
 			beat = time.Now()
-			err = send(eventOf(text))
+			err = send(encodeEvent(text))
 		case time.Since(beat) >= wire.HeartbeatInterval-pollInterval:
 			beat = time.Now()
 			err = send([]byte(":\n\n"))
@@ -54,7 +54,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	}
 }
 
-func eventOf(data []byte) []byte {
+func encodeEvent(data []byte) []byte {
 	lines := bytes.ReplaceAll(bytes.TrimSpace(data), []byte("\n"), []byte("\ndata: "))
 	return fmt.Appendf(nil, "data: %s\n\n", lines)
 }

@@ -21,8 +21,8 @@ var (
 	blankLines   = regexp.MustCompile(`\n([\t ]*\n){3,}`)
 )
 
-// prose splits a sentence at its backticks. The text between them is code, and so is the path of a document.
-func prose(text string) (pieces []piece) {
+// splitProse splits a sentence at its backticks. The text between them is code, and so is the path of a document.
+func splitProse(text string) (pieces []piece) {
 	for i, part := range strings.Split(text, "`") {
 		if i%2 == 1 {
 			pieces = append(pieces, piece{Text: part, Code: true})
@@ -40,11 +40,11 @@ func prose(text string) (pieces []piece) {
 	return pieces
 }
 
-// piecesOf splits a command for display and marks part in it. It replaces many empty lines with a note, because they
+// splitCommand splits a command for display and marks part in it. It replaces many empty lines with a note, because they
 // could hide the rest.
-func piecesOf(command, part string) (pieces []piece) {
+func splitCommand(command, part string) (pieces []piece) {
 	if before, after, found := strings.Cut(command, part); found && part != "" {
-		return append(append(piecesOf(before, ""), piece{Text: part, Mark: true}), piecesOf(after, "")...)
+		return append(append(splitCommand(before, ""), piece{Text: part, Mark: true}), splitCommand(after, "")...)
 	}
 
 	command = blankLines.ReplaceAllStringFunc(command, func(blank string) string {
@@ -64,9 +64,9 @@ const (
 	deleteCharacter = 0x7f
 )
 
-// visible replaces characters that a browser would not show, or that change the order of other characters, with
+// revealHiddenCharacters replaces characters that a browser would not show, or that change the order of other characters, with
 // symbols. It examines the whole page, so that no text is missed. The templates contain no such characters.
-func visible(page []byte) []byte {
+func revealHiddenCharacters(page []byte) []byte {
 	shown := make([]byte, 0, len(page))
 	for len(page) > 0 {
 		r, size := utf8.DecodeRune(page)

@@ -20,8 +20,8 @@ type treePart struct {
 	q             *request
 }
 
-// tree reads the tree with the rights of whoever asked for the page. The rest of the page is useful without it.
-func (h *Handler) tree(q *request) *treePart {
+// readTree reads the tree with the rights of whoever asked for the page. The rest of the page is useful without it.
+func (h *Handler) readTree(q *request) *treePart {
 	tree, err := h.cfg.Region.TreeSummary(q.Context())
 	if err != nil {
 		return &treePart{Error: format.Capitalize(reasonOf(err))}

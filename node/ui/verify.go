@@ -11,8 +11,8 @@ import (
 // bundlePath keeps a link from making the script fetch anything but a bundle of this server.
 var bundlePath = regexp.MustCompile(`^(/(calls|ledger|sessions)/[\w.~-]+/proof)?$`)
 
-// verify shows the page on which the browser verifies a bundle. static/verifier.js is built from sdk/typescript.
-func (h *Handler) verify(q *request) (*content, error) {
+// showVerify shows the page on which the browser verifies a bundle. static/verifier.js is built from sdk/typescript.
+func (h *Handler) showVerify(q *request) (*content, error) {
 	bundle := q.URL.Query().Get("bundle")
 	if !bundlePath.MatchString(bundle) {
 		return nil, errNoPage
@@ -24,7 +24,7 @@ func (h *Handler) verify(q *request) (*content, error) {
 	}, nil
 }
 
-func (h *Handler) federationDocument(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveFederationDocument(w http.ResponseWriter, r *http.Request) {
 	f, err := h.cfg.Region.Federation(r.Context())
 	if err != nil {
 		h.serve(w, r, func(*request) (*content, error) { return nil, err })

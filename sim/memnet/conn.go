@@ -29,8 +29,8 @@ type conn struct {
 	streams []*stream
 }
 
-// join creates a connection unless the hosts are connected already.
-func join(dialer, listener *Host, there, back time.Duration, release func()) (c *conn, made bool, err error) {
+// connectHosts creates a connection unless the hosts are connected already.
+func connectHosts(dialer, listener *Host, there, back time.Duration, release func()) (c *conn, made bool, err error) {
 	// Lock the hosts in the order of their IDs, because each may dial the other at the same time.
 	first := dialer
 	second := listener
@@ -62,8 +62,8 @@ func join(dialer, listener *Host, there, back time.Duration, release func()) (c 
 	return near, true, nil
 }
 
-// announce emits the events for a new connection at this end.
-func (c *conn) announce() {
+// emitConnected emits the events for a new connection at this end.
+func (c *conn) emitConnected() {
 	remote := c.far.host
 	c.notify(func(f network.Notifiee) { f.Connected(&c.host.swarm, c) })
 	_ = c.host.emitters.connectedness.Emit(event.EvtPeerConnectednessChanged{
@@ -87,12 +87,12 @@ func (c *conn) notify(call func(network.Notifiee)) {
 	}
 }
 
-// open opens a stream for the first protocol that the other end serves. The handler there starts one latency later.
-func (c *conn) open(protos []protocol.ID) (network.Stream, error) {
+// openStream opens a stream for the first protocol that the other end serves. The handler there starts one latency later.
+func (c *conn) openStream(protos []protocol.ID) (network.Stream, error) {
 	// libp2p opens a stream without waiting for the other end, so that succeeds even if nobody is there.
 	if c.far.host.poweredOff.Load() {
 		near, _ := newStreams(c, protos[0])
-		if !c.add(near) {
+		if !c.addStream(near) {
 			return nil, network.ErrReset
 		}
 		return near, nil
@@ -105,18 +105,18 @@ func (c *conn) open(protos []protocol.ID) (network.Stream, error) {
 		}
 
 		near, far := newStreams(c, p)
-		if !c.add(near) || !c.far.add(far) {
+		if !c.addStream(near) || !c.far.addStream(far) {
 			near.end(network.ErrReset)
 			return nil, network.ErrReset
 		}
 
-		c.host.net.scheduler.call(c.latency, func() { handle(far) })
+		c.host.net.scheduler.callAfter(c.latency, func() { handle(far) })
 		return near, nil
 	}
 	return nil, ErrNoProtocol
 }
 
-func (c *conn) add(s *stream) bool {
+func (c *conn) addStream(s *stream) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.closed {
@@ -125,7 +125,7 @@ func (c *conn) add(s *stream) bool {
 	return !c.closed
 }
 
-func (c *conn) remove(s *stream) {
+func (c *conn) removeStream(s *stream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.streams = slices.DeleteFunc(c.streams, func(x *stream) bool { return x == s })

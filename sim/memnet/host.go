@@ -165,7 +165,7 @@ func (h *Host) RemoveStreamHandler(p protocol.ID) {
 
 func (h *Host) emitProtocols(e event.EvtPeerProtocolsUpdated) {
 	for _, c := range h.connections() {
-		h.net.scheduler.call(c.latency, func() {
+		h.net.scheduler.callAfter(c.latency, func() {
 			if c.far.host.connTo(h.id) != nil {
 				_ = c.far.host.emitters.protocols.Emit(e)
 			}
@@ -208,7 +208,7 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 // Identify implements p2p.Identifier. It takes one round trip for each host that the address leads to.
 func (h *Host) Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo)) {
 	for _, far := range h.net.hostsAt(address.String()) {
-		if far == h || !h.net.reachable(h.id, far.id) {
+		if far == h || !h.net.isReachable(h.id, far.id) {
 			continue
 		}
 		if periodic.Sleep(ctx, h.net.cfg.Latency(h.id, far.id)+h.net.cfg.Latency(far.id, h.id)) != nil {
@@ -245,7 +245,7 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 	if far == nil {
 		return nil, fmt.Errorf("%w: %v", ErrNoPeer, to)
 	}
-	if !h.net.reachable(h.id, to) {
+	if !h.net.isReachable(h.id, to) {
 		return nil, fmt.Errorf("%w: %v", ErrUnreachable, to)
 	}
 
@@ -254,7 +254,7 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 		return nil, fmt.Errorf("memnet: dial %v: %w", to, err)
 	}
 
-	c, made, err := join(h, far, there, back, release)
+	c, made, err := connectHosts(h, far, there, back, release)
 	if err != nil || !made {
 		release()
 		return c, err
@@ -262,8 +262,8 @@ func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 
 	h.store.RecordLatency(to, there+back)
 	far.store.RecordLatency(h.id, there+back)
-	c.announce()
-	c.far.announce()
+	c.emitConnected()
+	c.far.emitConnected()
 	return c, nil
 }
 
@@ -280,7 +280,7 @@ func (h *Host) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) 
 		}
 	}
 
-	return c.open(protos)
+	return c.openStream(protos)
 }
 
 // Close closes all connections and removes the host from the network.

@@ -184,7 +184,7 @@ func (n *Network) isCut(from, to peer.ID) bool {
 	return cut != nil && *cut != nil && (*cut)(from, to)
 }
 
-func (n *Network) reachable(a, b peer.ID) bool { return !n.isCut(a, b) && !n.isCut(b, a) }
+func (n *Network) isReachable(a, b peer.ID) bool { return !n.isCut(a, b) && !n.isCut(b, a) }
 
 // QueueBytes returns the number of unread bytes in the fullest stream.
 func (n *Network) QueueBytes() (most int) {

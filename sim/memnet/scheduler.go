@@ -40,16 +40,16 @@ func (s *scheduler) roundUp(at time.Time, unit time.Duration) time.Time {
 	return at
 }
 
-// wake wakes the readers of a pipe at a rounded time.
-func (s *scheduler) wake(at time.Time, p *pipe) {
+// wakeAt wakes the readers of a pipe at a rounded time.
+func (s *scheduler) wakeAt(at time.Time, p *pipe) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := s.instant(at)
 	i.pipes = append(i.pipes, p)
 }
 
-// call calls f in a goroutine after the given time, rounded up.
-func (s *scheduler) call(after time.Duration, f func()) {
+// callAfter calls f in a goroutine after the given time, rounded up.
+func (s *scheduler) callAfter(after time.Duration, f func()) {
 	at := s.roundUp(time.Now().Add(after), tick)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,6 +78,6 @@ func (s *scheduler) run(key time.Duration) {
 		go f()
 	}
 	for _, p := range i.pipes {
-		p.scheduled()
+		p.onWakeUp()
 	}
 }

@@ -38,18 +38,18 @@ func newStreams(c *conn, p protocol.ID) (near, far *stream) {
 
 func (s *stream) Read(b []byte) (int, error)  { return s.in.read(b) }
 func (s *stream) Write(b []byte) (int, error) { return s.out.write(b) }
-func (s *stream) CloseWrite() error           { s.out.finish(); return nil }
+func (s *stream) CloseWrite() error           { s.out.closeWrite(); return nil }
 
 func (s *stream) CloseRead() error {
-	if s.in.fail(network.ErrReset) && !s.conn.host.poweredOff.Load() {
-		s.conn.host.net.scheduler.call(s.conn.latency, func() { s.in.abandon() })
+	if s.in.failReads(network.ErrReset) && !s.conn.host.poweredOff.Load() {
+		s.conn.host.net.scheduler.callAfter(s.conn.latency, func() { s.in.failWrites() })
 	}
 	return nil
 }
 
 func (s *stream) Close() error {
-	s.out.finish()
-	s.conn.remove(s)
+	s.out.closeWrite()
+	s.conn.removeStream(s)
 	return s.CloseRead()
 }
 
@@ -63,18 +63,18 @@ func (s *stream) ResetWithError(code network.StreamErrorCode) error {
 
 // end makes reads and writes fail, and one latency later those of the other end as well.
 func (s *stream) end(err error) {
-	ended := s.in.fail(err)
-	s.conn.remove(s)
-	abandoned := s.out.abandon()
+	ended := s.in.failReads(err)
+	s.conn.removeStream(s)
+	abandoned := s.out.failWrites()
 	if (!abandoned && !ended) || s.conn.host.poweredOff.Load() {
 		return
 	}
 
 	in := s.in
 	out := s.out
-	s.conn.host.net.scheduler.call(s.conn.latency, func() {
-		out.fail(remoteError(err))
-		in.abandon()
+	s.conn.host.net.scheduler.callAfter(s.conn.latency, func() {
+		out.failReads(remoteError(err))
+		in.failWrites()
 	})
 }
 
@@ -144,7 +144,7 @@ func newPipe(writer *conn, proto protocol.ID) *pipe {
 	return p
 }
 
-func (p *pipe) cut() bool { return p.conn.host.net.isCut(p.conn.host.id, p.conn.far.host.id) }
+func (p *pipe) isCut() bool { return p.conn.host.net.isCut(p.conn.host.id, p.conn.far.host.id) }
 
 func (p *pipe) read(b []byte) (int, error) {
 	if len(b) == 0 {
@@ -155,7 +155,7 @@ func (p *pipe) read(b []byte) (int, error) {
 	defer p.mu.Unlock()
 
 	for {
-		n, at, err := p.take(b)
+		n, at, err := p.readArrived(b)
 		if n > 0 || err != nil {
 			return n, err
 		}
@@ -173,11 +173,11 @@ func (p *pipe) scheduleWake(at time.Time) {
 		return
 	}
 	p.wakeAt = at
-	p.conn.host.net.scheduler.wake(at, p)
+	p.conn.host.net.scheduler.wakeAt(at, p)
 }
 
-// scheduled is called by the scheduler and wakes the readers.
-func (p *pipe) scheduled() {
+// onWakeUp is called by the scheduler and wakes the readers.
+func (p *pipe) onWakeUp() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !time.Now().Before(p.wakeAt) {
@@ -186,9 +186,9 @@ func (p *pipe) scheduled() {
 	p.changed.Broadcast()
 }
 
-// take reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next
+// readArrived reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next
 // write. The caller holds mu.
-func (p *pipe) take(b []byte) (n int, at time.Time, err error) {
+func (p *pipe) readArrived(b []byte) (n int, at time.Time, err error) {
 	now := time.Now()
 	if p.readErr != nil {
 		return 0, at, p.readErr
@@ -198,7 +198,7 @@ func (p *pipe) take(b []byte) (n int, at time.Time, err error) {
 	}
 
 	switch {
-	case p.cut():
+	case p.isCut():
 		// Nothing arrives. Network.Partition wakes the readers when it restores the link.
 	case len(p.segments) > 0:
 		at = p.segments[0].at
@@ -283,7 +283,7 @@ func (p *pipe) sendSlowly(b []byte, at time.Time, bytesPerSecond int) {
 // send queues a write for delivery. The caller holds mu.
 func (p *pipe) send(b []byte) {
 	impairment := p.conn.host.net.impairmentOf(p)
-	at := p.arrival(impairment.Delay)
+	at := p.arrivalTime(impairment.Delay)
 
 	// A stream is ordered, so a write cannot arrive before the previous one.
 	if k := len(p.segments); k > 0 && at.Before(p.segments[k-1].at) {
@@ -313,25 +313,25 @@ func (p *pipe) send(b []byte) {
 	}
 }
 
-// arrival returns when something written now arrives.
-func (p *pipe) arrival(delay time.Duration) time.Time {
+// arrivalTime returns when something written now arrives.
+func (p *pipe) arrivalTime(delay time.Duration) time.Time {
 	return p.conn.host.net.scheduler.roundUp(time.Now().Add(p.conn.latency+delay), tick)
 }
 
-// finish ends writing. Data that was already written still arrives.
-func (p *pipe) finish() {
+// closeWrite ends writing. Data that was already written still arrives.
+func (p *pipe) closeWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.finished || p.readErr != nil || p.conn.host.poweredOff.Load() {
 		return
 	}
 	p.finished = true
-	p.eofAt = p.arrival(0)
+	p.eofAt = p.arrivalTime(0)
 	p.changed.Broadcast()
 }
 
-// abandon makes writes fail. It reports whether they did not fail before.
-func (p *pipe) abandon() bool {
+// failWrites makes writes fail. It reports whether they did not fail before.
+func (p *pipe) failWrites() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.abandoned
@@ -340,8 +340,8 @@ func (p *pipe) abandon() bool {
 	return !before
 }
 
-// fail makes reads fail and drops unread data. It reports whether reads did not fail before.
-func (p *pipe) fail(err error) bool {
+// failReads makes reads fail and drops unread data. It reports whether reads did not fail before.
+func (p *pipe) failReads(err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.readErr != nil {

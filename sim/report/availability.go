@@ -52,8 +52,8 @@ func (a *Availability) Count(q Request) {
 	}
 }
 
-// targets judges availability and recovery in a run with that many faults. a may be nil.
-func (a *Availability) targets(faults int) []Target {
+// evaluateTargets judges availability and recovery in a run with that many faults. a may be nil.
+func (a *Availability) evaluateTargets(faults int) []Target {
 	a = cmp.Or(a, &Availability{})
 	return []Target{a.availabilityTarget(faults), a.recoveryTarget()}
 }
@@ -68,7 +68,7 @@ func (a *Availability) availabilityTarget(faults int) Target {
 	percent := func(n int) string { return sprintf("%v%%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
 	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s, assuming the scenario's %s "+
-		"and no others", a.Due, receiptTimeout.Seconds(), count(faults, "fault"))
+		"and no others", a.Due, receiptTimeout.Seconds(), formatCount(faults, "fault"))
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
 	t.GoalText = "99.9 %"
@@ -102,7 +102,7 @@ func (a *Availability) recoveryTarget() Target {
 	}
 
 	if !worst.Recovered {
-		t.Measured = "over " + duration(worst.Seconds)
+		t.Measured = "over " + formatSeconds(worst.Seconds)
 	}
 	switch {
 	case !worst.Recovered || worst.Seconds >= limit:
@@ -131,7 +131,7 @@ func (o Outage) describeEnd() string {
 	case o.AfterFaultSeconds == 0:
 		return "service resumed before the fault ended"
 	default:
-		return "service resumed " + duration(o.AfterFaultSeconds) + " after the fault ended"
+		return "service resumed " + formatSeconds(o.AfterFaultSeconds) + " after the fault ended"
 	}
 }
 
@@ -142,7 +142,7 @@ func (r *Report) Outage() string {
 	}
 
 	worst := WorstOutage(r.Availability.Outages)
-	text := "lasted " + duration(worst.Seconds) + "; " + worst.describeEnd()
+	text := "lasted " + formatSeconds(worst.Seconds) + "; " + worst.describeEnd()
 	if outages := len(r.Availability.Outages); outages > 1 {
 		text = sprintf("the longest of %d ", outages) + text
 	}

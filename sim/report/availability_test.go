@@ -29,7 +29,7 @@ func TestAvailability_CountsOnlyTimelyResponses(t *testing.T) {
 	}
 }
 
-func TestAvailabilityTarget_JudgesWholeDayAndNamesAssumption(t *testing.T) {
+func TestAvailabilityTarget_EvaluatesWholeDayAndNamesAssumption(t *testing.T) {
 	const day = 86_400
 	for _, c := range []struct {
 		seconds float64
@@ -51,7 +51,7 @@ func TestAvailabilityTarget_JudgesWholeDayAndNamesAssumption(t *testing.T) {
 	}
 }
 
-func TestRecoveryTarget_JudgesWholeOutage(t *testing.T) {
+func TestRecoveryTarget_EvaluatesWholeOutage(t *testing.T) {
 	short := Outage{Seconds: 2, Recovered: true}
 	for name, c := range map[string]struct {
 		outages       []Outage

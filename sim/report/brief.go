@@ -14,45 +14,45 @@ import (
 func (r *Report) Brief(w io.Writer) error {
 	t := &table{}
 	if len(r.Broken) > 0 || r.Failure != "" {
-		t.verdict(r)
+		t.writeVerdict(r)
 		t.linef("")
 	}
-	t.answer(r)
+	t.writeConclusion(r)
 
 	_, err := t.out.WriteTo(w)
 	return err
 }
 
-// answer writes the last screen.
-func (t *table) answer(run *Report) {
+// writeConclusion writes the last screen.
+func (t *table) writeConclusion(run *Report) {
 	t.wrapAt("", "", run.Summary())
 
 	t.linef("")
-	t.scope(run)
-	t.faults(run)
-	t.timing(run.timing(TimingReceipt), "proof to receipt")
+	t.writeScope(run)
+	t.writeFaults(run)
+	t.writeTiming(run.timing(TimingReceipt), "proof to receipt")
 	if timeouts := run.Timeouts(); timeouts != "" {
 		t.wrap(indent, timeouts)
 	}
-	t.timing(run.timing(TimingAttestation), "proof to certificate")
+	t.writeTiming(run.timing(TimingAttestation), "proof to certificate")
 	switch waiting := run.Proofs.Committed - run.Proofs.Attested; {
 	case run.Regions == 1:
-		t.section(TimingAttestation, "none, because there is no other region to sign")
+		t.startSection(TimingAttestation, "none, because there is no other region to sign")
 	case waiting > 0:
 		t.wrap(indent, sprintf("%s never attested", format.Count(waiting, "proof was", "proofs were")))
 	}
-	t.timing(run.timing(TimingWaiting), "proof to attested receipt")
-	t.timing(run.timing(TimingPropagation), "certificate to each node")
-	t.timing(run.timing(TimingFailover), "leader crash to next receipt")
+	t.writeTiming(run.timing(TimingWaiting), "proof to attested receipt")
+	t.writeTiming(run.timing(TimingPropagation), "certificate to each node")
+	t.writeTiming(run.timing(TimingFailover), "leader crash to next receipt")
 	if outage := run.Outage(); outage != "" {
-		t.section("outage", "%s", outage)
+		t.startSection("outage", "%s", outage)
 	}
 	for i, late := range run.Stragglers {
-		t.wrap(label(i, "stragglers"), late.String())
+		t.wrap(linePrefix(i, "stragglers"), late.String())
 	}
-	t.section("market", "%s", run.Market())
-	t.section("invariants", "%s", run.invariantSummary())
-	t.section("cost", "%s", run.cost())
+	t.startSection("market", "%s", run.Market())
+	t.startSection("invariants", "%s", run.invariantSummary())
+	t.startSection("cost", "%s", run.describeCost())
 
 	for i, target := range run.Targets() {
 		if i == 0 {
@@ -63,58 +63,58 @@ func (t *table) answer(run *Report) {
 		if target.Verdict == Missed {
 			text += " " + target.Note
 		}
-		t.section(target.Verdict, "%s", text)
+		t.startSection(target.Verdict, "%s", text)
 	}
 }
 
-// scope writes what ran, and what is not modeled.
-func (t *table) scope(r *Report) {
-	t.section("ran", "%s", r.Ran())
+// writeScope writes what ran, and what is not modeled.
+func (t *table) writeScope(r *Report) {
+	t.startSection("ran", "%s", r.Ran())
 	if locations := r.Locations(); locations != "" {
-		t.section("locations", "%s", locations)
+		t.startSection("locations", "%s", locations)
 	}
 
-	t.section("model", "%s", Model)
+	t.startSection("model", "%s", Model)
 	for _, setting := range r.Settings {
 		if setting.Name == SettingInterval { // it changes the attestation times below
 			t.wrap(indent, "Regions take turns, and the checkpoint interval is "+setting.Simulated+".")
 		}
 	}
 	if warning := r.Warning(); warning != "" {
-		t.section("WARNING", "%s", warning)
+		t.startSection("WARNING", "%s", warning)
 	}
 }
 
 // faultsShown limits the faults in the answer.
 const faultsShown = 20
 
-func (t *table) faults(r *Report) {
+func (t *table) writeFaults(r *Report) {
 	if len(r.Faults) == 0 {
-		t.section("faults", "none")
+		t.startSection("faults", "none")
 	}
 
 	byStart := func(a, b Fault) int { return cmp.Compare(a.From, b.From) }
 	faults := slices.SortedStableFunc(slices.Values(r.Faults), byStart)
 	for i, fault := range faults[:min(len(faults), faultsShown)] {
-		t.wrap(label(i, "faults"), r.faultLine(fault))
+		t.wrap(linePrefix(i, "faults"), r.faultLine(fault))
 	}
 	if more := len(r.Faults) - faultsShown; more > 0 {
 		t.wrap(indent, sprintf("and %d more; use --verbose to list all", more))
 	}
 
 	if omission := r.Omission(); omission != "" {
-		t.section("omitted", "%s", omission)
+		t.startSection("omitted", "%s", omission)
 	}
 }
 
-// timing writes one line about a timing, if the run has measured it.
-func (t *table) timing(timing Timing, span string) {
+// writeTiming writes one line about a timing, if the run has measured it.
+func (t *table) writeTiming(timing Timing, span string) {
 	took := timing.Took
 	switch {
 	case timing.Count == 1:
-		t.section(timing.Name, "%s: %s ms", span, ms(took.Max))
+		t.startSection(timing.Name, "%s: %s ms", span, formatMillis(took.Max))
 	case timing.Count > 1:
-		t.section(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, ms(took.P50), ms(took.P99), ms(took.Max))
+		t.startSection(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, formatMillis(took.P50), formatMillis(took.P99), formatMillis(took.Max))
 	}
 }
 
@@ -123,12 +123,12 @@ func (r *Report) Timeouts() string {
 	if r.Proofs.Failed == 0 {
 		return ""
 	}
-	return count(r.Proofs.Failed, "proof") + " without a response, counted at the client's timeout"
+	return formatCount(r.Proofs.Failed, "proof") + " without a response, counted at the client's timeout"
 }
 
 // invariantSummary says how many invariants held, and what became of the others.
 func (r *Report) invariantSummary() string {
-	parts := []string{share(r.Count(StatusHeld), len(r.Invariants)) + " held"}
+	parts := []string{formatShare(r.Count(StatusHeld), len(r.Invariants)) + " held"}
 	for _, status := range []string{StatusBroken, StatusNotChecked} {
 		for _, invariant := range r.Invariants {
 			if invariant.Status() == status {
@@ -139,9 +139,9 @@ func (r *Report) invariantSummary() string {
 	return strings.Join(parts, "; ")
 }
 
-// cost says what the run took on this machine.
-func (r *Report) cost() string {
-	text := sprintf("%.0f s and %s", max(1, r.WallSeconds), size(r.PeakRSSBytes))
+// describeCost says what the run took on this machine.
+func (r *Report) describeCost() string {
+	text := sprintf("%.0f s and %s", max(1, r.WallSeconds), formatBytes(r.PeakRSSBytes))
 	if len(r.Memo) > 0 {
 		text += "; identical work was shared between nodes"
 	}

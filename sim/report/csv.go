@@ -14,13 +14,13 @@ import (
 func CSV(w io.Writer, runs ...*Report) error {
 	rows := [][]string{{"seed", "measure", "of", "value"}}
 	for _, r := range runs {
-		rows = append(rows, r.figures()...)
+		rows = append(rows, r.metricRows()...)
 	}
 	return csv.NewWriter(w).WriteAll(rows)
 }
 
-// figures returns a row for each number of a report, in a fixed order.
-func (r *Report) figures() (list [][]string) {
+// metricRows returns a row for each number of a report, in a fixed order.
+func (r *Report) metricRows() (list [][]string) {
 	add := func(measure, of string, value float64) {
 		list = append(list, []string{
 			strconv.FormatUint(r.Seed, 10), measure, of, strconv.FormatFloat(value, 'g', -1, 64),
@@ -36,7 +36,7 @@ func (r *Report) figures() (list [][]string) {
 	add("rate", "sustained_by_real_nodes", RateSustained)
 	add("certificates", "", float64(r.Certificates))
 	add("violations", "", float64(r.Violations))
-	r.workFigures(add)
+	r.addWorkloadMetrics(add)
 	for _, t := range r.Timings {
 		for _, q := range []struct {
 			measure string
@@ -83,7 +83,7 @@ func (r *Report) figures() (list [][]string) {
 
 	add("cost", "peak_rss_bytes", float64(r.PeakRSSBytes))
 	add("cost", "goroutines_max", float64(r.GoroutinesMax))
-	r.faultFigures(add)
+	r.addFaultMetrics(add)
 
 	for _, i := range r.Invariants {
 		add("checks", i.Name, float64(i.Checks))
@@ -99,8 +99,8 @@ func (r *Report) figures() (list [][]string) {
 	return list
 }
 
-// faultFigures adds the values of each fault, the outages and the stragglers.
-func (r *Report) faultFigures(add func(measure, of string, value float64)) {
+// addFaultMetrics adds the values of each fault, the outages and the stragglers.
+func (r *Report) addFaultMetrics(add func(measure, of string, value float64)) {
 	for _, f := range r.Faults {
 		add("fault took effect", r.faultLine(f), float64(f.Count))
 	}
@@ -114,8 +114,8 @@ func (r *Report) faultFigures(add func(measure, of string, value float64)) {
 	}
 }
 
-// workFigures adds the figures of the workload.
-func (r *Report) workFigures(add func(measure, of string, value float64)) {
+// addWorkloadMetrics adds the figures of the workload.
+func (r *Report) addWorkloadMetrics(add func(measure, of string, value float64)) {
 	proofs := func(of string, p Proofs) {
 		add(of, "submitted", float64(p.Submitted))
 		add(of, "committed", float64(p.Committed))

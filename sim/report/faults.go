@@ -37,18 +37,18 @@ func (r *Report) Describe(f Fault) string {
 		parts = append(parts, strconv.FormatFloat(100*f.Rate, 'g', 6, 64)+"% of packets")
 	}
 	if f.DelayMS != 0 {
-		parts = append(parts, "delay "+duration(f.DelayMS/1000))
+		parts = append(parts, "delay "+formatSeconds(f.DelayMS/1000))
 	}
 
 	switch {
 	case len(f.Nodes) > namesMax:
-		parts = append(parts, count(len(f.Nodes), f.nodeNoun())+" in "+r.someRegions(f.Regions))
+		parts = append(parts, formatCount(len(f.Nodes), f.nodeNoun())+" in "+r.describeRegions(f.Regions))
 	case len(f.Nodes) > 0:
-		parts = append(parts, named(f.nodeNoun(), f.Nodes))
+		parts = append(parts, formatNames(f.nodeNoun(), f.Nodes))
 	case f.Name == "halves" && len(f.Regions) > 0:
-		parts = append(parts, r.someRegions(f.Regions)+" cut off from the others")
+		parts = append(parts, r.describeRegions(f.Regions)+" cut off from the others")
 	case len(f.Regions) > 0:
-		parts = append(parts, r.someRegions(f.Regions))
+		parts = append(parts, r.describeRegions(f.Regions))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -60,17 +60,17 @@ func (f Fault) nodeNoun() string {
 	return strings.ReplaceAll(strings.TrimSuffix(f.Target, "s"), "-", " ")
 }
 
-// someRegions names regions, or counts them if they are many.
-func (r *Report) someRegions(names []string) string {
+// describeRegions names regions, or counts them if they are many.
+func (r *Report) describeRegions(names []string) string {
 	if len(names) > namesMax || (len(names) == r.Regions && len(names) > 1) {
-		return share(len(names), r.Regions) + " regions"
+		return formatShare(len(names), r.Regions) + " regions"
 	}
-	return regions(names)
+	return formatRegions(names)
 }
 
 // faultLine returns a fault with its times and values.
 func (r *Report) faultLine(f Fault) string {
-	line := sprintf("%s to %s: %s", duration(f.From), duration(f.Until), f.What)
+	line := sprintf("%s to %s: %s", formatSeconds(f.From), formatSeconds(f.Until), f.What)
 	if values := r.Describe(f); values != "" {
 		line += " (" + values + ")"
 	}
@@ -104,12 +104,12 @@ func (s Straggler) Wait() string {
 	if s.Count > len(s.Nodes) {
 		return sprintf("%d nodes to %s", s.Count, s.To)
 	}
-	return named("node", s.Nodes) + " to " + s.To
+	return formatNames("node", s.Nodes) + " to " + s.To
 }
 
 // String returns the straggler as a clause.
 func (s Straggler) String() string {
-	text := sprintf("waited %s for %s", duration(s.AfterSeconds), s.Wait())
+	text := sprintf("waited %s for %s", formatSeconds(s.AfterSeconds), s.Wait())
 	if s.Count > len(s.Nodes) {
 		text += ", including " + format.List(s.Nodes)
 	}

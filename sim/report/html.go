@@ -30,14 +30,14 @@ func render(w io.Writer, name string, data any) error {
 		"n":        func(n any) string { return sprintf("%d", n) },
 		"pct":      func(part float64) string { return fmt.Sprintf("%.1f%%", 100*part) },
 		"of":       func(part, all int) float64 { return float64(part) / float64(max(1, all)) },
-		"ms":       ms,
-		"size":     size,
-		"duration": duration,
-		"percent":  percent,
+		"ms":       formatMillis,
+		"size":     formatBytes,
+		"duration": formatSeconds,
+		"percent":  formatPercent,
 		"sprintf":  sprintf,
 		"capital":  format.Capitalize,
-		"count":    count,
-		"share":    share,
+		"count":    formatCount,
+		"share":    formatShare,
 		"model":    func() string { return Model },
 	}).Parse(page)
 	if err != nil {
@@ -51,7 +51,7 @@ func render(w io.Writer, name string, data any) error {
 
 // HTML writes the report as a single page that loads nothing else.
 func (r *Report) HTML(w io.Writer) error {
-	d := &drawn{Report: r, Plots: map[string]*plot{}, Verdicts: map[string]int{}}
+	d := &reportPage{Report: r, Plots: map[string]*plot{}, Verdicts: map[string]int{}}
 	for _, x := range r.Targets() {
 		d.Verdicts[x.Verdict]++
 	}
@@ -106,8 +106,8 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 	return list
 }
 
-// drawn is a report with its drawings, for the template.
-type drawn struct {
+// reportPage is a report with its drawings, for the template.
+type reportPage struct {
 	*Report
 	Verdicts   map[string]int // number of targets
 	Denials    []gateRefusals
@@ -134,15 +134,15 @@ type place struct {
 type area struct{ First, Last place }
 
 // drawMap shows when the example certificate reached each place. Earlier places get their labels first.
-func (d *drawn) drawMap() {
+func (d *reportPage) drawMap() {
 	if d.Example == nil {
 		return
 	}
 
-	d.Origin = project(d.Example.From)
+	d.Origin = projectCity(d.Example.From)
 	d.Areas = map[string]*area{}
 	for _, name := range slices.Sorted(maps.Keys(d.Example.Places)) {
-		p := project(name)
+		p := projectCity(name)
 		o := d.Origin
 		p.Arrival = d.Example.Places[name]
 		p.Late = p.LastMS >= gossipTargetMS || p.Reached < p.Nodes
@@ -166,15 +166,15 @@ func (d *drawn) drawMap() {
 		}
 
 		for _, side := range []int{-1, 1} {
-			if d.fits(p, side) {
+			if d.labelFits(p, side) {
 				d.Dots[i].Side = side
 			}
 		}
 	}
 }
 
-// project returns the position of a city on the map of page.html, an equirectangular projection.
-func project(name string) place {
+// projectCity returns the position of a city on the map of page.html, an equirectangular projection.
+func projectCity(name string) place {
 	const left, top, unitsPerDegree = -150, 72, 3.04
 
 	city, _ := geo.Find(name) // a run has no other places
@@ -186,8 +186,8 @@ func project(name string) place {
 	}
 }
 
-// fits reports whether a place's label would stay on the map, and cover neither another place nor a label.
-func (d *drawn) fits(p place, side int) bool {
+// labelFits reports whether a place's label would stay on the map, and cover neither another place nor a label.
+func (d *reportPage) labelFits(p place, side int) bool {
 	const height = 13
 	span := func(p place, side int) (left, right int) {
 		const letterWidth, restWidth = 7, 36 // estimates, in the units of the map
@@ -238,8 +238,8 @@ func addLine[T any](p *plot, name, class string, items []T, point func(T) (x, y 
 	p.Lines = append(p.Lines, c)
 }
 
-// ticks returns round numbers from 0 to at least most.
-func ticks(most float64, unit string) (list []theme.Tick) {
+// axisTicks returns round numbers from 0 to at least most.
+func axisTicks(most float64, unit string) (list []theme.Tick) {
 	most = cmp.Or(most, 1)
 
 	// The step grows to 2, 5, 10, 20 and 50 times a power of ten, until five steps are enough.
@@ -267,8 +267,8 @@ func ticks(most float64, unit string) (list []theme.Tick) {
 
 // Layers returns the lines with common axes. The first one draws the grid.
 func (p *plot) Layers() []theme.Chart {
-	x := ticks(p.most.X, p.Unit)
-	y := ticks(p.most.Y, "")
+	x := axisTicks(p.most.X, p.Unit)
+	y := axisTicks(p.most.Y, "")
 	if p.xTicks != nil {
 		x = p.xTicks
 	}
@@ -289,14 +289,14 @@ func (p *plot) Across(from, to float64) float64 { return max(0, to-from) / p.Lay
 // Down returns the distance of a value of Y from the top, as a share of the height.
 func (p *plot) Down(y float64) float64 { return 1 - y/p.Layers()[0].Max }
 
-func (d *drawn) drawSpread() {
+func (d *reportPage) drawSpread() {
 	if len(d.Spread.Curve) < 2 {
 		return
 	}
 
 	p := &plot{
 		Title: "Percentage of nodes reached by a certificate", Unit: " ms", most: theme.Point{X: gossipTargetMS},
-		Text:  sprintf("Across %s, measured from when each was completed.", count(d.Certificates, "certificate")),
+		Text:  sprintf("Across %s, measured from when each was completed.", formatCount(d.Certificates, "certificate")),
 		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}},
 	}
 
@@ -306,7 +306,7 @@ func (d *drawn) drawSpread() {
 	d.Plots["spread"] = p
 }
 
-func (d *drawn) drawTimeline() {
+func (d *reportPage) drawTimeline() {
 	if len(d.Timeline) < 2 {
 		return
 	}
@@ -339,9 +339,9 @@ func (d *drawn) drawTimeline() {
 		p.Submitted, p.Committed, p.describeDenials(), p.Failed, p.Attested)
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
-		d.Plots["proofs"].Title = "Proofs from " + count(d.Honest(), "honest region")
-		title := "Proofs from " + count(d.Regions-d.Honest(), "Byzantine region") + ", counted separately"
-		d.Plots["byzantine"] = proofs(title, d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
+		d.Plots["proofs"].Title = "Proofs from " + formatCount(d.Honest(), "honest region")
+		title := "Proofs from " + formatCount(d.Regions-d.Honest(), "Byzantine region") + ", counted separately"
+		d.Plots["byzantine"] = proofs(title, d.describeByzantineProofs(), func(m Moment) Stages { return m.Byzantine })
 	}
 
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {

@@ -37,7 +37,7 @@ func (r *Report) worstEpoch() Epoch {
 
 // Market says in two sentences what happened in the markets.
 func (r *Report) Market() string {
-	trades := sprintf("Accepted %s and declined %d.", count(r.Proofs.Trades, "trade"), r.Proofs.Declined)
+	trades := sprintf("Accepted %s and declined %d.", formatCount(r.Proofs.Trades, "trade"), r.Proofs.Declined)
 	switch {
 	case len(r.Epochs) > 0:
 	case !r.OK(), r.Count(StatusBroken) > 0:
@@ -76,15 +76,15 @@ func (r *Report) giniTarget() Target {
 		Name:     name,
 		Verdict:  Met,
 		Measured: sprintf("%.3f", worst.Gini),
-		Of:       "after the most unequal of " + count(len(r.Epochs), "regional epoch"),
+		Of:       "after the most unequal of " + formatCount(len(r.Epochs), "regional epoch"),
 		Value:    worst.Gini / scale,
 		Goal:     giniLimit / scale,
 		GoalText: "at most 0.35",
-		Note:     sprintf("The market was over 90%% full in %s.", share(r.countScarce(), len(r.Epochs))),
+		Note:     sprintf("The market was over 90%% full in %s.", formatShare(r.countScarce(), len(r.Epochs))),
 	}
 
 	switch {
-	case r.status("Gini") == StatusBroken:
+	case r.invariantStatus("Gini") == StatusBroken:
 		t.Verdict = Missed
 		t.Note = "A node reported a coefficient that differs from that of the holdings."
 	case worst.Gini > giniLimit:
@@ -97,7 +97,7 @@ func (r *Report) giniTarget() Target {
 }
 
 // drawMarket plots the highest values among the regions after each epoch.
-func (d *drawn) drawMarket() {
+func (d *reportPage) drawMarket() {
 	if len(d.Epochs) == 0 {
 		return
 	}

@@ -103,7 +103,7 @@ func (a *Runs) Table(w io.Writer) error {
 	verdicts := map[string][]string{}
 	for _, run := range a.Runs {
 		for _, target := range run.Targets() {
-			name := strings.TrimSuffix(target.Name, " "+run.reach()) // the locations differ by seed
+			name := strings.TrimSuffix(target.Name, " "+run.describeExtent()) // the locations differ by seed
 			verdicts[name] = append(verdicts[name], target.Verdict)
 		}
 	}

@@ -76,15 +76,15 @@ func (s *Scale) Summary() string {
 		voters += l.Voters
 	}
 	return sprintf("%s: %s, %s, %d voters",
-		count(int(s.Assumptions.Devices), "device"), count(len(s.Levels), "level"),
-		count(int(federations), "federation"), voters)
+		formatCount(int(s.Assumptions.Devices), "device"), formatCount(len(s.Levels), "level"),
+		formatCount(int(federations), "federation"), voters)
 }
 
 // Assumed lists the assumptions.
 func (s *Scale) Assumed() string {
 	a := s.Assumptions
 	return sprintf("Each device sends %s per day. A leaf has up to %s, and a parent has up to %d children.",
-		count(int(a.ProofsPerDay), "proof"), count(int(a.LeafDevices), "device"), a.Children)
+		formatCount(int(a.ProofsPerDay), "proof"), formatCount(int(a.LeafDevices), "device"), a.Children)
 }
 
 // Grid is a table of strings. Its first row names the columns.
@@ -93,8 +93,8 @@ type Grid struct {
 	Rows        [][]string
 }
 
-// figure formats a number with three significant digits or more.
-func figure(v float64) string {
+// formatNumber formats a number with three significant digits or more.
+func formatNumber(v float64) string {
 	magnitude := int(math.Floor(math.Log10(max(v, 1e-3))))
 	decimals := max(0, min(3, 2-magnitude))
 	return sprintf(fmt.Sprintf("%%.%df", decimals), v)
@@ -109,9 +109,9 @@ func (s *Scale) Grids() []Grid {
 		[][]string{append([]string{"level", "federations", "entries/s"}, costs...)},
 	}
 	for _, l := range s.Levels {
-		row := []string{l.Name, sprintf("%d", l.Federations), figure(l.Rate)}
+		row := []string{l.Name, sprintf("%d", l.Federations), formatNumber(l.Rate)}
 		for _, v := range l.List() {
-			row = append(row, figure(v))
+			row = append(row, formatNumber(v))
 		}
 		levels.Rows = append(levels.Rows, row)
 	}
@@ -124,7 +124,7 @@ func (s *Scale) Grids() []Grid {
 		row := []string{r.Name, "", "", "", "", ""}
 		for i, v := range r.Measured.List() {
 			if v > 0 {
-				row[1+i] = fmt.Sprintf("%s %+d%%", figure(v), int(math.Round(100*(r.Computed.List()[i]/v-1))))
+				row[1+i] = fmt.Sprintf("%s %+d%%", formatNumber(v), int(math.Round(100*(r.Computed.List()[i]/v-1))))
 			}
 		}
 		if r.Unseen {
@@ -138,12 +138,12 @@ func (s *Scale) Grids() []Grid {
 func (s *Scale) diskGrid() Grid {
 	title := "Storage after one year with unlimited retention"
 	if days := s.Assumptions.KeepDays; days > 0 {
-		title = "Storage if voters keep entries for " + count(int(days), "day")
+		title = "Storage if voters keep entries for " + formatCount(int(days), "day")
 	}
 
 	rows := [][]string{{"level", "GB per voter", "GB/day into a federation's archives"}}
 	for _, l := range s.Levels {
-		rows = append(rows, []string{l.Name, figure(l.StoreGB), figure(l.ArchiveGB)})
+		rows = append(rows, []string{l.Name, formatNumber(l.StoreGB), formatNumber(l.ArchiveGB)})
 	}
 	return Grid{title, s.DiskNote, rows}
 }
@@ -192,7 +192,7 @@ func (p *plot) addRun(run *Compared, cost float64) {
 
 	const exponentMax = 12 // where the axis ends
 	at := theme.Point{X: min(exponentMax, math.Log10(run.Devices)), Y: cost}
-	p.Dots = append(p.Dots, dot{Point: at, Class: class, Text: run.Name + ": " + figure(cost)})
+	p.Dots = append(p.Dots, dot{Point: at, Class: class, Text: run.Name + ": " + formatNumber(cost)})
 	p.most.Y = max(p.most.Y, cost)
 }
 

@@ -18,13 +18,13 @@ const RateSustained = 1402
 // Ran says how many nodes ran, how many of them voted, and for how long.
 func (r *Report) Ran() string {
 	text := sprintf("%s and %s in %s; %s per second for %s of virtual time",
-		count(r.Voters, "voter"), count(r.ReadReplicas, "read replica"), count(r.Regions, "region"),
-		count(r.Rate, "proof"), duration(r.WorkSeconds))
+		formatCount(r.Voters, "voter"), formatCount(r.ReadReplicas, "read replica"), formatCount(r.Regions, "region"),
+		formatCount(r.Rate, "proof"), formatSeconds(r.WorkSeconds))
 	if r.Tree != nil {
 		text += " in each federation"
 	}
 	if r.Unsent > 0 {
-		text += ", except for " + count(r.Unsent, "proof") + " skipped while the workload was paused"
+		text += ", except for " + formatCount(r.Unsent, "proof") + " skipped while the workload was paused"
 	}
 	return text
 }
@@ -53,7 +53,7 @@ func (r *Report) cities() (cities []geo.City) {
 func (r *Report) Locations() string {
 	cities := r.cities()
 	if len(cities) == len(geo.Cities()) {
-		return share(len(cities), len(cities))
+		return formatShare(len(cities), len(cities))
 	}
 
 	var names []string
@@ -67,8 +67,8 @@ func (r *Report) Locations() string {
 	return strings.Join(names, ", ")
 }
 
-// reach says how far apart the regions are, such as "worldwide" or "across 4 locations in Europe".
-func (r *Report) reach() string {
+// describeExtent says how far apart the regions are, such as "worldwide" or "across 4 locations in Europe".
+func (r *Report) describeExtent() string {
 	cities := r.cities()
 	var areas []string
 	for _, city := range cities {
@@ -80,5 +80,5 @@ func (r *Report) reach() string {
 	if len(areas) == geo.AreaCount {
 		return "worldwide"
 	}
-	return sprintf("across %s in %s", count(len(cities), "location"), format.List(areas))
+	return sprintf("across %s in %s", formatCount(len(cities), "location"), format.List(areas))
 }

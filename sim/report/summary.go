@@ -15,30 +15,30 @@ func (r *Report) Summary() string {
 	if i := slices.IndexFunc(r.Invariants, func(i Invariant) bool { return i.Violations > 0 }); i >= 0 {
 		broken = r.Invariants[i].Name
 	}
-	world := sprintf("%s in %s", count(r.Nodes, "node"), count(r.Regions, "region"))
+	world := sprintf("%s in %s", formatCount(r.Nodes, "node"), formatCount(r.Regions, "region"))
 	if r.Tree != nil {
-		world += r.Tree.where(r.Nodes)
+		world += r.Tree.describeExtent(r.Nodes)
 	}
 	switch {
 	case len(r.Broken) > 0:
 		return sprintf("The invariant “%s” was violated in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
-		return sprintf("The run was interrupted when %s had committed %s.", world, count(r.Proofs.Committed, "proof"))
+		return sprintf("The run was interrupted when %s had committed %s.", world, formatCount(r.Proofs.Committed, "proof"))
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
 		return sprintf("The invariant “%s” was violated, as expected: %s.",
-			broken, cmp.Or(r.lied(), "see the faults"))
+			broken, cmp.Or(r.describeLies(), "see the faults"))
 	}
 
-	before := format.Capitalize(r.failed())
+	before := format.Capitalize(r.describeFailure())
 	if len(r.Lies) > 0 {
-		before = "Among " + count(r.Nodes, "node") + ", "
-		if failed := r.failed(); failed != "" {
+		before = "Among " + formatCount(r.Nodes, "node") + ", "
+		if failed := r.describeFailure(); failed != "" {
 			before += failed + ", and "
 		}
-		before += r.lied()
-		world = "the " + count(r.Honest(), "honest region")
+		before += r.describeLies()
+		world = "the " + formatCount(r.Honest(), "honest region")
 	}
 	switch {
 	case len(r.Findings) > 0:
@@ -51,31 +51,31 @@ func (r *Report) Summary() string {
 	if p.Failed > 0 {
 		kind = "committed" // some valid ones got no answer
 	}
-	did := []string{sprintf("attested %s %s proofs", share(p.Attested, p.Committed), kind)}
+	did := []string{sprintf("attested %s %s proofs", formatShare(p.Attested, p.Committed), kind)}
 	if r.Regions == 1 {
-		did = []string{"committed " + count(p.Committed, "valid proof")}
+		did = []string{"committed " + formatCount(p.Committed, "valid proof")}
 	}
 	if p.Bad > 0 {
-		did = append(did, sprintf("denied %s invalid ones", share(p.Denied, p.Bad)))
+		did = append(did, sprintf("denied %s invalid ones", formatShare(p.Denied, p.Bad)))
 	}
 	if p.Failed > 0 {
 		did = append(did, sprintf("left %d without a response in time", p.Failed))
 	}
 
-	explanation := r.beyondBound()
-	if explanation == "" && r.status("survive") == StatusHeld {
+	explanation := r.describeExceededBound()
+	if explanation == "" && r.invariantStatus("survive") == StatusHeld {
 		did = append(did, "lost none")
 	}
 	return strings.TrimSpace(before + world + " " + format.List(did) + ". " + explanation)
 }
 
-// beyondBound explains the result of a run in which too few regions were honest. For other runs it returns "".
-func (r *Report) beyondBound() string {
+// describeExceededBound explains the result of a run in which too few regions were honest. For other runs it returns "".
+func (r *Report) describeExceededBound() string {
 	if r.Honest() >= r.Quorum {
 		return ""
 	}
 
-	text := sprintf("%s, %d needed: ", count(r.Honest(), "honest region"), r.Quorum)
+	text := sprintf("%s, %d needed: ", formatCount(r.Honest(), "honest region"), r.Quorum)
 	switch r.Attestation {
 	case AttestationStopped:
 		text += "attestation stopped"
@@ -84,7 +84,7 @@ func (r *Report) beyondBound() string {
 	default:
 		text += "attestation was not guaranteed"
 	}
-	if r.status("survive") == StatusHeld {
+	if r.invariantStatus("survive") == StatusHeld {
 		text += ", but nothing was lost"
 	}
 	return text + "."
@@ -93,8 +93,8 @@ func (r *Report) beyondBound() string {
 // kindsNamedMax limits the kinds of faults that the summary names.
 const kindsNamedMax = 3
 
-// failed says what went wrong apart from lies, or returns "".
-func (r *Report) failed() string {
+// describeFailure says what went wrong apart from lies, or returns "".
+func (r *Report) describeFailure() string {
 	var kinds []string
 	var faults, leaders int
 	for _, f := range r.Faults {
@@ -113,7 +113,7 @@ func (r *Report) failed() string {
 	case faults == 1 && leaders == 1:
 		return "a leader lost power"
 	case faults == 1 && leaders > 1:
-		return count(leaders, "leader") + " lost power"
+		return formatCount(leaders, "leader") + " lost power"
 	case len(kinds) > kindsNamedMax:
 		return sprintf("the run injected %d kinds of faults", len(kinds))
 	default:
@@ -121,24 +121,24 @@ func (r *Report) failed() string {
 	}
 }
 
-// lied says who lied, and whether that was found.
-func (r *Report) lied() string {
+// describeLies says who lied, and whether that was found.
+func (r *Report) describeLies() string {
 	if len(r.Lies) > 2 {
 		return sprintf("%d of %d regions were Byzantine", r.Regions-r.Honest(), r.Regions)
 	}
 
 	var parts []string
 	for _, l := range r.Lies {
-		text := regions(l.Regions) + " " + l.Did
+		text := formatRegions(l.Regions) + " " + l.Did
 		switch {
 		case l.Unheard && l.Found == nil:
 			text += ", which reached no honest region"
 		case len(l.Convicted) == 1 && len(l.Regions) == 1:
-			text += sprintf(" and was convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
+			text += sprintf(" and was convicted after %s ms", formatMillis(1000*(l.ConvictedAt-l.At)))
 		case len(l.Convicted) == len(l.Regions):
-			text += sprintf(" and were convicted after %s ms", ms(1000*(l.ConvictedAt-l.At)))
+			text += sprintf(" and were convicted after %s ms", formatMillis(1000*(l.ConvictedAt-l.At)))
 		case l.Found != nil:
-			text += sprintf(", which %s detected after %s ms", l.FoundBy, ms(1000*(l.Found.At-l.At)))
+			text += sprintf(", which %s detected after %s ms", l.FoundBy, formatMillis(1000*(l.Found.At-l.At)))
 		}
 		parts = append(parts, text)
 	}
@@ -157,8 +157,8 @@ func (r *Report) Honest() int {
 	return r.Regions - len(liars)
 }
 
-// status returns the status of the invariant whose name has a word.
-func (r *Report) status(word string) string {
+// invariantStatus returns the status of the invariant whose name has a word.
+func (r *Report) invariantStatus(word string) string {
 	if i := slices.IndexFunc(r.Invariants, func(i Invariant) bool { return strings.Contains(i.Name, word) }); i >= 0 {
 		return r.Invariants[i].Status()
 	}
@@ -174,7 +174,7 @@ type Step struct {
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
-		{sprintf("%.3f s: Byzantine behavior", l.At), format.Capitalize(regions(l.Regions)) + " " + l.Did + ".", true},
+		{sprintf("%.3f s: Byzantine behavior", l.At), format.Capitalize(formatRegions(l.Regions)) + " " + l.Did + ".", true},
 		{"Not detected", "No honest region raised an alarm.", false},
 		{
 			"Not convicted",
@@ -189,7 +189,7 @@ func (r *Report) Story(l Lie) []Step {
 		steps[2] = Step{
 			sprintf("%.3f s: convicted", l.ConvictedAt),
 			sprintf("%s honest regions have recorded evidence and no longer sign for %s.",
-				format.Capitalize(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
+				format.Capitalize(formatShare(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
 			true,
 		}
 	}
@@ -228,13 +228,13 @@ func (r *Report) Targets() []Target {
 	if !r.Blueprint {
 		return []Target{}
 	}
-	return slices.DeleteFunc(r.verdicts(), func(t Target) bool { return t.Verdict == NotTested })
+	return slices.DeleteFunc(r.evaluateTargets(), func(t Target) bool { return t.Verdict == NotTested })
 }
 
-// verdicts judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
-func (r *Report) verdicts() []Target {
+// evaluateTargets judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
+func (r *Report) evaluateTargets() []Target {
 	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget()}
-	all = append(all, r.Availability.targets(len(r.Faults))...)
+	all = append(all, r.Availability.evaluateTargets(len(r.Faults))...)
 	if r.Tree != nil { // consensus and gossip are figures of one federation
 		all = []Target{r.nodesTarget(), r.giniTarget()}
 	}
@@ -258,7 +258,7 @@ func (r *Report) nodesTarget() Target {
 		Value:    float64(r.Nodes) / scale,
 		Goal:     nodesTarget / scale,
 		GoalText: "10,000",
-		Note:     sprintf("They form %s, with %d voters in total.", count(r.Regions, "region"), r.Voters),
+		Note:     sprintf("They form %s, with %d voters in total.", formatCount(r.Regions, "region"), r.Voters),
 	}
 
 	switch {
@@ -286,7 +286,7 @@ func (r *Report) consensusTarget() Target {
 		GoalText: sprintf("quorum %d", r.Quorum),
 	}
 
-	contradicted := r.status("conflicting") == StatusBroken
+	contradicted := r.invariantStatus("conflicting") == StatusBroken
 	liarsDidHarm := liars > 0 && r.Violations+len(r.Findings) > 0
 	certifiedDespiteLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return l.CertificatesAfter > 0 })
 	stalledAfterLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return !l.Unheard && l.CertificatesAfter == 0 })
@@ -310,14 +310,14 @@ func (r *Report) consensusTarget() Target {
 	return t
 }
 
-// distance says what distance costs, and how often gossip met its target where distance allows that.
-func (r *Report) distance() string {
+// describeDistance says what distance costs, and how often gossip met its target where distance allows that.
+func (r *Report) describeDistance() string {
 	return sprintf("Network latency alone is %s ms. Where distance allows %d ms, %s of deliveries met the target.",
-		ms(r.LimitMS), gossipTargetMS, r.Spread.inTime())
+		formatMillis(r.LimitMS), gossipTargetMS, r.Spread.formatInTimeShare())
 }
 
-// inTime returns InTime as a share of InReach. It rounds down, so that 100 % means all.
-func (s Spread) inTime() string {
+// formatInTimeShare returns InTime as a share of InReach. It rounds down, so that 100 % means all.
+func (s Spread) formatInTimeShare() string {
 	permille := 1000 * s.InTime / max(1, s.InReach)
 	return sprintf("%v%%", float64(permille)/10)
 }
@@ -326,15 +326,15 @@ func (r *Report) gossipTarget() Target {
 	p99 := r.PropagationMS.P99
 	scale := 1.1 * max(p99, r.LimitMS, gossipTargetMS)
 	t := Target{
-		Name:     "Gossip under 100 ms " + r.reach(),
+		Name:     "Gossip under 100 ms " + r.describeExtent(),
 		Verdict:  Met,
-		Measured: ms(p99) + " ms",
+		Measured: formatMillis(p99) + " ms",
 		Of:       "to reach 99% of nodes",
 		Value:    p99 / scale,
 		Goal:     gossipTargetMS / scale,
 		GoalText: "target 100",
 		Limit:    r.LimitMS / scale,
-		Note:     r.distance(),
+		Note:     r.describeDistance(),
 	}
 
 	switch s := r.Spread; {
@@ -353,27 +353,27 @@ func (r *Report) gossipTarget() Target {
 	return t
 }
 
-// count returns "1 node" or "10,000 nodes".
-func count(n int, noun string) string {
+// formatCount returns "1 node" or "10,000 nodes".
+func formatCount(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
 	return sprintf("%d %ss", n, noun)
 }
 
-// share returns "all 5" or "4 of 5".
-func share(part, all int) string {
+// formatShare returns "all 5" or "4 of 5".
+func formatShare(part, all int) string {
 	if part == all && all > 1 {
 		return sprintf("all %d", all)
 	}
 	return sprintf("%d of %d", part, all)
 }
 
-// regions returns "region a" or "regions a and b".
-func regions(names []string) string { return named("region", names) }
+// formatRegions returns "region a" or "regions a and b".
+func formatRegions(names []string) string { return formatNames("region", names) }
 
-// named returns "node a-1" or "nodes a-1 and a-2".
-func named(noun string, names []string) string {
+// formatNames returns "node a-1" or "nodes a-1 and a-2".
+func formatNames(noun string, names []string) string {
 	if len(names) == 1 {
 		return noun + " " + names[0]
 	}

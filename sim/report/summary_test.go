@@ -62,7 +62,7 @@ func TestSummary(t *testing.T) {
 		r.Proofs.Denied = 2
 		c.change(r)
 		var verdicts string
-		for _, x := range r.verdicts() {
+		for _, x := range r.evaluateTargets() {
 			verdicts += map[string]string{Met: "+", Missed: "-", NotTested: "?"}[x.Verdict]
 		}
 

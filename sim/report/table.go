@@ -28,36 +28,36 @@ type table struct {
 // Table writes the whole report as text, at most 80 columns wide. It ends like [Report.Brief].
 func (r *Report) Table(w io.Writer) error {
 	t := &table{}
-	t.head(r)
-	t.lies(r)
+	t.writeHeader(r)
+	t.writeLies(r)
 	for _, s := range r.Workstations.Facts() {
-		t.section(s.Title, "%s", s.Text)
+		t.startSection(s.Title, "%s", s.Text)
 	}
 
-	t.work(r)
-	t.times(r)
-	t.spread(r)
-	t.costs(r)
-	t.checks(r)
-	t.settings(r)
-	t.verdict(r)
+	t.writeWorkload(r)
+	t.writeTimings(r)
+	t.writeSpread(r)
+	t.writeCosts(r)
+	t.writeChecks(r)
+	t.writeSettings(r)
+	t.writeVerdict(r)
 	t.linef("")
-	t.answer(r)
+	t.writeConclusion(r)
 	_, err := w.Write(t.out.Bytes())
 	return err
 }
 
 func (t *table) linef(format string, args ...any) { t.out.WriteString(sprintf(format+"\n", args...)) }
 
-// section starts a section. Its name is at the beginning of the first line.
-func (t *table) section(name, format string, args ...any) {
+// startSection starts a section. Its name is at the beginning of the first line.
+func (t *table) startSection(name, format string, args ...any) {
 	t.wrap(fmt.Sprintf("%-12s", name), sprintf(format, args...))
 }
 
 const indent = "            "
 
-// label returns the beginning of the i-th line of a section.
-func label(i int, name string) string {
+// linePrefix returns the beginning of the i-th line of a section.
+func linePrefix(i int, name string) string {
 	if i == 0 {
 		return fmt.Sprintf("%-12s", name)
 	}
@@ -89,37 +89,37 @@ func (t *table) wrapAt(name, margin, text string) {
 	t.out.WriteString(line + "\n")
 }
 
-// lies writes the story of each lie.
-func (t *table) lies(r *Report) {
+// writeLies writes the story of each lie.
+func (t *table) writeLies(r *Report) {
 	for _, l := range r.Lies {
 		t.linef("")
 		for i, s := range r.Story(l) {
-			t.wrap(label(i, "lie"), s.Title+". "+s.Text)
+			t.wrap(linePrefix(i, "lie"), s.Title+". "+s.Text)
 		}
 	}
 }
 
-func (t *table) head(r *Report) {
-	t.section("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
-	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s",
-		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go,
+func (t *table) writeHeader(r *Report) {
+	t.startSection("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
+	t.startSection("machine", "%d\u00a0× %s, %s, %s %s/%s",
+		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), formatBytes(r.Machine.Memory), r.Machine.Go,
 		r.Machine.OS, r.Machine.Arch)
-	t.section("nodes", "%d (%d running GossipSub routers) in %s; %s, %s",
-		r.Nodes, r.Routers, count(r.Regions, "region"), count(r.Voters, "voter"), count(r.ReadReplicas, "read replica"))
-	t.section("regions", "%d of %d active concurrently (%s); %d active at some point",
-		r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
+	t.startSection("nodes", "%d (%d running GossipSub routers) in %s; %s, %s",
+		r.Nodes, r.Routers, formatCount(r.Regions, "region"), formatCount(r.Voters, "voter"), formatCount(r.ReadReplicas, "read replica"))
+	t.startSection("regions", "%d of %d active concurrently (%s); %d active at some point",
+		r.Working.AtOnce, r.Regions, formatPercent(r.Working.Share), r.Working.Regions)
 }
 
-func (t *table) work(r *Report) {
+func (t *table) writeWorkload(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %s, %d without a response, %d\u00a0attested; %s",
-		p.Submitted, p.Committed, p.describeDenials(), p.Failed, p.Attested, count(r.Certificates, "certificate"))
+	t.startSection("proofs", "%d submitted, %d committed, %s, %d without a response, %d\u00a0attested; %s",
+		p.Submitted, p.Committed, p.describeDenials(), p.Failed, p.Attested, formatCount(r.Certificates, "certificate"))
 	if len(r.Lies) > 0 {
-		t.section("Byzantine", "excluded from all other metrics: %s", r.byzantineProofs())
+		t.startSection("Byzantine", "excluded from all other metrics: %s", r.describeByzantineProofs())
 	}
 
-	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, "+
+	t.startSection("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, "+
 		"such as session starts",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
@@ -127,11 +127,11 @@ func (t *table) work(r *Report) {
 		gates = append(gates, sprintf("%s\u00a0%d", name, r.DeniedByGate[name]))
 	}
 
-	t.section("denied", "%d proofs were designed to fail one gate each. Denials by gate:", p.Bad)
+	t.startSection("denied", "%d proofs were designed to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
 }
 
-func (r *Report) byzantineProofs() string {
+func (r *Report) describeByzantineProofs() string {
 	p := r.ByzantineProofs
 	return sprintf("%d submitted: %d committed, %s before the fault, %d responses ignored after it, "+
 		"%d without a response. %d attested.",
@@ -140,10 +140,10 @@ func (r *Report) byzantineProofs() string {
 
 // describeDenials keeps the market's decisions apart, because the summary counts only invalid proofs as denied.
 func (p Proofs) describeDenials() string {
-	return sprintf("%d denied, %s declined", p.Denied, count(p.Declined, "trade"))
+	return sprintf("%d denied, %s declined", p.Denied, formatCount(p.Declined, "trade"))
 }
 
-func (t *table) times(r *Report) {
+func (t *table) writeTimings(r *Report) {
 	if len(r.Timings) == 0 {
 		return
 	}
@@ -155,13 +155,13 @@ func (t *table) times(r *Report) {
 		limit := "–"
 		ratio := "–"
 		if x.Limit != (Quantiles{}) {
-			limit = ms(x.Limit.P99)
+			limit = formatMillis(x.Limit.P99)
 		}
 		if x.Limit.P99 > 0 {
 			ratio = fmt.Sprintf("%.2f", x.Took.P99/x.Limit.P99)
 		}
 		t.linef(row, x.Name, sprintf("%d", x.Count),
-			ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
+			formatMillis(x.Took.P50), formatMillis(x.Took.P90), formatMillis(x.Took.P99), formatMillis(x.Took.Max), limit, ratio)
 	}
 
 	for _, x := range r.Timings {
@@ -170,53 +170,53 @@ func (t *table) times(r *Report) {
 	t.wrap("", "ideal p99: network latency alone; excess: ratio of p99 to ideal p99")
 }
 
-// ms formats milliseconds.
-func ms(v float64) string {
+// formatMillis formats milliseconds.
+func formatMillis(v float64) string {
 	if v < 10 {
 		return fmt.Sprintf("%.1f", v)
 	}
 	return sprintf("%.0f", v)
 }
 
-func (t *table) spread(r *Report) {
+func (t *table) writeSpread(r *Report) {
 	t.linef("")
 	if r.Tree != nil {
 		for _, s := range r.Tree.Facts() {
-			t.section(s.Title, "%s", s.Text)
+			t.startSection(s.Title, "%s", s.Text)
 		}
 		return
 	}
 
 	if s := r.Spread; s.Pairs > 0 {
-		t.section("spread", "%s of %d certificate deliveries took at most %.2f × the direct latency + 10 ms",
-			percent(s.WithinPart), s.Pairs+s.Missing, s.WithinFactor)
+		t.startSection("spread", "%s of %d certificate deliveries took at most %.2f × the direct latency + 10 ms",
+			formatPercent(s.WithinPart), s.Pairs+s.Missing, s.WithinFactor)
 		t.wrap(indent, sprintf("%d of the %d deliveries with a direct latency under 80 ms took 100 ms or longer; "+
 			"certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	}
 
 	x := r.Traffic
-	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, "+
+	t.startSection("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, "+
 		"%.2f duplicates per delivery", x.MessagesPerNode,
-		size(int64(x.BytesPerNode)), x.CopiesPerNodeCertificate, x.DuplicatesPerDelivery)
+		formatBytes(int64(x.BytesPerNode)), x.CopiesPerNodeCertificate, x.DuplicatesPerDelivery)
 	for _, p := range x.Protocols {
-		t.linef("%s%-24s %12d messages %10s", indent, p.Name, p.Messages, size(p.Bytes))
+		t.linef("%s%-24s %12d messages %10s", indent, p.Name, p.Messages, formatBytes(p.Bytes))
 	}
 }
 
-func (t *table) costs(r *Report) {
-	t.section("cost", "wall %s, CPU %s, peak memory %s, %d goroutines; %s of virtual time",
-		duration(r.WallSeconds), duration(r.CPUSeconds),
-		size(r.PeakRSSBytes), r.GoroutinesMax, duration(r.VirtualSeconds))
+func (t *table) writeCosts(r *Report) {
+	t.startSection("cost", "wall %s, CPU %s, peak memory %s, %d goroutines; %s of virtual time",
+		formatSeconds(r.WallSeconds), formatSeconds(r.CPUSeconds),
+		formatBytes(r.PeakRSSBytes), r.GoroutinesMax, formatSeconds(r.VirtualSeconds))
 	parts := make([]string, len(r.Phases))
 	for i, p := range r.Phases {
-		parts[i] = p.Name + " " + duration(p.WallSeconds)
+		parts[i] = p.Name + " " + formatSeconds(p.WallSeconds)
 	}
 
 	if len(parts) > 0 {
 		t.wrap(indent, strings.Join(parts, ", "))
 	}
 	if len(r.Memo) > 0 {
-		t.section("shared", "results that one node computed and others reused:")
+		t.startSection("shared", "results that one node computed and others reused:")
 	}
 
 	for _, m := range r.Memo {
@@ -224,14 +224,14 @@ func (t *table) costs(r *Report) {
 	}
 }
 
-func (t *table) checks(r *Report) {
+func (t *table) writeChecks(r *Report) {
 	t.linef("")
 	for i, f := range r.Faults {
 		line := r.faultLine(f)
 		if f.TookEffect {
-			line += "; took effect " + count(f.Count, "time")
+			line += "; took effect " + formatCount(f.Count, "time")
 		}
-		t.wrap(label(i, "faults"), line)
+		t.wrap(linePrefix(i, "faults"), line)
 	}
 
 	for i, x := range r.Invariants {
@@ -242,36 +242,36 @@ func (t *table) checks(r *Report) {
 		case StatusNotChecked:
 			status = fmt.Sprintf("%23s", StatusNotChecked)
 		}
-		t.linef("%s%-42s %s", label(i, "invariants"), x.Name, status)
+		t.linef("%s%-42s %s", linePrefix(i, "invariants"), x.Name, status)
 	}
 }
 
-func (t *table) settings(r *Report) {
+func (t *table) writeSettings(r *Report) {
 	t.linef("")
 	for i, sentence := range r.Easier {
-		t.wrap(label(i, "easier"), sentence)
+		t.wrap(linePrefix(i, "easier"), sentence)
 	}
-	t.section("settings", "differences from a node started by `bizra node`:")
+	t.startSection("settings", "differences from a node started by `bizra node`:")
 	for _, s := range r.Settings {
 		t.wrap(indent, fmt.Sprintf("%s: %s, instead of %s (%s)", s.Name, s.Simulated, s.Default, s.Why))
 	}
 }
 
-func (t *table) verdict(run *Report) {
+func (t *table) writeVerdict(run *Report) {
 	t.linef("")
 	for _, f := range run.Findings {
-		t.section("found", "%s", f)
+		t.startSection("found", "%s", f)
 	}
 
 	last := run.Events
 	for _, b := range run.Broken {
-		t.section("BROKEN", "%s, at %s of virtual time, seed %s: %s",
-			b.Invariant, duration(b.At), fmt.Sprint(run.Seed), b.What)
+		t.startSection("BROKEN", "%s, at %s of virtual time, seed %s: %s",
+			b.Invariant, formatSeconds(b.At), fmt.Sprint(run.Seed), b.What)
 		last = b.Last
 	}
 
 	if !run.OK() && len(last) > 0 {
-		t.section("before", "last events, with their virtual time:")
+		t.startSection("before", "last events, with their virtual time:")
 		for _, e := range last[max(0, len(last)-eventsShown):] {
 			t.wrap(fmt.Sprintf("%9.3fs ", e.At), e.What)
 		}
@@ -281,18 +281,18 @@ func (t *table) verdict(run *Report) {
 	case run.Interrupted:
 		t.wrap("INTERRUPTED ", "partial results")
 	case run.Failure != "":
-		t.section("FAILED", "%s", run.Failure)
+		t.startSection("FAILED", "%s", run.Failure)
 	case run.Violations > 0:
-		t.section("result", "%s violated", count(run.Violations, "invariant"))
+		t.startSection("result", "%s violated", formatCount(run.Violations, "invariant"))
 	case run.Count(StatusBroken) > 0:
-		t.section("result", "an invariant was violated, as expected")
+		t.startSection("result", "an invariant was violated, as expected")
 	case run.Attestation == AttestationStopped:
-		t.section("result", "%s", run.beyondBound())
+		t.startSection("result", "%s", run.describeExceededBound())
 	case run.Count(StatusNotChecked) > 0:
-		t.section("result", "%d invariants held, %d %s; a longer run checks more",
+		t.startSection("result", "%d invariants held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every invariant held")
+		t.startSection("result", "every invariant held")
 	}
 }
 
@@ -301,15 +301,15 @@ func sprintf(format string, args ...any) string {
 	return message.NewPrinter(language.English).Sprintf(format, args...)
 }
 
-func percent(part float64) string { return fmt.Sprintf("%.2f%%", 100*part) }
+func formatPercent(part float64) string { return fmt.Sprintf("%.2f%%", 100*part) }
 
-// size formats a number of bytes. No line breaks before its unit.
-func size(n int64) string {
+// formatBytes formats a number of bytes. No line breaks before its unit.
+func formatBytes(n int64) string {
 	text := humanize.IBytes(uint64(max(n, 0)))
 	return strings.ReplaceAll(text, " ", "\u00a0")
 }
 
-func duration(seconds float64) string {
+func formatSeconds(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	if d >= time.Minute {
 		return d.Round(time.Second).String()

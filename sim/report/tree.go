@@ -25,13 +25,13 @@ type Level struct {
 	Entries     int64     `json:"ledger_entries"` // of the longest ledger under a bundle
 }
 
-// where continues "10 nodes in 4 regions".
-func (t *Tree) where(nodes int) string {
+// describeExtent continues "10 nodes in 4 regions".
+func (t *Tree) describeExtent(nodes int) string {
 	federations := 0
 	for _, l := range t.Levels {
 		federations += l.Federations
 	}
-	text := " of " + count(federations, "federation")
+	text := " of " + formatCount(federations, "federation")
 	if t.NodesAlive < nodes {
 		text += " (not all running concurrently)"
 	}
@@ -42,13 +42,13 @@ func (t *Tree) where(nodes int) string {
 func (t *Tree) Facts() (facts []Step) {
 	for _, l := range t.Levels {
 		text := sprintf("%s of %s; %s in total.",
-			count(l.Federations, "federation"), count(l.Regions, "region"), count(l.Nodes, "node"))
+			formatCount(l.Federations, "federation"), formatCount(l.Regions, "region"), formatCount(l.Nodes, "node"))
 		if l.Anchors > 0 {
-			text += sprintf(" Their parents accepted %s.", count(l.Anchors, "anchor"))
+			text += sprintf(" Their parents accepted %s.", formatCount(l.Anchors, "anchor"))
 		}
 		if l.Bundles > 0 {
 			text += sprintf(" %s of at most %d bytes verified using only the root's federation document.",
-				count(l.Bundles, "bundle"), l.BundleBytes)
+				formatCount(l.Bundles, "bundle"), l.BundleBytes)
 		}
 		facts = append(facts, Step{Title: l.Name, Text: text})
 	}
@@ -66,7 +66,7 @@ func (t *Tree) Facts() (facts []Step) {
 			Title: "replay",
 			Text: sprintf("The leaves ran earlier, in %s, and received nothing from their parents. "+
 				"Only the %d parent nodes were active in this run.",
-				count(t.Replayed, "share"), t.NodesAlive),
+				formatCount(t.Replayed, "share"), t.NodesAlive),
 		})
 	}
 

@@ -37,7 +37,7 @@ func (l *Workstations) Facts() []Step {
 			Title: "clients",
 			Text: sprintf("%d workstations in one region, half of them behind one NAT. %d were starved, "+
 				"and nodes lost %s.",
-				l.Workstations, l.Starved, count(l.Displaced, "connection")),
+				l.Workstations, l.Starved, formatCount(l.Displaced, "connection")),
 		},
 		{Title: "burst", Text: "Time to commit: " + seconds(l.AtOnceMS)},
 		{Title: "later", Text: "Time to commit: " + seconds(l.WorkingMS)},

@@ -73,8 +73,8 @@ func mean(runs []sim.LoadRun, of func(sim.LoadRun) float64) (sum float64) {
 	return sum
 }
 
-// fit derives the formulas from runs. It needs at least two runs of each level.
-func fit(runs []sim.LoadRun) (*model, error) {
+// fitModel derives the formulas from runs. It needs at least two runs of each level.
+func fitModel(runs []sim.LoadRun) (*model, error) {
 	fitted := &model{
 		voter:    map[int][3]report.Fit{},
 		attested: mean(runs, func(r sim.LoadRun) float64 { return r.AttestedMS.P50 / 1000 }),
@@ -90,7 +90,7 @@ func fit(runs []sim.LoadRun) (*model, error) {
 
 	for _, kind := range childRegions() {
 		if len(kinds[kind]) < 2 {
-			return nil, fmt.Errorf("no recorded runs for level %s; create them with --measure all", partOf(kind))
+			return nil, fmt.Errorf("no recorded runs for level %s; create them with --measure all", levelName(kind))
 		}
 		var lines [3]report.Fit
 		for i := range lines {
@@ -112,9 +112,9 @@ func (m *model) certificateBytes(regions int) float64 {
 	return m.certificate.Intercept + m.certificate.Slope*float64(federation.Quorum(regions))
 }
 
-// load returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of its
+// voterLoad returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of its
 // entries.
-func (m *model) load(childRegions int, rate float64) report.Costs {
+func (m *model) voterLoad(childRegions int, rate float64) report.Costs {
 	at := func(i int) float64 { f := m.voter[childRegions][i]; return max(0, f.Intercept) + f.Slope*rate }
 	return report.Costs{Cores: at(0), Mbits: at(1), DiskGB: at(2)}
 }
@@ -125,8 +125,8 @@ type Ledger struct {
 	Entries float64 `json:"entries"`
 }
 
-// path returns the costs of a proof in the first ledger. Each further level waits half an interval for the next anchor.
-func (m *model) path(up []Ledger) (bundleKB, seconds float64) {
+// proofCosts returns the costs of a proof in the first ledger. Each further level waits half an interval for the next anchor.
+func (m *model) proofCosts(up []Ledger) (bundleKB, seconds float64) {
 	bytes := m.step
 	for i, l := range up {
 		hashes := math.Log2(max(1, l.Entries))
@@ -141,8 +141,8 @@ func (m *model) path(up []Ledger) (bundleKB, seconds float64) {
 	return bytes / 1000, seconds
 }
 
-// levels returns the tree. Federations are filled one after the other.
-func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
+// buildLevels returns the tree. Federations are filled one after the other.
+func (m *model) buildLevels(a report.Assumptions) (levels []report.ScaleLevel) {
 	var up []Ledger
 	senders := a.Devices
 	sendersMax := a.LeafDevices
@@ -158,8 +158,8 @@ func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 			Devices:     a.Devices,
 		}
 		l.Voters = l.Federations * int64(regions*regionVoters)
-		l.Costs = m.load(childRegions, l.Rate)
-		l.StoreGB, l.ArchiveGB = storage(&l, childRegions == 0, a.KeepDays)
+		l.Costs = m.voterLoad(childRegions, l.Rate)
+		l.StoreGB, l.ArchiveGB = estimateStorage(&l, childRegions == 0, a.KeepDays)
 		levels = append(levels, l)
 		up = append(up, Ledger{regions, l.Rate / float64(regions) * ledgerSeconds})
 
@@ -174,19 +174,19 @@ func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 	levels[len(levels)-1].Name = "root"
 	levels[0].Name = "leaf"
 	for i := range levels {
-		levels[i].BundleKB, levels[i].RootSeconds = m.path(up[i:])
+		levels[i].BundleKB, levels[i].RootSeconds = m.proofCosts(up[i:])
 	}
 	return levels
 }
 
 // Tree fits the formulas, and computes the tree and the errors.
 func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
-	fitted, err := fit(r.Fitted)
+	fitted, err := fitModel(r.Fitted)
 	if err != nil {
 		return nil, err
 	}
 
-	tree := &report.Scale{Schema: report.Schema, Assumptions: assumed, Levels: fitted.levels(assumed)}
+	tree := &report.Scale{Schema: report.Schema, Assumptions: assumed, Levels: fitted.buildLevels(assumed)}
 	if len(tree.Levels) > certificate.LevelsMax {
 		return nil, fmt.Errorf("this tree requires %d levels, but a bundle supports at most %d; "+
 			"increase --children or --leaf", len(tree.Levels), certificate.LevelsMax)
@@ -209,7 +209,7 @@ func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
 	for step := 0.0; step <= 20*math.Log10(DevicesMax); step++ {
 		at := assumed
 		at.Devices = int64(math.Round(math.Pow(10, step/20)))
-		tree.Curve = append(tree.Curve, fitted.levels(at))
+		tree.Curve = append(tree.Curve, fitted.buildLevels(at))
 	}
 
 	tree.Runs = r.compare(fitted, assumed)
@@ -228,11 +228,11 @@ func (r *Runs) compare(fitted *model, a report.Assumptions) (list []report.Compa
 		}
 
 		c := report.Compared{
-			Name:     fmt.Sprintf("%s, %d/s", partOf(x.ChildRegions), x.Rate),
+			Name:     fmt.Sprintf("%s, %d/s", levelName(x.ChildRegions), x.Rate),
 			Unseen:   i >= len(r.Fitted),
 			Devices:  devices[x.ChildRegions],
 			Measured: voterCosts(x),
-			Computed: fitted.load(x.ChildRegions, rateOf(x)),
+			Computed: fitted.voterLoad(x.ChildRegions, rateOf(x)),
 		}
 		if x.Children == 0 { // a leaf without a parent is a root
 			c.Measured.RootSeconds = x.AttestedMS.P50 / 1000
@@ -248,7 +248,7 @@ func (r *Runs) compare(fitted *model, a report.Assumptions) (list []report.Compa
 			Devices:  leaf * math.Pow(fan, float64(len(x.Path))-1.5),
 			Measured: report.Costs{BundleKB: x.BundleBytes / 1000, RootSeconds: x.RootSeconds},
 		}
-		c.Computed.BundleKB, c.Computed.RootSeconds = fitted.path(x.Path)
+		c.Computed.BundleKB, c.Computed.RootSeconds = fitted.proofCosts(x.Path)
 		list = append(list, c)
 	}
 

@@ -66,7 +66,7 @@ func Levels() []string { return []string{"leaf", "middle", "root"} }
 
 func childRegions() []int { return []int{0, leafRegions, parentRegions} }
 
-func partOf(regions int) string { return Levels()[max(0, slices.Index(childRegions(), regions))] }
+func levelName(regions int) string { return Levels()[max(0, slices.Index(childRegions(), regions))] }
 
 // Measure runs one of the [Levels] at three loads, and replaces its earlier runs. It reports its progress to notef.
 func (r *Runs) Measure(ctx context.Context, level string, notef func(format string, args ...any)) error {

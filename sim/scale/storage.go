@@ -23,8 +23,8 @@ const (
 	yearDays = 365
 )
 
-// storage returns StoreGB and ArchiveGB of a level. Anchors are mostly signatures and hashes, so they count unpacked.
-func storage(l *report.ScaleLevel, isLeaf bool, keepDays int64) (storeGB, archiveGB float64) {
+// estimateStorage returns StoreGB and ArchiveGB of a level. Anchors are mostly signatures and hashes, so they count unpacked.
+func estimateStorage(l *report.ScaleLevel, isLeaf bool, keepDays int64) (storeGB, archiveGB float64) {
 	billionsADay := l.Rate * daySeconds / 1e9
 	dayGB := l.DiskGB
 	archiveGB = l.DiskGB
@@ -53,10 +53,10 @@ func diskNote(levels []report.ScaleLevel) string {
 		"An agent's entry takes %d bytes in a store and %d in an archive; anchors are counted unpacked. "+
 		"Hashes are kept for %d times history_days, which is %d or the retention period if shorter. "+
 		"Attachments, the call index and leaf certificates are not included.",
-		disk(storesGB), disk(archivesGB), packedCallBytes, archivedCallBytes, hashPeriods, historyDaysDefault)
+		formatGigabytes(storesGB), formatGigabytes(archivesGB), packedCallBytes, archivedCallBytes, hashPeriods, historyDaysDefault)
 }
 
-func disk(gb float64) string {
+func formatGigabytes(gb float64) string {
 	step := min(3, int(math.Log10(max(1, gb)))/3)
 	return fmt.Sprintf("%.1f %s", gb/math.Pow(1000, float64(step)), []string{"GB", "TB", "PB", "EB"}[step])
 }

@@ -21,7 +21,7 @@ func TestStorage(t *testing.T) {
 		{true, 90, 93*packedCallBytes + 267*hashBytes, archivedCallBytes},
 		{false, 1000, 1003 * 5000, 5000},
 	} {
-		store, archive := storage(&l, test.isLeaf, test.keepDays)
+		store, archive := estimateStorage(&l, test.isLeaf, test.keepDays)
 		if math.Round(store) != test.store || math.Round(archive) != test.archive {
 			t.Errorf("got a store of %v GB and %v GB a day for archives, want %+v", store, archive, test)
 		}

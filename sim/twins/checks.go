@@ -36,7 +36,7 @@ const (
 // ledgers, and the tree of roots.
 type checker struct {
 	run      *runner
-	holdings map[mirrorKey][]holding // oldest first
+	holdings map[mirrorKey][]mirroredRange // oldest first
 	// acceptedLoss has the largest limit in the honest approvals of each version of the federation document.
 	acceptedLoss map[int64]int64
 
@@ -60,8 +60,8 @@ type mirrorKey struct {
 	region string
 }
 
-// holding is a range of certified entries that a mirror has had.
-type holding struct {
+// mirroredRange is a range of certified entries that a mirror has had.
+type mirroredRange struct {
 	first int64
 	end   invariant.Prefix
 	day   int64 // on which the first of them was written
@@ -70,15 +70,15 @@ type holding struct {
 func newChecker(run *runner) *checker {
 	return &checker{
 		run:          run,
-		holdings:     map[mirrorKey][]holding{},
+		holdings:     map[mirrorKey][]mirroredRange{},
 		acceptedLoss: map[int64]int64{},
 		signed:       map[signing]map[invariant.Prefix]bool{},
 		received:     map[mirrorKey]map[invariant.Prefix]bool{},
 	}
 }
 
-// violated adds the first violation of an invariant to the result. Each later check would find it again.
-func (c *checker) violated(name, format string, args ...any) {
+// reportViolation adds the first violation of an invariant to the result. Each later check would find it again.
+func (c *checker) reportViolation(name, format string, args ...any) {
 	result := c.run.result
 	if !slices.ContainsFunc(result.Violations, func(v Violation) bool { return v.Invariant == name }) {
 		result.Violations = append(result.Violations, Violation{name, fmt.Sprintf(format, args...)})
@@ -90,24 +90,24 @@ func (c *checker) watch(n *world.Node, cfg *node.Config) {
 	audit := cfg.Hooks.Certificate
 	cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
 		point, err := checkpoint.ParseUnverified(cert.Note)
-		if err == nil && !c.run.lies(n.Region) {
+		if err == nil && !c.run.isLiar(n.Region) {
 			c.mu.Lock()
 			addPrefix(c.received, mirrorKey{n, cert.Origin}, point)
 			c.mu.Unlock()
 		}
 
 		// The auditor executes one ledger of each region, so it cannot follow a liar.
-		if err != nil || !c.run.lies(cert.Origin) {
+		if err != nil || !c.run.isLiar(cert.Origin) {
 			audit(cert)
 			return
 		}
-		c.sawCertificate(n, cert.Note, point)
+		c.recordCertificate(n, cert.Note, point)
 	}
 
 	open := cfg.Memo.OpenStatement
 	cfg.Memo.OpenStatement = func(data []byte, doc *federation.Document) (*attest.Statement, error) {
 		s, err := open(data, doc)
-		if err == nil && s.Kind == attest.KindCosignature && c.run.lies(s.Origin) && !c.run.lies(s.Region) {
+		if err == nil && s.Kind == attest.KindCosignature && c.run.isLiar(s.Origin) && !c.run.isLiar(s.Region) {
 			c.mu.Lock()
 			addPrefix(c.signed, signing{s.Checkpoint.Origin, s.Region}, s.Checkpoint)
 			c.mu.Unlock()
@@ -116,11 +116,11 @@ func (c *checker) watch(n *world.Node, cfg *node.Config) {
 	}
 }
 
-func (c *checker) sawCertificate(n *world.Node, note []byte, point *checkpoint.Checkpoint) {
+func (c *checker) recordCertificate(n *world.Node, note []byte, point *checkpoint.Checkpoint) {
 	doc := c.run.world.DocumentOf(note)
 
 	// Under an early version, the liars alone may be a quorum. Nothing is guaranteed about such certificates.
-	liars := slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return !c.run.lies(name) })
+	liars := slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return !c.run.isLiar(name) })
 	if len(liars) >= federation.Quorum(len(doc.Regions)) {
 		return
 	}
@@ -134,7 +134,7 @@ func (c *checker) sawCertificate(n *world.Node, note []byte, point *checkpoint.C
 	}
 	if _, _, err := certificate.Verify(note, doc); err == nil {
 		addPrefix(c.signed, key, point)
-	} else if !c.run.lies(n.Region) {
+	} else if !c.run.isLiar(n.Region) {
 		c.run.world.Auditor.Violatedf(invariant.Contradiction, "%s accepted an invalid certificate: %w", n.Name(), err)
 	}
 }
@@ -146,8 +146,8 @@ func addPrefix[K comparable](sets map[K]map[invariant.Prefix]bool, key K, point 
 	sets[key][prefixOf(point)] = true
 }
 
-// safety checks everything that has happened so far.
-func (c *checker) safety() {
+// checkSafety checks everything that has happened so far.
+func (c *checker) checkSafety() {
 	// The signatures are taken first, so that the tree has the roots of all of them.
 	signed := map[signing][]invariant.Prefix{}
 	c.mu.Lock()
@@ -165,7 +165,7 @@ func (c *checker) safety() {
 	for key, list := range signed {
 		c.checkOneLedger(key, list)
 	}
-	c.checkKeeps(signed)
+	c.checkReadmissions(signed)
 
 	for _, n := range c.run.honestNodes() {
 		if !n.Votes || n.Running() == nil {
@@ -185,9 +185,9 @@ func (c *checker) requireOneLedger(name string, a, b invariant.Prefix, what stri
 	switch c.run.world.Auditor.Roots().Relate(a, b) {
 	case invariant.SameLedger:
 	case invariant.Forked:
-		c.violated(name, "%s: %v and %v are different ledgers", what, a, b)
+		c.reportViolation(name, "%s: %v and %v are different ledgers", what, a, b)
 	case invariant.Unknown:
-		c.violated(name, "%s: no observed ledger allows comparing %v with %v", what, a, b)
+		c.reportViolation(name, "%s: no observed ledger allows comparing %v with %v", what, a, b)
 	}
 }
 
@@ -205,9 +205,9 @@ func (c *checker) checkOneLedger(key signing, sorted []invariant.Prefix) {
 	}
 }
 
-// checkKeeps checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
+// checkReadmissions checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
 // everything that is signed after it. An honest region must have accepted the loss of the other certified entries.
-func (c *checker) checkKeeps(signed map[signing][]invariant.Prefix) {
+func (c *checker) checkReadmissions(signed map[signing][]invariant.Prefix) {
 	w := c.run.world
 	liar := c.run.setup.liars[0]
 
@@ -241,9 +241,9 @@ func (c *checker) checkLoss(version int64, kept invariant.Prefix, certified []in
 		return
 	}
 
-	c.run.reach("a readmission dropped certified entries")
+	c.run.markReached("a readmission dropped certified entries")
 	if size := certified[len(certified)-1].Size; size > c.acceptedLoss[version] {
-		c.violated(InvariantLoss, "version %d keeps %d of %d certified entries, and honest operators gave up only %d",
+		c.reportViolation(InvariantLoss, "version %d keeps %d of %d certified entries, and honest operators gave up only %d",
 			version, kept.Size, size, c.acceptedLoss[version])
 	}
 }
@@ -270,7 +270,7 @@ func (c *checker) checkMirrorStart(n *world.Node, region string, signed map[sign
 		return
 	}
 
-	c.run.reach("a mirror began after entry 0")
+	c.run.markReached("a mirror began after entry 0")
 	if certified := signed[signing{origin, byQuorum}]; len(certified) > 0 {
 		what := fmt.Sprintf("the mirror of %s at %s does not start on the certified ledger", origin, n.Name())
 		c.requireOneLedger(InvariantSnapshots, start, certified[len(certified)-1], what)
@@ -282,12 +282,12 @@ func (c *checker) checkMirrorStart(n *world.Node, region string, signed map[sign
 func (c *checker) checkRetention(key mirrorKey) {
 	bed := c.run.world
 	keepDays := int64(c.run.setup.keepDays)
-	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
+	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h mirroredRange) bool {
 		return keepDays > 0 && bed.Days.Load()-h.day >= keepDays
 	})
 
 	key.holder.ReadMirror(key.region, func(v *fsm.View) {
-		missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(v.Ledger()) })
+		missing = slices.DeleteFunc(missing, func(h mirroredRange) bool { return h.isIn(v.Ledger()) })
 		c.addHolding(key, v.Ledger())
 	})
 	if len(missing) == 0 {
@@ -295,22 +295,22 @@ func (c *checker) checkRetention(key mirrorKey) {
 	}
 
 	// When the document changes, a node stops serving its mirrors and only then syncs them. Wait for that sync.
-	isOnDisk := c.run.within(time.Second, func() bool {
+	isOnDisk := c.run.pollUntil(time.Second, func() bool {
 		for _, st := range key.holder.DurableStates() {
 			if st != nil {
-				missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(ledger.View{Reader: st}) })
+				missing = slices.DeleteFunc(missing, func(h mirroredRange) bool { return h.isIn(ledger.View{Reader: st}) })
 			}
 		}
 		return len(missing) == 0
 	})
 	if !isOnDisk {
 		lost := missing[0]
-		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
+		c.reportViolation(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
 			key.holder.Name(), lost.first, lost.end.Size-1, key.region, bed.Days.Load()-lost.day)
 	}
 }
 
-func (h holding) isIn(v ledger.View) bool {
+func (h mirroredRange) isIn(v ledger.View) bool {
 	first, err := v.First()
 	return err == nil && first <= h.first && h.end.IsIn(v)
 }
@@ -339,31 +339,31 @@ func (c *checker) addHolding(key mirrorKey, mirror ledger.View) {
 
 		if oldest, err := mirror.Root(first + 1); err == nil {
 			day := c.run.world.Auditor.Roots().DayOf(oldest)
-			c.holdings[key] = append(c.holdings[key], holding{first, end, day})
+			c.holdings[key] = append(c.holdings[key], mirroredRange{first, end, day})
 		}
 		return
 	}
 }
 
-// crashes forgets what a node has had. A crash loses the entries and certificates that were not synced.
-func (c *checker) crashes(n *world.Node) {
-	maps.DeleteFunc(c.holdings, func(key mirrorKey, _ []holding) bool { return key.holder == n })
+// recordCrash forgets what a node has had. A crash loses the entries and certificates that were not synced.
+func (c *checker) recordCrash(n *world.Node) {
+	maps.DeleteFunc(c.holdings, func(key mirrorKey, _ []mirroredRange) bool { return key.holder == n })
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.received, func(key mirrorKey, _ map[invariant.Prefix]bool) bool { return key.holder == n })
 }
 
-// liveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
+// checkLiveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
 // go on with whatever they did last. Their own ledgers may never be certified again.
-func (c *checker) liveness() {
+func (c *checker) checkLiveness() {
 	run := c.run
 	written := map[string]int64{}
 	var waitsFor string
 
 	isLive := func() bool {
 		waitsFor = ""
-		for _, region := range run.honest() {
+		for _, region := range run.honestRegions() {
 			if _, done := written[region]; !done {
 				index, err := run.submit(region)
 				if err != nil {
@@ -373,23 +373,23 @@ func (c *checker) liveness() {
 				written[region] = index
 			}
 
-			if lack := c.lacks(region, written[region]); lack != "" {
+			if lack := c.describeMissing(region, written[region]); lack != "" {
 				waitsFor = lack
 			}
 		}
 		return waitsFor == ""
 	}
 
-	if run.within(progressTimeout, isLive) {
+	if run.pollUntil(progressTimeout, isLive) {
 		return
 	}
-	if !run.confirmLocks() || !run.within(progressTimeout, isLive) {
-		c.violated(InvariantLiveness, "after %v, %s", progressTimeout, waitsFor)
+	if !run.confirmLocks() || !run.pollUntil(progressTimeout, isLive) {
+		c.reportViolation(InvariantLiveness, "after %v, %s", progressTimeout, waitsFor)
 	}
 }
 
-// lacks says what has not happened yet to an entry of an honest region, or returns "".
-func (c *checker) lacks(region string, index int64) string {
+// describeMissing says what has not happened yet to an entry of an honest region, or returns "".
+func (c *checker) describeMissing(region string, index int64) string {
 	w := c.run.world
 	if w.Auditor.Certified(region) <= index {
 		return fmt.Sprintf("entry %d of %s has no certificate", index, region)

@@ -45,7 +45,7 @@ func TestChecker_DetectsViolationOfEachInvariant(t *testing.T) {
 			return nil
 		}},
 		{"a node accepts a forgery", "", invariant.Contradiction, "b-1 accepted an invalid", func(r *runner) error {
-			r.checks.sawCertificate(r.world.Voters("b")[0], []byte("forged"), &checkpoint.Checkpoint{Size: 1})
+			r.checks.recordCertificate(r.world.Voters("b")[0], []byte("forged"), &checkpoint.Checkpoint{Size: 1})
 			return nil
 		}},
 		{"a generation replaces what it keeps", readmitted, InvariantKeeps, "retained by version 2", func(r *runner) error {
@@ -61,12 +61,12 @@ func TestChecker_DetectsViolationOfEachInvariant(t *testing.T) {
 			return nil
 		}},
 		{"a mirror has lost entries", forked, InvariantRetention, "b-1 has deleted", func(r *runner) error {
-			r.checks.holdings[mirrorKey{r.world.Voters("b")[0], "a"}] = []holding{{end: ledgerOfCopy(r, 1)}}
+			r.checks.holdings[mirrorKey{r.world.Voters("b")[0], "a"}] = []mirroredRange{{end: ledgerOfCopy(r, 1)}}
 			return nil
 		}},
 		{"a reverted region commits", "", InvariantOldDisks, "a second time", func(r *runner) error {
 			r.world.SetMisbehavior("b", &world.Misbehavior{})
-			return r.revert(regionB)
+			return r.revertRegion(regionB)
 		}},
 		{"a reverted region fails for another reason", "", InvariantOldDisks, "reports lost entries", func(r *runner) error {
 			const startWithOldDisk = 3
@@ -75,11 +75,11 @@ func TestChecker_DetectsViolationOfEachInvariant(t *testing.T) {
 				n.Machine.DiskFull.Store(n.Starts == startWithOldDisk)
 				r.configure(n, cfg)
 			}
-			return r.revert(regionB)
+			return r.revertRegion(regionB)
 		}},
 		{"a stale voter starts", "voters:3", InvariantOldDisks, "restarted from a stale disk", func(r *runner) error {
 			r.world.SetMisbehavior("b", &world.Misbehavior{})
-			return r.stale(regionB)
+			return r.revertVoter(regionB)
 		}},
 		{"a recovery restores a fork", forked, InvariantRecovery, "are different ledgers", func(r *runner) error {
 			fork := ledgerOfCopy(r, 1)
@@ -97,22 +97,22 @@ func TestChecker_DetectsViolationOfEachInvariant(t *testing.T) {
 			return r.readmit(scheduleStep{})
 		}},
 		{"a region is down", "away:d", InvariantLiveness, "d is not committing", func(r *runner) error {
-			r.checks.liveness()
+			r.checks.checkLiveness()
 			return nil
 		}},
 		{"a region gets no certificate", "", InvariantLiveness, "of d has no certificate", func(r *runner) error {
 			r.isolate(r.world.Voters("d")...)
-			r.checks.liveness()
+			r.checks.checkLiveness()
 			return nil
 		}},
 		{"a read replica lags", "read-replicas:1", InvariantLiveness, "d-2 is missing entry", func(r *runner) error {
 			r.isolate(r.world.Nodes("d")[1])
-			r.checks.liveness()
+			r.checks.checkLiveness()
 			return nil
 		}},
 		{"the parent anchors nothing", "parent", InvariantLiveness, "is not anchored in the parent", func(r *runner) error {
 			r.parent.Voters("a")[0].Machine.DiskFull.Store(true)
-			r.checks.liveness()
+			r.checks.checkLiveness()
 			return nil
 		}},
 		{"a document is not adopted", "", InvariantLiveness, "have not adopted version 2", func(r *runner) error {

@@ -32,7 +32,7 @@ func TestDiscovery_DNSSquattersDoNotMisleadClient(t *testing.T) {
 // region's first day, whose voter is gone. It must find nobody while the name leads only to the liars, and a true voter
 // once the name also leads to one.
 func (r *runner) squat(region string) error {
-	if !slices.Contains(r.honest(), region) || r.hasOutage() {
+	if !slices.Contains(r.honestRegions(), region) || r.hasOutage() {
 		return nil
 	}
 
@@ -64,12 +64,12 @@ func (r *runner) squat(region string) error {
 	// The relay's hints may lead to a true voter, so only a squatter is a violation here.
 	found, _ := r.findByName(first, region, squatters)
 	if slices.Contains(squatters, found) {
-		r.checks.violated(invariantClients, "a client of %s uses %v, which has taken its address", region, found)
+		r.checks.reportViolation(invariantClients, "a client of %s uses %v, which has taken its address", region, found)
 	}
 
 	found, err = r.findByName(first, region, append(squatters, voter.ID))
 	if !slices.ContainsFunc(r.world.Voters(region), func(n *world.Node) bool { return n.ID == found }) {
-		r.checks.violated(invariantClients, "a client of %s uses %q instead of a voter: %v", region, found, err)
+		r.checks.reportViolation(invariantClients, "a client of %s uses %q instead of a voter: %v", region, found, err)
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (r *runner) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err er
 			var genuine cbor.RawMessage
 			err := p2p.FetchVoters(r.ctx, h, voter.ID, p2p.KnownFrom(document, voter.Region), from, &genuine)
 			if from >= 0 && len(genuine) > 0 { // a page, which a client requests only after a signed head
-				r.reach("a client read a Byzantine region's copy of the history")
+				r.markReached("a client read a Byzantine region's copy of the history")
 			}
 			return genuine, err
 		},

@@ -30,11 +30,11 @@ const (
 )
 
 func (r *runner) honestNodes() []*world.Node {
-	return slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return r.lies(n.Region) })
+	return slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return r.isLiar(n.Region) })
 }
 
-// join adds a region to the federation.
-func (r *runner) join(scheduleStep) error {
+// addRegion adds a region to the federation.
+func (r *runner) addRegion(scheduleStep) error {
 	used := len(r.world.AllRegions())
 	if used == len(regionLetters) {
 		return nil
@@ -43,7 +43,7 @@ func (r *runner) join(scheduleStep) error {
 	name := regionLetters[used : used+1]
 	next := r.world.Fed.Document.Next()
 	next.Regions = append(next.Regions, r.world.NewRegion(name))
-	if err := r.decide(next); err != nil {
+	if err := r.adoptDocument(next); err != nil {
 		return err
 	}
 
@@ -53,25 +53,25 @@ func (r *runner) join(scheduleStep) error {
 		return err
 	}
 
-	r.within(electionTime, func() bool { return r.world.Voters(name)[0].Running().NotReady() == "" })
+	r.pollUntil(electionTime, func() bool { return r.world.Voters(name)[0].Running().NotReady() == "" })
 	return nil
 }
 
-// leave removes an honest region, unless the others would be too few to tolerate the liars.
-func (r *runner) leave(step scheduleStep) error {
+// removeRegion removes an honest region, unless the others would be too few to tolerate the liars.
+func (r *runner) removeRegion(step scheduleStep) error {
 	tolerated := federation.FaultsTolerated(len(r.world.Regions()) - 1)
-	if !slices.Contains(r.honest(), step.name) || tolerated < len(r.setup.liars) {
+	if !slices.Contains(r.honestRegions(), step.name) || tolerated < len(r.setup.liars) {
 		return nil
 	}
 
 	next := r.world.Fed.Document.Next()
 	next.RemoveRegion(step.name)
-	if err := r.decide(next); err != nil {
+	if err := r.adoptDocument(next); err != nil {
 		return err
 	}
 
-	r.reach("a region left")
-	r.checks.safety()
+	r.markReached("a region left")
+	r.checks.checkSafety()
 	r.world.DropRegion(step.name)
 	return r.stopRegion(step.name)
 }
@@ -86,26 +86,26 @@ func (r *runner) rekey(step scheduleStep) error {
 	if err := r.world.RenewKeys(next, step.name, r.votersOf(step.name)); err != nil {
 		return err
 	}
-	if r.lies(step.name) {
-		return r.request(next, "a Byzantine region rotated its keys")
+	if r.isLiar(step.name) {
+		return r.proposeForLiar(next, "a Byzantine region rotated its keys")
 	}
-	return r.decide(next)
+	return r.adoptDocument(next)
 }
 
-// decide makes the regions adopt a document of the honest operators. The liars must not be able to prevent that.
-func (r *runner) decide(next *federation.Document) error {
+// adoptDocument makes the regions adopt a document of the honest operators. The liars must not be able to prevent that.
+func (r *runner) adoptDocument(next *federation.Document) error {
 	adopted, err := r.propose(next, progressTimeout)
 	if err != nil || adopted {
 		return err
 	}
 
-	r.checks.violated(InvariantLiveness, "the honest regions have not adopted version %d after %v",
+	r.checks.reportViolation(InvariantLiveness, "the honest regions have not adopted version %d after %v",
 		next.Version, progressTimeout)
 	return errScheduleEnds
 }
 
-// request proposes a document that a liar asks for. The honest operators approve it, but their regions may refuse it.
-func (r *runner) request(next *federation.Document, success string) error {
+// proposeForLiar proposes a document that a liar asks for. The honest operators approve it, but their regions may refuse it.
+func (r *runner) proposeForLiar(next *federation.Document, success string) error {
 	// No command would let an operator approve an invalid document.
 	if valid := next.Check() == nil && r.world.Fed.Document.CheckSuccessor(next) == nil; !valid {
 		return nil
@@ -117,11 +117,11 @@ func (r *runner) request(next *federation.Document, success string) error {
 	}
 	if !adopted {
 		// The approvals stand, so it is open which document the next step would have to amend.
-		r.reach("a malicious federation document was rejected")
+		r.markReached("a malicious federation document was rejected")
 		return errScheduleEnds
 	}
 
-	r.reach(success)
+	r.markReached(success)
 	return nil
 }
 
@@ -146,12 +146,12 @@ func (r *runner) propose(next *federation.Document, limit time.Duration) (bool, 
 		return r.haveAdopted(next)
 	}
 
-	if r.hasOutage() && !r.within(approvalDelayMax+decisionTime, adopted) {
+	if r.hasOutage() && !r.pollUntil(approvalDelayMax+decisionTime, adopted) {
 		if err := r.heal(scheduleStep{}); err != nil {
 			return false, err
 		}
 	}
-	if !r.within(approvalDelayMax+limit, adopted) {
+	if !r.pollUntil(approvalDelayMax+limit, adopted) {
 		return false, nil
 	}
 
@@ -180,7 +180,7 @@ func (r *runner) approveIn(region string, next *federation.Document) bool {
 
 	// An approval counts for the check even if its response is lost.
 	dropsUpTo := r.lossToAccept(leader, next)
-	if !r.lies(region) {
+	if !r.isLiar(region) {
 		r.checks.acceptedLoss[next.Version] = max(r.checks.acceptedLoss[next.Version], dropsUpTo)
 	}
 
@@ -217,14 +217,14 @@ func (r *runner) confirmLocks() (confirmed bool) {
 		return false
 	}
 
-	for _, origin := range r.honest() {
+	for _, origin := range r.honestRegions() {
 		sealed, isStalled := r.uncertifiedSeal(origin)
 		hasMissed := func(region string) bool { return hasMissedHandover(r.world.Voters(region)[0], origin) }
-		if !isStalled || !slices.ContainsFunc(r.honest(), hasMissed) {
+		if !isStalled || !slices.ContainsFunc(r.honestRegions(), hasMissed) {
 			continue
 		}
 
-		for _, region := range r.honest() {
+		for _, region := range r.honestRegions() {
 			leader := r.world.Leader(region)
 			if leader == nil || region == origin || !isPending(leader, origin) {
 				continue
@@ -235,7 +235,7 @@ func (r *runner) confirmLocks() (confirmed bool) {
 				"replaces": harness.LockOf(leader, origin).String(), "checkpoint": sealed.String(),
 			}
 			if r.submitAsOperator(leader, operation{action.RegionConfirm, data}) {
-				r.reach(reachedConfirmation)
+				r.markReached(reachedConfirmation)
 				confirmed = true
 			}
 		}
@@ -281,7 +281,7 @@ func isPending(voter *world.Node, origin string) (pending bool) {
 
 // restart crashes a node of an honest region, and starts it again a little later.
 func (r *runner) restart(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) {
+	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil
 	}
 
@@ -291,7 +291,7 @@ func (r *runner) restart(step scheduleStep) error {
 		return nil
 	}
 
-	r.checks.crashes(n)
+	r.checks.recordCrash(n)
 	if err := n.Crash(); err != nil {
 		return err
 	}
@@ -302,9 +302,9 @@ func (r *runner) restart(step scheduleStep) error {
 	return err
 }
 
-// away stops an honest region until the next heal.
-func (r *runner) away(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) {
+// takeRegionOffline stops an honest region until the next heal.
+func (r *runner) takeRegionOffline(step scheduleStep) error {
+	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil
 	}
 	return r.stopRegion(step.name)
@@ -312,16 +312,16 @@ func (r *runner) away(step scheduleStep) error {
 
 func (r *runner) stopRegion(region string) error { return stopAll(r.world.Nodes(region)) }
 
-// cut separates an honest region from the other honest ones until the next heal. The liars still reach it.
-func (r *runner) cut(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) {
+// partitionRegion separates an honest region from the other honest ones until the next heal. The liars still reach it.
+func (r *runner) partitionRegion(step scheduleStep) error {
+	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil
 	}
 
 	r.isCut[step.name] = true
 	r.world.Partition("cut "+step.name, func(from, to *world.Node) bool {
 		crosses := (from.Region == step.name) != (to.Region == step.name)
-		return crosses && !r.lies(from.Region) && !r.lies(to.Region)
+		return crosses && !r.isLiar(from.Region) && !r.isLiar(to.Region)
 	})
 	return nil
 }
@@ -347,25 +347,25 @@ func (r *runner) heal(scheduleStep) error {
 	return err
 }
 
-// days lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
+// passDays lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
 // because anchors carry the true time.
-func (r *runner) days(step scheduleStep) error {
+func (r *runner) passDays(step scheduleStep) error {
 	bed := r.world
 	r.fillTile()
 
 	for range step.numbers[0] {
-		for _, region := range r.honest() {
+		for _, region := range r.honestRegions() {
 			_, _ = r.submit(region) // a region that is away has no entry on this day
 		}
 		r.sleep(sealTime)
 
 		// The auditor needs every entry and root before it is pruned.
-		r.checks.safety()
+		r.checks.checkSafety()
 		if err := bed.Auditor.KeepUp(); err != nil {
 			return err
 		}
 		r.prune(r.honestNodes())
-		r.checks.safety()
+		r.checks.checkSafety()
 
 		bed.Days.Add(1)
 		bed.Leap(24 * time.Hour)
@@ -377,14 +377,14 @@ func (r *runner) days(step scheduleStep) error {
 	}
 
 	if slices.ContainsFunc(r.honestNodes(), hasPruned) {
-		r.reach("an honest region pruned")
+		r.markReached("an honest region pruned")
 	}
 	return nil
 }
 
 // fillTile gives the first honest region enough entries to prune some. One region suffices, and keeps the run cheap.
 func (r *runner) fillTile() {
-	region := r.honest()[0]
+	region := r.honestRegions()[0]
 	if r.filled || r.world.Leader(region) == nil {
 		return
 	}

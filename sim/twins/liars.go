@@ -35,11 +35,11 @@ func (r *runner) copyOf(step scheduleStep) *world.Twin {
 	return r.copies[step.numbers[0]%len(r.copies)]
 }
 
-// twin starts a copy of a running copy.
-func (r *runner) twin(step scheduleStep) error { return r.addCopy(r.copyOf(step)) }
+// cloneCopy starts a copy of a running copy.
+func (r *runner) cloneCopy(step scheduleStep) error { return r.addCopy(r.copyOf(step)) }
 
-// fork starts a copy from a backup.
-func (r *runner) fork(step scheduleStep) error {
+// forkFromBackup starts a copy from a backup.
+func (r *runner) forkFromBackup(step scheduleStep) error {
 	return r.addCopy(r.backups[step.numbers[0]%len(r.backups)])
 }
 
@@ -58,16 +58,16 @@ func (r *runner) addCopy(source *world.Twin) error {
 // document names, stays down: that harms only the liars.
 func (r *runner) startCopy(t *world.Twin) {
 	if err := r.world.StartTwin(t); err != nil {
-		r.reach("a copy refused to start")
+		r.markReached("a copy refused to start")
 		return
 	}
 
-	r.within(electionTime, func() bool {
+	r.pollUntil(electionTime, func() bool {
 		return !slices.ContainsFunc(t.Voters, func(n *world.Node) bool { return n.Running().NotReady() != "" })
 	})
 }
 
-func (r *runner) backup(step scheduleStep) error { return r.backUp(r.copyOf(step)) }
+func (r *runner) backUpCopy(step scheduleStep) error { return r.backUp(r.copyOf(step)) }
 
 func (r *runner) backUp(t *world.Twin) error {
 	backup, err := r.world.CloneTwin(t)
@@ -89,8 +89,8 @@ func (r *runner) backUp(t *world.Twin) error {
 	})
 }
 
-// write appends entries to a copy's ledgers, each with a checkpoint of its own.
-func (r *runner) write(step scheduleStep) error {
+// appendEntries appends entries to a copy's ledgers, each with a checkpoint of its own.
+func (r *runner) appendEntries(step scheduleStep) error {
 	for range step.numbers[1] {
 		r.appendTo(r.copyOf(step), 1)
 		r.sleep(sealTime)
@@ -118,8 +118,8 @@ func (r *runner) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)) 
 	r.world.Auditor.RecordRoots(t.Voters)
 }
 
-// age runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
-func (r *runner) age(step scheduleStep) error {
+// ageUntilPruned runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
+func (r *runner) ageUntilPruned(step scheduleStep) error {
 	aged := r.copyOf(step)
 	setClocks := func(daysAhead int) {
 		for _, n := range aged.Voters {
@@ -154,14 +154,14 @@ func (r *runner) age(step scheduleStep) error {
 
 		// A snapshot needs a certificate. Mirrors may wait that long before they ask for early entries again.
 		r.sleep(35 * time.Second)
-		r.checks.safety()
+		r.checks.checkSafety()
 		r.prune(aged.Voters)
 		r.prune(r.honestNodes())
 	}
 
 	for _, n := range aged.Voters {
 		if hasPruned(n) {
-			r.reach("a copy pruned")
+			r.markReached("a copy pruned")
 		}
 	}
 	return nil
@@ -263,22 +263,22 @@ func (r *runner) decisionOf(version int64) (decision *federation.Decision) {
 	return nil
 }
 
-// show lets regions talk to a copy.
-func (r *runner) show(step scheduleStep) error {
+// showCopy lets regions talk to a copy.
+func (r *runner) showCopy(step scheduleStep) error {
 	r.connect(step.name, r.copyOf(step), r.copyOf(step))
 	r.sleep(harness.MirrorSwitchTime)
 	return nil
 }
 
-// serve gives regions the entries of a copy without its signatures, which could convict the liars.
-func (r *runner) serve(step scheduleStep) error {
+// serveEntriesOnly gives regions the entries of a copy without its signatures, which could convict the liars.
+func (r *runner) serveEntriesOnly(step scheduleStep) error {
 	r.connect(step.name, r.copyOf(step), nil)
 	r.sleep(harness.MirrorSwitchTime)
 	return nil
 }
 
-// hide gives regions neither entries nor signatures.
-func (r *runner) hide(step scheduleStep) error {
+// hideCopies gives regions neither entries nor signatures.
+func (r *runner) hideCopies(step scheduleStep) error {
 	r.connect(step.name, nil, nil)
 	return nil
 }
@@ -287,15 +287,15 @@ func (r *runner) hide(step scheduleStep) error {
 const everyRegion = "all"
 
 func (r *runner) connect(regions string, serves, signs *world.Twin) {
-	for _, region := range r.honest() {
+	for _, region := range r.honestRegions() {
 		if regions == everyRegion || strings.Contains(regions, region) {
 			r.proxy.Connect(region, serves, signs)
 		}
 	}
 }
 
-// fresh shows a copy to each region that asks for the ledger from its beginning.
-func (r *runner) fresh(step scheduleStep) error {
+// showCopyToNewMirrors shows a copy to each region that asks for the ledger from its beginning.
+func (r *runner) showCopyToNewMirrors(step scheduleStep) error {
 	r.proxy.SetFresh(r.copyOf(step))
 	return nil
 }

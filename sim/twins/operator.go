@@ -24,16 +24,16 @@ const (
 	greetTime = 4 * time.Second
 )
 
-// seen is what a liar has read in the public document of somebody else.
-type seen struct {
+// foreignKey is what a liar has read in the public document of somebody else.
+type foreignKey struct {
 	document *federation.Document
 	region   *federation.Region
 	key      federation.Key
 }
 
-// lookUp returns a key of a region or of the parent. The keys are numbered: the log key, the cosign key, the first
+// lookUpKey returns a key of a region or of the parent. The keys are numbered: the log key, the cosign key, the first
 // operator and the voters.
-func (r *runner) lookUp(owner string, number int) (found seen, ok bool) {
+func (r *runner) lookUpKey(owner string, number int) (found foreignKey, ok bool) {
 	found.document = r.world.Fed.Document
 	if owner == ownerParent && r.parent != nil {
 		found.document = r.parent.Fed.Document
@@ -57,14 +57,14 @@ type operation struct {
 	data   map[string]any
 }
 
-// operations returns every action that needs an operator, with the keys and names of somebody else. What an action
+// listOperations returns every action that needs an operator, with the keys and names of somebody else. What an action
 // adds, a later one removes.
-func operations(own *federation.Document, region string, other seen) ([]operation, error) {
+func listOperations(own *federation.Document, region string, other foreignKey) ([]operation, error) {
 	key := other.key.String()
 	name := other.region.Voters[0].Name
 	agent := "agent-of-" + other.region.Name
 	ownKey := federation.Key(fsmtest.Key("impostor of " + agent).Public()).String()
-	rival := fmt.Sprintf("%x", rivalOf(own).Digest())
+	rival := fmt.Sprintf("%x", rivalDocument(own).Digest())
 	ownDigest := fmt.Sprintf("%x", own.Digest())
 
 	child, err := entry.RegisterChildData(region, other.document.Name, other.document)
@@ -130,8 +130,8 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 	return list, nil
 }
 
-// rivalOf returns a successor of a document that only the liars want.
-func rivalOf(own *federation.Document) *federation.Document {
+// rivalDocument returns a successor of a document that only the liars want.
+func rivalDocument(own *federation.Document) *federation.Document {
 	rival := own.Next()
 	fsmtest.Stricter(rival)
 	return rival
@@ -146,16 +146,16 @@ func voterAddition(name string, key federation.Key) map[string]any {
 	}
 }
 
-// operate submits all [operations] to a copy.
-func (r *runner) operate(step scheduleStep) error {
-	other, ok := r.lookUp(step.name, step.numbers[1])
+// submitOperations submits all [listOperations] to a copy.
+func (r *runner) submitOperations(step scheduleStep) error {
+	other, ok := r.lookUpKey(step.name, step.numbers[1])
 	if !ok {
 		return nil
 	}
 
 	target := r.copyOf(step)
 	for _, leader := range target.Leaders() {
-		list, err := operations(leader.Running().Document(), leader.Region, other)
+		list, err := listOperations(leader.Running().Document(), leader.Region, other)
 		if err != nil {
 			return err
 		}
@@ -165,9 +165,9 @@ func (r *runner) operate(step scheduleStep) error {
 				continue
 			}
 
-			r.reach("a Byzantine operator changed its ledger")
+			r.markReached("a Byzantine operator changed its ledger")
 			if op.action == action.RegionVoter {
-				r.greet(target)
+				r.reconnectThrough(target)
 			}
 		}
 	}
@@ -187,13 +187,13 @@ func (r *runner) submitAsOperator(leader *world.Node, op operation) (accepted bo
 	ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 	defer cancel()
 	if op.action == action.FederationApprove || op.action == action.FederationAdopt {
-		return world.Refusal(leader.Running().Adopt(ctx, proof, rivalOf(document).Canonical())) == nil
+		return world.Refusal(leader.Running().Adopt(ctx, proof, rivalDocument(document).Canonical())) == nil
 	}
 	return world.Refusal(leader.Submit(ctx, proof)) == nil
 }
 
-// greet makes the honest nodes connect again, and lets a copy tell them who its voters are.
-func (r *runner) greet(greeter *world.Twin) {
+// reconnectThrough makes the honest nodes connect again, and lets a copy tell them who its voters are.
+func (r *runner) reconnectThrough(greeter *world.Twin) {
 	original := r.copies[0]
 	r.proxy.SetGreeter(greeter)
 	defer r.proxy.SetGreeter(original)

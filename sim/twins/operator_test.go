@@ -12,7 +12,7 @@ import (
 func TestOperations_CoverEveryOperatorAction(t *testing.T) {
 	document := fsmtest.New(2, 1).Document
 	other := &document.Regions[1]
-	list, err := operations(document, "a", seen{document, other, other.LogKey})
+	list, err := listOperations(document, "a", foreignKey{document, other, other.LogKey})
 	check.NoError(t, err)
 
 	for _, info := range action.All() {

@@ -15,8 +15,8 @@ import (
 // one kind in a row, and most other kinds would get the liars convicted first.
 func RandomSchedule(seed uint64) Schedule {
 	draw := &scheduleDraw{Rand: rand.New(rand.NewPCG(seed, 0x7717))} //nolint:gosec // draws a plan, guards no secret
-	draw.federation()
-	draw.opening()
+	draw.drawSetup()
+	draw.drawOpening()
 
 	var kinds []func()
 	moves := draw.moves()
@@ -56,8 +56,8 @@ func (d *scheduleDraw) add(format string, args ...any) {
 	d.words = append(d.words, strings.Fields(fmt.Sprintf(format, args...))...)
 }
 
-// federation draws the setup. The expensive ones are rare.
-func (d *scheduleDraw) federation() {
+// drawSetup draws the setup. The expensive ones are rare.
+func (d *scheduleDraw) drawSetup() {
 	d.regions = 4
 	d.nodes = 1
 	liars := pick(d, "a", "a", "d")
@@ -104,8 +104,8 @@ func (d *scheduleDraw) federation() {
 	d.copies = 1
 }
 
-// opening gives the liars something to lie with: a certified history, and copies that differ from it.
-func (d *scheduleDraw) opening() {
+// drawOpening gives the liars something to lie with: a certified history, and copies that differ from it.
+func (d *scheduleDraw) drawOpening() {
 	d.add("write:0:1 backup:0 write:0:%d", pick(d, 1, 1, 10))
 	d.backups++
 

@@ -64,15 +64,15 @@ func (r *runner) readmitWhileWriting(next *federation.Document) error {
 		return err
 	}
 	if adopted {
-		r.reach(success)
+		r.markReached(success)
 		return nil
 	}
 
 	// This is what the guide tells operators to do against someone with the old keys.
-	r.reach("operators accepted a larger loss")
+	r.markReached("operators accepted a larger loss")
 	r.lossMargin = lossMargin
 	defer func() { r.lossMargin = 0 }()
-	return r.request(next, success)
+	return r.proposeForLiar(next, success)
 }
 
 // lossToAccept returns the drops_up_to that an operator chooses after looking at a voter's lock.
@@ -95,7 +95,7 @@ func (r *runner) forgeRequests(sender *world.Node, forged federation.Readmission
 	}{
 		{liar, sender.Key},
 		{liar, fed.LogKeys[liar]},
-		{r.honest()[0], fed.Operators[liar]},
+		{r.honestRegions()[0], fed.Operators[liar]},
 	} {
 		forged.Region = attempt.region
 		if err := fed.Document.SignReadmission(&forged, r.world.WallMillis()+1, attempt.signer); err != nil {
@@ -106,7 +106,7 @@ func (r *runner) forgeRequests(sender *world.Node, forged federation.Readmission
 
 	isForged := func(next *federation.Document) bool { return next.Readmitted().LogKey == forged.LogKey }
 	if slices.ContainsFunc(r.requestedDocuments(), isForged) {
-		r.checks.violated(InvariantRequests, "an honest voter shows a readmission that was signed with other keys")
+		r.checks.reportViolation(InvariantRequests, "an honest voter shows a readmission that was signed with other keys")
 	}
 	return nil
 }

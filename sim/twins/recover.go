@@ -38,7 +38,7 @@ import (
 // that, the operators find the old disks again after the recovery has been checked.
 func (r *runner) recoverRegion(step scheduleStep) error {
 	origin := step.name
-	if !slices.Contains(r.honest(), origin) {
+	if !slices.Contains(r.honestRegions(), origin) {
 		return nil
 	}
 	if err := r.heal(scheduleStep{}); err != nil {
@@ -55,7 +55,7 @@ func (r *runner) recoverRegion(step scheduleStep) error {
 
 	next, err := r.runRecovery(lost, r.copyOf(step))
 	if err != nil {
-		r.checks.violated(InvariantRecovery, "the recovery of %s failed: %v", origin, err)
+		r.checks.reportViolation(InvariantRecovery, "the recovery of %s failed: %v", origin, err)
 		return errors.Join(r.restoreRegion(lost), errScheduleEnds)
 	}
 
@@ -103,9 +103,9 @@ func (r *runner) loseRegion(name string) (*lostRegion, error) {
 		return nil, err
 	}
 
-	r.checks.safety()
+	r.checks.checkSafety()
 	for _, n := range lost.nodes {
-		r.checks.crashes(n)
+		r.checks.recordCrash(n)
 	}
 	if lost.disks, err = swapDisks(lost.nodes, nil); err != nil {
 		return nil, err
@@ -167,7 +167,7 @@ func (r *runner) runRecovery(lost *lostRegion, copied *world.Twin) (*federation.
 		}
 	}
 
-	holder := slices.DeleteFunc(r.honest(), func(name string) bool { return name == lost.name })[0]
+	holder := slices.DeleteFunc(r.honestRegions(), func(name string) bool { return name == lost.name })[0]
 	if !r.approveRecovery(holder, lost.name, key) {
 		return nil, fmt.Errorf("region %s cannot approve", holder)
 	}
@@ -191,7 +191,7 @@ func (r *runner) runRecovery(lost *lostRegion, copied *world.Twin) (*federation.
 		return nil, err
 	}
 
-	r.reach("a recovery restored the attested entries")
+	r.markReached("a recovery restored the attested entries")
 	return report.Readmission, nil
 }
 
@@ -204,7 +204,7 @@ func (r *runner) checkRecovered(lost *lostRegion, report *recovery.Report) error
 	r.checks.requireOneLedger(InvariantRecovery, recovered, lost.ledger, "the recovery of "+lost.name)
 
 	if report.First > 0 {
-		r.reach("a recovery imported a snapshot")
+		r.markReached("a recovery imported a snapshot")
 	}
 	return nil
 }
@@ -221,11 +221,11 @@ func (r *runner) readmitRecovered(voter *world.Node, next *federation.Document) 
 			return requested.Digest() == next.Digest()
 		})
 	}
-	if !r.within(progressTimeout, isRequested) {
-		r.checks.violated(InvariantLiveness, "no honest voter shows the readmission request of %s", voter.Region)
+	if !r.pollUntil(progressTimeout, isRequested) {
+		r.checks.reportViolation(InvariantLiveness, "no honest voter shows the readmission request of %s", voter.Region)
 		return errScheduleEnds
 	}
-	if err := r.decide(next); err != nil {
+	if err := r.adoptDocument(next); err != nil {
 		return err
 	}
 
@@ -239,7 +239,7 @@ func (r *runner) readmitRecovered(voter *world.Node, next *federation.Document) 
 	// The check of liveness sees a region that stays closed.
 	data := map[string]any{"region": voter.Region, "generation": generation}
 	if r.submitAsOperator(voter, operation{action.RegionReopen, data}) {
-		r.reach("a recovered region was readmitted")
+		r.markReached("a recovered region was readmitted")
 	}
 	return err
 }
@@ -285,7 +285,7 @@ func (r *runner) serveFalseMirrors(origin string, copied *world.Twin) (stop func
 			case 1:
 				return up.ReadMirror(origin, read)
 			case 2:
-				r.reach("a liar served a false mirror")
+				r.markReached("a liar served a false mirror")
 				return twin.Read(read)
 			default:
 				return twin.ReadMirror(origin, read)

@@ -12,9 +12,9 @@ import (
 // This file has the steps in which honest voters start from old copies of their disks.
 // In the end the operators put the right disks back, because a stopped region would count as one more fault.
 
-// revert starts all voters of an honest region from copies that lack a certified entry.
-func (r *runner) revert(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) {
+// revertRegion starts all voters of an honest region from copies that lack a certified entry.
+func (r *runner) revertRegion(step scheduleStep) error {
+	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil
 	}
 
@@ -28,15 +28,15 @@ func (r *runner) revert(step scheduleStep) error {
 			}
 
 			// A proof is ready as soon as there is a leader, which is before the peers have responded.
-			r.within(electionTime, func() bool { return r.world.Leader(step.name) != nil })
+			r.pollUntil(electionTime, func() bool { return r.world.Leader(step.name) != nil })
 			if index, err := r.submit(step.name); err == nil {
-				r.checks.violated(InvariantOldDisks, "%s has committed entry %d a second time", step.name, index)
+				r.checks.reportViolation(InvariantOldDisks, "%s has committed entry %d a second time", step.name, index)
 				return errScheduleEnds
 			}
 
 			// The proof may have failed for another reason.
-			if !r.within(electionTime, func() bool { return slices.ContainsFunc(voters, reportsLoss) }) {
-				r.checks.violated(InvariantOldDisks, "no voter in %s reports lost entries", step.name)
+			if !r.pollUntil(electionTime, func() bool { return slices.ContainsFunc(voters, reportsLoss) }) {
+				r.checks.reportViolation(InvariantOldDisks, "no voter in %s reports lost entries", step.name)
 				return errScheduleEnds
 			}
 
@@ -46,7 +46,7 @@ func (r *runner) revert(step scheduleStep) error {
 			}
 		}
 
-		r.reach("a reverted region stopped")
+		r.markReached("a reverted region stopped")
 		return nil
 	})
 }
@@ -56,10 +56,10 @@ func reportsLoss(n *world.Node) bool {
 	return status.ReasonCode == "entries-lost"
 }
 
-// stale starts one voter of an honest region from a copy that lacks an entry which it has acknowledged.
-func (r *runner) stale(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) || r.setup.voters == 1 {
-		return r.revert(step)
+// revertVoter starts one voter of an honest region from a copy that lacks an entry which it has acknowledged.
+func (r *runner) revertVoter(step scheduleStep) error {
+	if !slices.Contains(r.honestRegions(), step.name) || r.setup.voters == 1 {
+		return r.revertRegion(step)
 	}
 
 	voters := r.world.Voters(step.name)
@@ -68,7 +68,7 @@ func (r *runner) stale(step scheduleStep) error {
 		if err := follower.Start(r.ctx); err != nil {
 			return err
 		}
-		r.within(electionTime, func() bool { return follower.Running().Failure() != nil })
+		r.pollUntil(electionTime, func() bool { return follower.Running().Failure() != nil })
 		if err := follower.Stop(); err != nil {
 			return err
 		}
@@ -78,13 +78,13 @@ func (r *runner) stale(step scheduleStep) error {
 		if err := follower.Start(r.ctx); err != nil {
 			return err
 		}
-		r.within(electionTime, func() bool { return follower.Running().Failure() != nil })
+		r.pollUntil(electionTime, func() bool { return follower.Running().Failure() != nil })
 		if err := follower.Running().Failure(); !errors.Is(err, datadir.ErrRejected) {
-			r.checks.violated(InvariantOldDisks, "%s restarted from a stale disk: %v", follower.Name(), err)
+			r.checks.reportViolation(InvariantOldDisks, "%s restarted from a stale disk: %v", follower.Name(), err)
 			return errScheduleEnds
 		}
 
-		r.reach("a stale voter stayed down")
+		r.markReached("a stale voter stayed down")
 		return nil
 	})
 }
@@ -128,7 +128,7 @@ func (r *runner) certifyEntry(region string) bool {
 		return false
 	}
 
-	certified := r.within(decisionTime, func() bool { return r.world.Auditor.Certified(region) > index })
+	certified := r.pollUntil(decisionTime, func() bool { return r.world.Auditor.Certified(region) > index })
 	r.sleep(sealTime) // for the certificate to reach every node
 	return certified
 }

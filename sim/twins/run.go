@@ -132,7 +132,7 @@ func (r *runner) play(dir string, logger *slog.Logger, steps []scheduleStep) err
 	if err := r.bootstrap(dir, logger); err != nil {
 		return fmt.Errorf("start the federation: %w", err)
 	}
-	defer r.report()
+	defer r.completeResult()
 
 	r.proxy = world.NewProxy(r.world.World, r.copies[0])
 	for _, liar := range r.setup.liars {
@@ -140,12 +140,12 @@ func (r *runner) play(dir string, logger *slog.Logger, steps []scheduleStep) err
 		r.world.SetMisbehavior(liar, misbehavior)
 		misbehavior.Proxy.Store(r.proxy)
 	}
-	r.greet(r.copies[0]) // streams that are open already would bypass the proxy
-	r.checks.safety()
+	r.reconnectThrough(r.copies[0]) // streams that are open already would bypass the proxy
+	r.checks.checkSafety()
 
 	for _, step := range steps {
 		err := step.run(r, step)
-		r.checks.safety()
+		r.checks.checkSafety()
 		r.logStep(step.word)
 
 		if errors.Is(err, errScheduleEnds) {
@@ -159,8 +159,8 @@ func (r *runner) play(dir string, logger *slog.Logger, steps []scheduleStep) err
 	if err := r.heal(scheduleStep{}); err != nil {
 		return err
 	}
-	r.checks.liveness()
-	r.checks.safety()
+	r.checks.checkLiveness()
+	r.checks.checkSafety()
 	r.logStep("the end")
 
 	// A violation is in the result, and is no failure of the run.
@@ -192,7 +192,7 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 		Logger:       logger,
 		Change:       func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		Configure:    r.configure,
-		Tap:          r.noteExchange,
+		Tap:          r.recordExchange,
 		Prunes:       true,
 		OwnLedgers:   true,
 	})
@@ -213,7 +213,7 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 	for {
 		r.sleep(3 * time.Second)
 
-		isNoLyingVoter := func(n *world.Node) bool { return !n.Votes || !r.lies(n.Region) }
+		isNoLyingVoter := func(n *world.Node) bool { return !n.Votes || !r.isLiar(n.Region) }
 		original.Voters = slices.DeleteFunc(r.world.All(), isNoLyingVoter)
 		if len(original.Voters) > 0 {
 			if err := r.backUp(original); err != nil {
@@ -224,7 +224,7 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 			return r.registerWithParent()
 		}
 
-		if err := r.join(scheduleStep{}); err != nil {
+		if err := r.addRegion(scheduleStep{}); err != nil {
 			return err
 		}
 	}
@@ -234,7 +234,7 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 func (r *runner) configure(n *world.Node, cfg *node.Config) {
 	r.checks.watch(n, cfg)
 
-	if r.lies(n.Region) {
+	if r.isLiar(n.Region) {
 		cfg.Keep = retention.Keep(r.setup.historyDays)
 		cfg.Hooks.Alarm = nil
 		cfg.Raft.ResealTimeout = time.Millisecond // a liar need not wait for its previous certificate
@@ -287,18 +287,18 @@ func (r *runner) close() (err error) {
 	return errors.Join(err, periodic.Sleep(context.Background(), time.Minute))
 }
 
-// lies reports whether a region is one of the liars, even before it begins to lie. Any goroutine may call it.
-func (r *runner) lies(region string) bool { return slices.Contains(r.setup.liars, region) }
+// isLiar reports whether a region is one of the liars, even before it begins to lie. Any goroutine may call it.
+func (r *runner) isLiar(region string) bool { return slices.Contains(r.setup.liars, region) }
 
-// honest returns the honest regions of the active document.
-func (r *runner) honest() []string { return slices.DeleteFunc(r.world.Regions(), r.lies) }
+// honestRegions returns the honest regions of the active document.
+func (r *runner) honestRegions() []string { return slices.DeleteFunc(r.world.Regions(), r.isLiar) }
 
 // sleep needs no error: only close ends the context.
 func (r *runner) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
 
-// within polls until holds returns true, and reports whether it has. Unlike [world.World.Within], it goes on after a
+// pollUntil polls until holds returns true, and reports whether it has. Unlike [world.World.Within], it goes on after a
 // violation, so that one does not hide the next.
-func (r *runner) within(limit time.Duration, holds func() bool) bool {
+func (r *runner) pollUntil(limit time.Duration, holds func() bool) bool {
 	for began := time.Now(); !holds(); r.sleep(pollInterval) {
 		if time.Since(began) > limit {
 			return false
@@ -307,8 +307,8 @@ func (r *runner) within(limit time.Duration, holds func() bool) bool {
 	return true
 }
 
-// reach adds to [Result.Reached]. Any goroutine may call it.
-func (r *runner) reach(what string) {
+// markReached adds to [Result.Reached]. Any goroutine may call it.
+func (r *runner) markReached(what string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.reached[what] = true
@@ -333,24 +333,24 @@ func (r *runner) logStep(word string) {
 			})
 		}
 	}
-	for _, region := range r.honest() {
+	for _, region := range r.honestRegions() {
 		r.world.Voters(region)[0].ReadMirror(liar, func(v *fsm.View) { describe(region, v) })
 	}
 	r.result.Steps = append(r.result.Steps, line)
 }
 
-// report completes the result.
-func (r *runner) report() {
+// completeResult completes the result.
+func (r *runner) completeResult() {
 	auditor := r.world.Auditor
 	r.result.VirtualSeconds = auditor.Age().Seconds()
 
 	for _, v := range auditor.Violations() {
-		r.checks.violated(v.Invariant, "%v", v.Err)
+		r.checks.reportViolation(v.Invariant, "%v", v.Err)
 	}
 
 	for _, alarm := range auditor.Raised() {
-		if r.lies(alarm.About) {
-			r.reach("alarm: " + string(alarm.Kind))
+		if r.isLiar(alarm.About) {
+			r.markReached("alarm: " + string(alarm.Kind))
 		}
 	}
 

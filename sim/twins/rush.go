@@ -15,8 +15,8 @@ import (
 // rushInterval is the time between two proofs of the words rush and await. Gossip has no budget for so many.
 const rushInterval = 50 * time.Millisecond
 
-// rush appends entries to a copy's ledgers, and requests a certificate for each.
-func (r *runner) rush(step scheduleStep) error {
+// rushCertificates appends entries to a copy's ledgers, and requests a certificate for each.
+func (r *runner) rushCertificates(step scheduleStep) error {
 	r.isRushing.Store(true)
 	defer r.isRushing.Store(false)
 
@@ -32,9 +32,9 @@ func (r *runner) rush(step scheduleStep) error {
 	return nil
 }
 
-// await submits proofs to an honest region, and requests a certificate for each on another one of its nodes.
-func (r *runner) await(step scheduleStep) error {
-	if !slices.Contains(r.honest(), step.name) {
+// awaitCertificates submits proofs to an honest region, and requests a certificate for each on another one of its nodes.
+func (r *runner) awaitCertificates(step scheduleStep) error {
+	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil
 	}
 
@@ -54,15 +54,15 @@ func (r *runner) await(step scheduleStep) error {
 	return nil
 }
 
-// noteExchange records who takes part in exchanges while clients wait. It is the tap of the original's network.
-func (r *runner) noteExchange(from, _ peer.ID, proto protocol.ID, _ []byte) {
+// recordExchange records who takes part in exchanges while clients wait. It is the tap of the original's network.
+func (r *runner) recordExchange(from, _ peer.ID, proto protocol.ID, _ []byte) {
 	if proto != p2p.ProtocolAttest || !r.isRushing.Load() {
 		return
 	}
 
-	if r.lies(r.world.Node(from).Region) {
-		r.reach("a Byzantine region served waiting clients")
+	if r.isLiar(r.world.Node(from).Region) {
+		r.markReached("a Byzantine region served waiting clients")
 	} else {
-		r.reach("an honest region served waiting clients")
+		r.markReached("an honest region served waiting clients")
 	}
 }

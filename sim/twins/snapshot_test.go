@@ -53,7 +53,7 @@ func TestSnapshot_VoteIsNeverReportedAsCertificate(t *testing.T) {
 				},
 				"@lose": func(r *runner) error {
 					b := r.world.Voters("b")[0]
-					r.checks.crashes(b)
+					r.checks.recordCrash(b)
 					return b.RestartWithoutMirror(r.ctx, "a")
 				},
 				"@check": func(r *runner) error {
@@ -144,7 +144,7 @@ func TestSnapshot_StaleVoterImportsNoForgery(t *testing.T) {
 		},
 		"@start": func(r *runner) error { // it reaches only the liar's fork
 			r.world.Partition("stale", func(from, to *world.Node) bool {
-				return (from == stale || to == stale) && !r.lies(from.Region) && !r.lies(to.Region)
+				return (from == stale || to == stale) && !r.isLiar(from.Region) && !r.isLiar(to.Region)
 			})
 			r.proxy.SetGreeter(r.copies[1])
 			r.proxy.Connect("b", r.copies[1], nil)

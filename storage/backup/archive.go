@@ -156,7 +156,7 @@ func (a *Archive) Covers(
 // Start returns where the archive begins. If it has no backup or cannot be read, the error says what to do.
 func (a *Archive) Start(ctx context.Context) (Start, error) {
 	return readWithin(ctx, a, readTimeout, func() (Start, error) {
-		_, err := a.dir.newest(ctx)
+		_, err := a.dir.latestCheckpoint(ctx)
 		if errors.Is(err, wire.ErrNotFound) {
 			err = errors.New("the archive has no completed backup")
 		}
@@ -171,7 +171,7 @@ func (a *Archive) Start(ctx context.Context) (Start, error) {
 
 // verifiedCheckpoint returns the backup's latest checkpoint, if it passes [Dir.checkSameLedger].
 func (d Dir) verifiedCheckpoint(ctx context.Context, state fsm.ViewOpener) (*checkpoint.Checkpoint, error) {
-	certified, err := d.newest(ctx)
+	certified, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}

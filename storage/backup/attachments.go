@@ -80,7 +80,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 		return err
 	}
 
-	erasures, err := r.erasures(ctx, from)
+	erasures, err := r.listErasures(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 			return err
 		}
 
-		block, err := r.blockOf(page.Attachments)
+		block, err := r.encodeAttachmentBlock(page.Attachments)
 		if err != nil {
 			return err
 		}
@@ -147,7 +147,7 @@ func (r *run) isSigned(index int64, digest [32]byte) (bool, error) {
 		return index < r.start.First, nil
 	}
 
-	e, err := r.entry(index)
+	e, err := r.readEntry(index)
 	return err == nil && e.SignsAttachment(digest), err
 }
 
@@ -192,7 +192,7 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 		return err
 	}
 
-	erased, err := r.readErasures(newErasures(), from)
+	erased, err := r.readErasures(newErasureSet(), from)
 	missing := inputs.Missing(erased.list, nil)
 	r.report.MissingInputs = missing
 
@@ -203,7 +203,7 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 	case r.report.NoAttachments && !r.readsAll && readErr == nil:
 		return nil // the file names an earlier entry, which this run has not checked
 	case missing.SinceRecovery() > 0:
-		return put(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
+		return writeFileDurably(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
 	default:
 		return durable.RemoveIfExists(r.Dir.path(incompleteName))
 	}
@@ -226,8 +226,8 @@ func (r *run) readAttachments(ctx context.Context, from int64) (*wire.EntryAttac
 	return page, err
 }
 
-// blockOf checks and encodes those attachments of a page whose entries the certificate covers.
-func (r *run) blockOf(attachments []wire.EntryAttachment) (block []byte, err error) {
+// encodeAttachmentBlock checks and encodes those attachments of a page whose entries the certificate covers.
+func (r *run) encodeAttachmentBlock(attachments []wire.EntryAttachment) (block []byte, err error) {
 	for i := range attachments {
 		if attachments[i].Index >= r.now.Size {
 			break
@@ -280,7 +280,7 @@ func (r *run) countAttachments() error {
 	if err != nil {
 		return err
 	}
-	return put(r.Dir.path(countsName), append(text, '\n'))
+	return writeFileDurably(r.Dir.path(countsName), append(text, '\n'))
 }
 
 func (d Dir) attachmentCounts() (map[string]int64, error) {
@@ -300,14 +300,14 @@ func (r *run) firstEntryToCopy() (int64, error) {
 
 	latest := min(r.was.Size-1, r.firstIncompleteEntry())
 	for from := ledger.TileStart(latest); from > r.start.First; from -= torchwood.TileWidth {
-		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
+		if e, err := r.readEntry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
 			return from, err
 		}
 	}
 	return r.start.First, nil
 }
 
-func (r *run) entry(index int64) (*entry.Entry, error) {
+func (r *run) readEntry(index int64) (*entry.Entry, error) {
 	_, entries, err := r.readEntries(index / torchwood.TileWidth)
 	if err != nil {
 		return nil, err
@@ -315,12 +315,12 @@ func (r *run) entry(index int64) (*entry.Entry, error) {
 	return audit.ParseEntry(entries[index%torchwood.TileWidth])
 }
 
-// erasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
+// listErasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
 // reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
-func (r *run) erasures(ctx context.Context, from int64) ([]entry.Erasure, error) {
+func (r *run) listErasures(ctx context.Context, from int64) ([]entry.Erasure, error) {
 	for back := int64(0); ; back = 2*back + torchwood.TileWidth {
 		start := max(from-back, r.start.First)
-		found, err := r.readErasures(newErasures(), start)
+		found, err := r.readErasures(newErasureSet(), start)
 		if err != nil || start == 0 || found.lastIncomplete < from {
 			return found.list, err
 		}
@@ -333,7 +333,7 @@ func (r *run) erasures(ctx context.Context, from int64) ([]entry.Erasure, error)
 // erasuresWithBase returns all erasures in a backup that lacks the entry of a forgotten memory. The base snapshot keeps
 // that entry. It needs no verification, because a certified entry names it by its digest.
 func (r *run) erasuresWithBase(ctx context.Context) ([]entry.Erasure, error) {
-	kept := newErasures()
+	kept := newErasureSet()
 	err := r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
 		kept.add(e)
 		return nil
@@ -349,7 +349,7 @@ func (r *run) erasuresWithBase(ctx context.Context) ([]entry.Erasure, error) {
 }
 
 // readErasures adds the entries from an index on to found.
-func (r *run) readErasures(found erasures, from int64) (erasures, error) {
+func (r *run) readErasures(found erasureSet, from int64) (erasureSet, error) {
 	for number := from / torchwood.TileWidth; number*torchwood.TileWidth < r.now.Size; number++ {
 		_, entries, err := r.readEntries(number)
 		if err != nil {
@@ -374,7 +374,7 @@ func (r *run) readErasures(found erasures, from int64) (erasures, error) {
 
 // appendAttachment checks an attachment against its entry, and appends its record to a block.
 func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) ([]byte, error) {
-	e, err := r.entry(listed.Index)
+	e, err := r.readEntry(listed.Index)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func (d Dir) addCall(b *certificate.Bundle, tiles *audit.Tiles, size int64) erro
 	}
 
 	if grant := recorded.Grant(); grant != 0 && grant >= start.First {
-		if b.Approval, err = include(tiles, grant); err != nil {
+		if b.Approval, err = includeWithProof(tiles, grant); err != nil {
 			return err
 		}
 	}
@@ -35,15 +35,15 @@ func (d Dir) addCall(b *certificate.Bundle, tiles *audit.Tiles, size int64) erro
 		return nil
 	}
 
-	end, found, err := findEnd(tiles, recorded, size)
+	end, found, err := findCallEnd(tiles, recorded, size)
 	if found {
-		b.Result, err = include(tiles, end)
+		b.Result, err = includeWithProof(tiles, end)
 	}
 	return err
 }
 
-// include returns an entry with its inclusion proof.
-func include(tiles *audit.Tiles, index int64) (*certificate.Included, error) {
+// includeWithProof returns an entry with its inclusion proof.
+func includeWithProof(tiles *audit.Tiles, index int64) (*certificate.Included, error) {
 	_, entries, err := tiles.Entries(index / torchwood.TileWidth)
 	if err != nil {
 		return nil, err
@@ -53,8 +53,8 @@ func include(tiles *audit.Tiles, index int64) (*certificate.Included, error) {
 	return &certificate.Included{Data: entries[index%torchwood.TileWidth], Index: index, Path: path}, err
 }
 
-// findEnd returns the index of the entry that [entry.Entry.Ends] a call.
-func findEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64, found bool, _ error) {
+// findCallEnd returns the index of the entry that [entry.Entry.Ends] a call.
+func findCallEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64, found bool, _ error) {
 	head := []byte(call.Outcome.Head)
 	for number := call.Index / torchwood.TileWidth; number*torchwood.TileWidth < size; number++ {
 		_, rawEntries, err := tiles.Entries(number)

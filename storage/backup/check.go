@@ -59,7 +59,7 @@ func (c *Contents) Err() error {
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
 // that the auditor has. It trusts the entries, which the audit checks.
 func (d Dir) Check(ctx context.Context) (*Contents, error) {
-	newest, err := d.newest(ctx)
+	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -70,17 +70,17 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	}
 
 	contents := &Contents{First: start.First}
-	if err := d.checkCertificates(ctx, newest.Size); err != nil {
+	if err := d.checkCertificates(ctx, latest.Size); err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
 	for _, path := range slices.Concat(d.damagedSnapshots(snapshotsName), d.damagedSnapshots(baseName)) {
 		contents.Faults = append(contents.Faults, path+" is damaged")
 	}
-	if err := d.checkStart(ctx, contents, newest, start); err != nil {
+	if err := d.checkStart(ctx, contents, latest, start); err != nil {
 		return nil, err
 	}
 
-	erased := newErasures()
+	erased := newErasureSet()
 	if erased.list, err = d.laterErasures(); err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
@@ -104,7 +104,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		return nil, err
 	}
 
-	err = d.eachEntry(ctx, start.First, newest.Size, func(index int64, text []byte) error {
+	err = d.eachEntry(ctx, start.First, latest.Size, func(index int64, text []byte) error {
 		// Parsing is slow, so entries that cannot matter here are skipped by their bytes.
 		if !mayNameDocument(index, text) && !mayErase(text) && !audit.MayAffectInputs(text) {
 			return nil
@@ -121,11 +121,11 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contents, d.checkAttachments(contents, newest.Size, signed, &inputs, erased.list)
+	return contents, d.checkAttachments(contents, latest.Size, signed, &inputs, erased.list)
 }
 
 // checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.
-func (d Dir) checkStart(ctx context.Context, contents *Contents, newest *checkpoint.Checkpoint, start Start) error {
+func (d Dir) checkStart(ctx context.Context, contents *Contents, latest *checkpoint.Checkpoint, start Start) error {
 	if start.First == 0 {
 		return nil
 	}
@@ -136,12 +136,12 @@ func (d Dir) checkStart(ctx context.Context, contents *Contents, newest *checkpo
 	}
 	contents.ReplayedFrom = base.Size
 
-	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: newest.Size, Hash: newest.Root})
+	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: latest.Size, Hash: latest.Root})
 	for index := start.FirstHash; index < start.First && err == nil; index += torchwood.TileWidth {
 		_, err = tiles.Hashes(index / torchwood.TileWidth)
 	}
 	if err == nil {
-		_, err = d.coversEntries(ctx, newest, start.First, base.First())
+		_, err = d.coversEntries(ctx, latest, start.First, base.First())
 	}
 	if err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
@@ -235,7 +235,7 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 		return err
 	}
 
-	newest, err := d.Checkpoint(ctx)
+	latest, err := d.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
@@ -249,7 +249,7 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 		if after != last || len(page.Certificates) == 0 {
 			break
 		}
-		if slices.Contains(page.Certificates, wire.Certificate{Size: size, Note: string(newest)}) {
+		if slices.Contains(page.Certificates, wire.Certificate{Size: size, Note: string(latest)}) {
 			return nil
 		}
 		last = page.Certificates[len(page.Certificates)-1].Size
@@ -284,29 +284,29 @@ func (d Dir) eachEntry(ctx context.Context, first, size int64, visit func(index 
 // Salvage returns the backup without the files that a restore does not need. It computes the hashes from the entries,
 // and has only the latest certificate. An audit of it still checks every entry against that certificate.
 func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
-	newest, err := d.newest(ctx)
+	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	// Without the first entries, no hash can be computed.
-	s := &salvaged{Dir: d}
+	s := &salvagedSource{Dir: d}
 	if start, err := d.FindStart(ctx); err != nil || start.First > 0 {
 		return s, err
 	}
-	return s, d.eachEntry(ctx, 0, newest.Size, func(index int64, text []byte) error {
+	return s, d.eachEntry(ctx, 0, latest.Size, func(index int64, text []byte) error {
 		hashes, err := tlog.StoredHashes(index, text, s)
 		s.hashes = append(s.hashes, hashes...)
 		return err
 	})
 }
 
-type salvaged struct {
+type salvagedSource struct {
 	Dir
 	hashes []tlog.Hash // by [tlog.StoredHashIndex]; nil if they are read from the files
 }
 
-func (s *salvaged) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
+func (s *salvagedSource) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, index := range indexes {
 		if index >= int64(len(s.hashes)) {
@@ -317,13 +317,13 @@ func (s *salvaged) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	return hashes, nil
 }
 
-func (s *salvaged) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
+func (s *salvagedSource) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	if t.L < 0 || s.hashes == nil {
 		return s.Dir.Tile(ctx, t, token)
 	}
 	return tlog.ReadTileData(t, s)
 }
 
-func (*salvaged) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
+func (*salvagedSource) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
 	return &wire.Certificates{}, nil
 }

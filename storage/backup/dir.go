@@ -70,9 +70,9 @@ func (d Dir) read(names ...string) ([]byte, error) {
 	return text, nil
 }
 
-// newest returns the checkpoint in the latest certificate. It checks no signature. The error matches
+// latestCheckpoint returns the checkpoint in the latest certificate. It checks no signature. The error matches
 // [wire.ErrNotFound] if there is none.
-func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
+func (d Dir) latestCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
 		return nil, fmt.Errorf("%w: %s has no completed backup: the file %s is missing",
@@ -94,7 +94,7 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 // checkIsBackup returns an error unless the directory is empty, has a finished backup, or has only what an unfinished
 // run leaves.
 func (d Dir) checkIsBackup(ctx context.Context) error {
-	if _, err := d.newest(ctx); err == nil {
+	if _, err := d.latestCheckpoint(ctx); err == nil {
 		return nil
 	}
 
@@ -135,7 +135,7 @@ func (d Dir) lock() (io.Closer, error) {
 
 // Federation names the federation and the region. The other fields are empty.
 func (d Dir) Federation(ctx context.Context) (*wire.Federation, error) {
-	c, err := d.newest(ctx)
+	c, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (d Dir) Federation(ctx context.Context) (*wire.Federation, error) {
 
 // Document returns the federation document that was active at the end of the backup.
 func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
-	c, err := d.newest(ctx)
+	c, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -179,16 +179,16 @@ func (d Dir) DocumentPath(doc *federation.Document) string {
 
 func documentFile(digest [32]byte) string { return fmt.Sprintf("%x%s", digest, jsonExtension) }
 
-// put replaces a file durably, and makes its directory.
-func put(path string, data []byte) error {
+// writeFileDurably replaces a file durably, and makes its directory.
+func writeFileDurably(path string, data []byte) error {
 	if err := durable.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	return durable.Replace(path, data)
 }
 
-// removeNarrower removes the partial tiles at the end of a tree that earlier and smaller trees needed.
-func (d Dir) removeNarrower(size int64) error {
+// removeStalePartialTiles removes the partial tiles at the end of a tree that earlier and smaller trees needed.
+func (d Dir) removeStalePartialTiles(size int64) error {
 	for level := -1; ; level++ {
 		n := size >> (torchwood.TileHeight * max(level, 0))
 		if n == 0 {
@@ -335,7 +335,7 @@ func (d Dir) addCertificate(c wire.Certificate) error {
 	if err != nil {
 		return err
 	}
-	return put(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
+	return writeFileDurably(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
 }
 
 // Bundle returns the bundle of a proof under the latest certificate. id is the index of its entry, the digest of its
@@ -349,7 +349,7 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 		})
 	}
 
-	c, err := d.newest(ctx)
+	c, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -374,7 +374,7 @@ func (d Dir) SessionBundle(ctx context.Context, id string) ([]byte, error) {
 
 // searchBundle returns the bundle of the latest proof that matches. what names it in the error.
 func (d Dir) searchBundle(ctx context.Context, what string, match func(*entry.Entry) bool) ([]byte, error) {
-	c, err := d.newest(ctx)
+	c, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}

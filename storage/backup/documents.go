@@ -15,10 +15,10 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// verify verifies the node's certificate, starting from both the caller's document and the backup's document. It
+// verifyCertificate verifies the node's certificate, starting from both the caller's document and the backup's document. It
 // writes nothing.
-func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verified certificate.Verified, err error) {
-	anchors, err := r.anchors(claimed)
+func (r *run) verifyCertificate(ctx context.Context, claimed *checkpoint.Checkpoint) (verified certificate.Verified, err error) {
+	anchors, err := r.trustedDocuments(claimed)
 	if err != nil {
 		return verified, err
 	}
@@ -49,8 +49,8 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 	return verified, nil
 }
 
-// anchors returns the documents that a run trusts. There is at least one.
-func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Document, err error) {
+// trustedDocuments returns the documents that a run trusts. There is at least one.
+func (r *run) trustedDocuments(claimed *checkpoint.Checkpoint) (anchors []*federation.Document, err error) {
 	if r.Document != nil {
 		anchors = append(anchors, r.Document)
 	}
@@ -73,14 +73,14 @@ func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Doc
 	return append(anchors, doc), err
 }
 
-// documents copies the federation documents and lock reports that certified entries name.
-type documents struct {
+// documentCopier copies the federation documents and lock reports that certified entries name.
+type documentCopier struct {
 	ctx       context.Context
-	source    *mirror
+	source    *nodeSource
 	activated map[[32]byte][]byte // the documents that became active, by digest
 }
 
-func (d *documents) text(digest [32]byte) ([]byte, error) {
+func (d *documentCopier) text(digest [32]byte) ([]byte, error) {
 	text, err := d.source.DocumentText(d.ctx, fmt.Sprintf("%x", digest))
 	if err == nil && federation.DigestOf(text) != digest {
 		err = invalidf("federation document %x does not match its digest", digest)
@@ -88,9 +88,9 @@ func (d *documents) text(digest [32]byte) ([]byte, error) {
 	return text, err
 }
 
-// take reads a certified entry, and fetches the document or the report that it names. Without that, nobody can execute
+// copyNamedDocument reads a certified entry, and fetches the document or the report that it names. Without that, nobody can execute
 // the entry again. Parsing is slow, so take skips entries whose text cannot name a document.
-func (d *documents) take(index int64, data []byte) error {
+func (d *documentCopier) copyNamedDocument(index int64, data []byte) error {
 	if !mayNameDocument(index, data) {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (d *documents) take(index int64, data []byte) error {
 		d.activated[digest] = text
 		return nil
 	}
-	return put(d.source.dir.path(namedName, documentFile(digest)), text)
+	return writeFileDurably(d.source.dir.path(namedName, documentFile(digest)), text)
 }
 
 func mayNameDocument(index int64, data []byte) bool {

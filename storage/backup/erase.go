@@ -21,21 +21,21 @@ var ErrUnproven = errors.New("the backup is too old to compare with this ledger,
 // ErasuresAfter returns the certified erasures in a later state of the backup's ledger that follow the backup. If there
 // are any, and the state does not provably continue the backup, it returns an error.
 func (d Dir) ErasuresAfter(ctx context.Context, state fsm.ViewOpener) ([]entry.Erasure, error) {
-	newest, err := d.newest(ctx)
+	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, newest) })
+	return fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, latest) })
 }
 
 // Erase overwrites the attachments that [Dir.ErasuresAfter] have erased, and returns their number. It adds no entry,
 // and changes nothing if there is no such erasure.
 func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err error) {
-	newest, err := d.newest(ctx)
+	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return 0, err
 	}
-	later, err := fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, newest) })
+	later, err := fsm.Query(state, func(v *fsm.View) ([]entry.Erasure, error) { return d.erasuresAfter(v, latest) })
 	if err != nil || len(later) == 0 {
 		return 0, err
 	}
@@ -55,7 +55,7 @@ func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err er
 	if err != nil {
 		return 0, err
 	}
-	count, err = store.Erase(later, newest.Size)
+	count, err = store.Erase(later, latest.Size)
 	return count, errors.Join(err, store.Close())
 }
 
@@ -112,5 +112,5 @@ func (d Dir) addLaterErasures(added []entry.Erasure) error {
 	if err != nil {
 		return err
 	}
-	return put(d.path(erasuresName), append(text, '\n'))
+	return writeFileDurably(d.path(erasuresName), append(text, '\n'))
 }

@@ -8,16 +8,16 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
+// erasureSet collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
 // it must be given the entries that stored them first.
-type erasures struct {
+type erasureSet struct {
 	list     []entry.Erasure
 	memories map[string]*storedMemory // by id
 	// lastIncomplete is the index of the latest entry that forgot a memory whose entry was not given, or 0.
 	lastIncomplete int64
 }
 
-func newErasures() erasures { return erasures{memories: map[string]*storedMemory{}} }
+func newErasureSet() erasureSet { return erasureSet{memories: map[string]*storedMemory{}} }
 
 type storedMemory struct {
 	attachment entry.MemoryAttachment
@@ -25,13 +25,13 @@ type storedMemory struct {
 	forgotten  bool
 }
 
-// mayErase reports whether [erasures.add] needs an entry. Parsing all entries would be slow.
+// mayErase reports whether [erasureSet.add] needs an entry. Parsing all entries would be slow.
 func mayErase(entry []byte) bool {
 	return bytes.Contains(entry, []byte(action.AttachmentErase)) ||
 		bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
 }
 
-func (x *erasures) add(e *entry.Entry) {
+func (x *erasureSet) add(e *entry.Entry) {
 	if erased, ok := e.Erasure(); ok {
 		x.list = append(x.list, erased)
 	} else if s, ok := e.StoredMemory(); ok {

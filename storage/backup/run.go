@@ -133,8 +133,8 @@ func (r *Report) Err() error {
 
 type run struct {
 	Config
-	node      *mirror
-	documents documents
+	node      *nodeSource
+	documents documentCopier
 	was       *checkpoint.Checkpoint // nil on the first run
 	served    []byte                 // certificate of the new entries
 	first     int64                  // the node has pruned the entries before it
@@ -173,8 +173,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
-	r := &run{Config: cfg, node: &mirror{Source: cfg.Source, dir: cfg.Dir}}
-	r.documents = documents{ctx: ctx, source: r.node, activated: map[[32]byte][]byte{}}
+	r := &run{Config: cfg, node: &nodeSource{Source: cfg.Source, dir: cfg.Dir}}
+	r.documents = documentCopier{ctx: ctx, source: r.node, activated: map[[32]byte][]byte{}}
 	verified, err := r.begin(ctx)
 	if err == nil {
 		err = r.update(ctx, verified)
@@ -216,7 +216,7 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	if err := r.saveStart(); err != nil {
 		return err
 	}
-	if err := r.finish(); err != nil {
+	if err := r.writeCheckpoint(); err != nil {
 		return err
 	}
 
@@ -230,14 +230,14 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 // begin finds out what to copy, and writes nothing. It returns the node's certificate, unless the light client refuses
 // that or the node's ledger does not continue the backup.
 func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) {
-	fed, err := r.federation(ctx)
+	fed, err := r.fetchFederation(ctx)
 	if err != nil {
 		return none, err
 	}
 
 	r.report.Federation = fed.Federation
 	r.report.Region = fed.Region
-	r.was, err = r.Dir.newest(ctx)
+	r.was, err = r.Dir.latestCheckpoint(ctx)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return none, err
 	}
@@ -259,16 +259,16 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 	}
 
 	if r.was != nil {
-		if err := r.continues(ctx, claimed); err != nil {
+		if err := r.checkExtendsBackup(ctx, claimed); err != nil {
 			return none, err
 		}
 	}
-	return r.verify(ctx, claimed)
+	return r.verifyCertificate(ctx, claimed)
 }
 
-// federation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
+// fetchFederation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
 // what the node has.
-func (r *run) federation(ctx context.Context) (*wire.Federation, error) {
+func (r *run) fetchFederation(ctx context.Context) (*wire.Federation, error) {
 	if r.Stale == nil {
 		return r.Source.Federation(ctx)
 	}
@@ -327,8 +327,8 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 	}
 }
 
-// continues checks that the node's ledger begins with that of the backup.
-func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) error {
+// checkExtendsBackup checks that the node's ledger begins with that of the backup.
+func (r *run) checkExtendsBackup(ctx context.Context, claimed *checkpoint.Checkpoint) error {
 	var err error
 	switch {
 	case claimed.Size < r.was.Size:
@@ -380,7 +380,7 @@ func (r *run) copyEntries(ctx context.Context) error {
 
 		first := number * torchwood.TileWidth
 		for i, text := range entries[from-first:] {
-			if err := r.documents.take(from+int64(i), text); err != nil {
+			if err := r.documents.copyNamedDocument(from+int64(i), text); err != nil {
 				return err
 			}
 		}
@@ -427,8 +427,8 @@ type bundle struct {
 	entries [][]byte
 }
 
-// finish writes the checkpoint. This makes the new entries part of the backup.
-func (r *run) finish() error {
+// writeCheckpoint writes the checkpoint. This makes the new entries part of the backup.
+func (r *run) writeCheckpoint() error {
 	// The next run trusts this document, so a damaged copy is replaced even if no new entry names it.
 	current, err := r.documents.text(r.now.DocumentDigest)
 	if err != nil {
@@ -440,7 +440,7 @@ func (r *run) finish() error {
 	r.report.First = r.start.First
 	r.report.LogTime = r.now.TimeMillis
 	for digest, text := range r.documents.activated {
-		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
+		if err := writeFileDurably(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
 			return err
 		}
 	}
@@ -456,10 +456,10 @@ func (r *run) finish() error {
 	if err := r.Dir.addCertificate(wire.Certificate{Size: r.now.Size, Note: string(r.served)}); err != nil {
 		return err
 	}
-	if err := put(r.Dir.path(checkpointName), r.served); err != nil {
+	if err := writeFileDurably(r.Dir.path(checkpointName), r.served); err != nil {
 		return err
 	}
-	return r.Dir.removeNarrower(r.now.Size)
+	return r.Dir.removeStalePartialTiles(r.now.Size)
 }
 
 // repairCertificates begins a new list of certificates if the old one is damaged. The latest certificate covers all
@@ -490,14 +490,14 @@ func (r *run) certificatesVerify() bool {
 	})
 }
 
-// mirror reads tiles and documents from the node. With local set, it looks for tiles in the directory first.
-type mirror struct {
+// nodeSource reads tiles and documents from the node. With local set, it looks for tiles in the directory first.
+type nodeSource struct {
 	Source
 	dir   Dir
 	local bool
 }
 
-func (m *mirror) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
+func (m *nodeSource) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	if m.local {
 		if data, err := m.dir.Tile(ctx, t, token); err == nil {
 			return data, nil
@@ -506,7 +506,7 @@ func (m *mirror) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 	return m.Source.Tile(ctx, t, token)
 }
 
-func (m *mirror) DocumentText(ctx context.Context, digest string) ([]byte, error) {
+func (m *nodeSource) DocumentText(ctx context.Context, digest string) ([]byte, error) {
 	text, err := m.dir.DocumentText(ctx, digest)
 	if err == nil && fmt.Sprintf("%x", federation.DigestOf(text)) == digest {
 		return text, nil

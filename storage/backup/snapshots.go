@@ -70,8 +70,8 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		}
 	}
 
-	folder := r.Dir.Snapshots()
-	have, err := folder.List()
+	snapshots := r.Dir.Snapshots()
+	have, err := snapshots.List()
 	isAsNew := func(info snapshot.Info) bool { return info.Size >= size }
 	if err != nil || size == 0 || slices.ContainsFunc(have, isAsNew) {
 		return err
@@ -105,7 +105,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		return err
 	}
 
-	_, err = folder.Add(io.MultiReader(&header, file))
+	_, err = snapshots.Add(io.MultiReader(&header, file))
 	return err
 }
 

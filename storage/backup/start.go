@@ -70,12 +70,12 @@ func (d Dir) FindStart(ctx context.Context) (Start, error) {
 		return start, err
 	}
 
-	newest, err := d.newest(ctx)
+	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return Start{}, err
 	}
 
-	start.First = d.firstInFiles(-1, ledger.TileStart(newest.Size))
+	start.First = d.firstInFiles(-1, ledger.TileStart(latest.Size))
 	start.FirstHash = d.firstInFiles(0, start.First)
 	return start, nil
 }
@@ -185,7 +185,7 @@ func (r *run) findStart(ctx context.Context) (err error) {
 
 	// The node has the later ones itself, and copyEntries reads them. Its archive may have any number of earlier ones.
 	had := r.start
-	r.start.First, err = r.earliest(ctx, min(had.First, r.first), func(number int64) error {
+	r.start.First, err = r.copyEarlierTiles(ctx, min(had.First, r.first), func(number int64) error {
 		data, _, err := r.readEntries(number)
 		if err != nil {
 			return err
@@ -209,7 +209,7 @@ func (r *run) findStart(ctx context.Context) (err error) {
 	if r.All {
 		hashesEnd = r.start.First
 	}
-	r.start.FirstHash, err = r.earliest(ctx, hashesEnd, func(number int64) error {
+	r.start.FirstHash, err = r.copyEarlierTiles(ctx, hashesEnd, func(number int64) error {
 		return r.preferLocal(func() error {
 			_, err := r.tiles.Hashes(number)
 			return err
@@ -221,9 +221,9 @@ func (r *run) findStart(ctx context.Context) (err error) {
 	return err
 }
 
-// earliest copies the tiles before an entry, from the latest on, until the node lacks one. It returns the first entry
+// copyEarlierTiles copies the tiles before an entry, from the latest on, until the node lacks one. It returns the first entry
 // of the last one that it has copied.
-func (r *run) earliest(ctx context.Context, first int64, copyTile func(number int64) error) (int64, error) {
+func (r *run) copyEarlierTiles(ctx context.Context, first int64, copyTile func(number int64) error) (int64, error) {
 	for end := first; first > 0; first -= torchwood.TileWidth {
 		err := errors.Join(context.Cause(ctx), copyTile(first/torchwood.TileWidth-1))
 		if IsPruned(err) {
@@ -250,7 +250,7 @@ func (r *run) saveStart() error {
 	if err != nil {
 		return err
 	}
-	return put(r.Dir.path(startName), append(text, '\n'))
+	return writeFileDurably(r.Dir.path(startName), append(text, '\n'))
 }
 
 // copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on. It never
@@ -324,7 +324,7 @@ func (r *run) isUsableBase(info *snapshot.Info) (_ bool, err error) {
 
 // keepOnlyBase copies the documents that a base snapshot needs, and then removes all other files beside it.
 func (r *run) keepOnlyBase(info *snapshot.Info) error {
-	if _, err := r.documentsSince(info.Document); err != nil {
+	if _, err := r.copyDocumentsSince(info.Document); err != nil {
 		return err
 	}
 
@@ -373,7 +373,7 @@ func (r *run) verifyBase(file io.Reader) error {
 			info.First(), info.Size, r.start.First, r.now.Size)
 	}
 
-	doc, err := r.documentsSince(info.Document)
+	doc, err := r.copyDocumentsSince(info.Document)
 	if err != nil {
 		return err
 	}
@@ -383,9 +383,9 @@ func (r *run) verifyBase(file io.Reader) error {
 	return r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root})
 }
 
-// documentsSince copies the federation documents from a version to the certified one, and returns the first of them.
+// copyDocumentsSince copies the federation documents from a version to the certified one, and returns the first of them.
 // Each has the digest of its predecessor.
-func (r *run) documentsSince(version int64) (*federation.Document, error) {
+func (r *run) copyDocumentsSince(version int64) (*federation.Document, error) {
 	for digest := r.now.DocumentDigest; ; {
 		text, err := r.documents.text(digest)
 		if err != nil {
@@ -397,7 +397,7 @@ func (r *run) documentsSince(version int64) (*federation.Document, error) {
 		}
 
 		r.documents.activated[digest] = text
-		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil || doc.Version <= version {
+		if err := writeFileDurably(r.Dir.path(documentsName, documentFile(digest)), text); err != nil || doc.Version <= version {
 			return doc, err
 		}
 		digest = doc.Previous

@@ -36,10 +36,10 @@ func (d Dir) tile(t tlog.Tile) ([]byte, error) {
 		return nil, d.explainMissing(t, missing)
 	}
 
-	whole, err := d.readTile(d.wider(t))
+	whole, err := d.readTile(d.nextWiderTile(t))
 	if errors.Is(err, wire.ErrNotFound) {
 		// A run may have replaced that one too, between the listing and the read.
-		whole, err = d.readTile(d.wider(t))
+		whole, err = d.readTile(d.nextWiderTile(t))
 	}
 
 	switch {
@@ -60,8 +60,8 @@ func (d Dir) tile(t tlog.Tile) ([]byte, error) {
 	return whole[:len(whole)-len(rest)], nil
 }
 
-// wider returns the next wider partial tile in the directory, or else the full tile.
-func (d Dir) wider(t tlog.Tile) tlog.Tile {
+// nextWiderTile returns the next wider partial tile in the directory, or else the full tile.
+func (d Dir) nextWiderTile(t tlog.Tile) tlog.Tile {
 	found := t
 	found.W = torchwood.TileWidth
 
@@ -106,7 +106,7 @@ func (d Dir) putTile(t tlog.Tile, data []byte) error {
 		if t.L < 0 {
 			data = Compress(data)
 		}
-		if err := put(d.tilePath(t), data); err != nil {
+		if err := writeFileDurably(d.tilePath(t), data); err != nil {
 			return err
 		}
 	}

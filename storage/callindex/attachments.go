@@ -53,7 +53,7 @@ func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 		// This comes first, because a voter overwrites an attachment a moment after the erasure is committed.
 		found := x.db.QueryRowContext(ctx, isErased, hex.EncodeToString(ref.Sum), ref.Session, ref.Agent, ref.Entry)
 		if err := found.Scan(&erased); err != nil || erased {
-			return "", erased, x.explained(err)
+			return "", erased, x.removeIfDamaged(err)
 		}
 
 		source := x.attachments.Load()

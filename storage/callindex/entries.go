@@ -59,17 +59,17 @@ func keysOf(entry *parsedEntry) wire.Entry {
 	keys.AgentID = entry.Envelope.Sender.AgentID
 	keys.Gate = wire.GateOf(calls.ReceiptOf(entry.Entry))
 	if action.SessionFamily.Has(keys.Action) {
-		keys.Session = entry.at("session").String()
+		keys.Session = entry.field("session").String()
 	}
 	if keys.Action == action.SessionTransition {
-		keys.To = cmp.Or(entry.at("to").String(), "computing")
-		keys.Previous = entry.at("previous").String()
+		keys.To = cmp.Or(entry.field("to").String(), "computing")
+		keys.Previous = entry.field("previous").String()
 	}
 
 	// A step without a tip names the federation document, which is no parent.
 	if entry.Outcome.From != "" {
-		keys.Ancestor = entry.at("ancestor").String()
-		for _, head := range entry.at("heads").Elems() {
+		keys.Ancestor = entry.field("ancestor").String()
+		for _, head := range entry.field("heads").Elems() {
 			keys.Parents = append(keys.Parents, head.String())
 		}
 		if keys.Parents == nil {
@@ -114,7 +114,7 @@ type entryClass struct {
 // classOf returns the number of a class, and adds the class if it is new.
 func (w *Writer) classOf(class entryClass) (number int64) {
 	w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, class.action, string(class.gate))
-	w.one(&number, `SELECT class FROM classes WHERE action = ? AND gate = ?`, class.action, string(class.gate))
+	w.queryValue(&number, `SELECT class FROM classes WHERE action = ? AND gate = ?`, class.action, string(class.gate))
 	return number
 }
 
@@ -128,7 +128,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 
 // addSetbacks notes where the region's clock went back; see [Index.Setbacks].
 func (w *Writer) addSetbacks(list []wire.Entry) {
-	clock := w.position(cursorClock)
+	clock := w.cursorIndex(cursorClock)
 	for i := range list {
 		before := clock
 		clock = int64(list[i].RecordedAt())
@@ -171,7 +171,7 @@ func (w *Writer) addGates(list []wire.Entry) {
 		gate string
 	}
 	counts := map[slot]int64{}
-	newest := map[slot]int64{}
+	latest := map[slot]int64{}
 	for i := range list {
 		entry := &list[i]
 
@@ -179,13 +179,13 @@ func (w *Writer) addGates(list []wire.Entry) {
 		if strings.Contains(entry.Action, ".") {
 			key := slot{slotOf(entry.RecordedAt().Time()), string(entry.Gate)}
 			counts[key]++
-			newest[key] = entry.Index
+			latest[key] = entry.Index
 		}
 	}
 
 	for c, n := range counts {
 		w.exec(`INSERT INTO gates VALUES (?, ?, ?3, ?4) ON CONFLICT DO UPDATE SET n = n + ?3, newest = ?4`,
-			c.slot, c.gate, n, newest[c])
+			c.slot, c.gate, n, latest[c])
 	}
 }
 
@@ -256,7 +256,7 @@ func selectEntries(q wire.EntryQuery) (query string, args []any) {
 // caller must translate Since, Until and Search into the other fields.
 func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error) {
 	query, args := selectEntries(q)
-	return search(ctx, x, query, args, func(index *int64) []any { return []any{index} })
+	return queryAll(ctx, x, query, args, func(index *int64) []any { return []any{index} })
 }
 
 // Setbacks returns the indexes of the entries at which the region's clock went back to before since or until, in order.
@@ -265,13 +265,13 @@ func (x *Index) Setbacks(ctx context.Context, since, until time.Time) ([]int64, 
 	const query = `SELECT entry FROM setbacks
 		WHERE (after < ?1 AND ?1 <= before) OR (after < ?2 AND ?2 <= before) ORDER BY entry`
 	args := []any{since.UnixMilli(), until.UnixMilli()}
-	return search(ctx, x, query, args, func(index *int64) []any { return []any{index} })
+	return queryAll(ctx, x, query, args, func(index *int64) []any { return []any{index} })
 }
 
 // GateCounts counts the proofs between two times by the gate that refused them, with the same steps as
 // [Index.Counts].
 func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.GateCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, gate, sum(n) FROM gates
+	return queryTimeBuckets(ctx, x, since, until, step, `SELECT `+stepTime+`, gate, sum(n) FROM gates
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2 ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.GateCount) []any { return []any{&c.At, &c.Gate, &c.Proofs} })
 }
@@ -280,7 +280,7 @@ func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step tim
 // only that one, and with a prefix and "*", the first 1,000 whose ids begin with it. Of [wire.Session], it sets only
 // the id.
 func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int) ([]wire.ActiveSession, error) {
-	return search(ctx, x, selectSessions(id), []any{id, before, limit},
+	return queryAll(ctx, x, selectSessions(id), []any{id, before, limit},
 		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Latest, &s.Active, &s.Denied} })
 }
 
@@ -301,7 +301,7 @@ func selectSessions(id string) string {
 // Opening returns the index of the entry that opened the latest session with an id, or 0 if it is not known.
 func (x *Index) Opening(ctx context.Context, id string) (int64, error) {
 	const query = `SELECT opening FROM sessions WHERE id = ?`
-	found, err := search(ctx, x, query, []any{id}, func(index *int64) []any { return []any{index} })
+	found, err := queryAll(ctx, x, query, []any{id}, func(index *int64) []any { return []any{index} })
 	if len(found) == 0 {
 		return 0, err
 	}

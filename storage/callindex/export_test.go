@@ -13,6 +13,6 @@ func RowOf(call wire.Call) *Row { return &Row{Row: calls.Row{Call: call}} }
 
 // ReadLedger adds the first entries of a ledger, as many as one transaction takes.
 func (x *Index) ReadLedger(ctx context.Context, ledger fsm.ViewOpener) error {
-	_, _, err := x.readOn(ctx, ledger, -1)
+	_, _, err := x.indexNextBatch(ctx, ledger, -1)
 	return err
 }

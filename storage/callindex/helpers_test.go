@@ -70,7 +70,7 @@ func newActiveIndex(t testing.TB) *Index {
 func indexLedger(t testing.TB, x *Index, l Ledger) {
 	t.Helper()
 	for {
-		_, more, err := x.readOn(t.Context(), l, -1)
+		_, more, err := x.indexNextBatch(t.Context(), l, -1)
 		if err != nil {
 			t.Fatal(err)
 		}

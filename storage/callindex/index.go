@@ -144,7 +144,7 @@ func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
 
 	x.writing.Lock()
 	err := x.connect(ctx)
-	if unusable(err) {
+	if needsRebuild(err) {
 		x.remove()
 		err = x.connect(ctx)
 	}
@@ -179,18 +179,18 @@ func (x *Index) createFile() error {
 	return nil
 }
 
-// unusable reports whether an index must be rebuilt.
-func unusable(err error) bool { return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) }
+// needsRebuild reports whether an index must be rebuilt.
+func needsRebuild(err error) bool { return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) }
 
 // remove deletes the file, unless another process has already replaced it.
 func (x *Index) remove() {
-	if x.path != "" && !x.replaced() {
+	if x.path != "" && !x.isFileReplaced() {
 		sqlindex.Remove(x.path)
 	}
 }
 
-// replaced reports whether the file has been replaced or deleted since it was opened.
-func (x *Index) replaced() bool {
+// isFileReplaced reports whether the file has been replaced or deleted since it was opened.
+func (x *Index) isFileReplaced() bool {
 	if x.path == "" {
 		return false
 	}
@@ -263,39 +263,39 @@ func (x *Index) Changed() <-chan struct{} {
 	return x.changed
 }
 
-// change runs a write transaction.
-func (x *Index) change(ctx context.Context, run func() error) error {
+// runWrite runs a write transaction.
+func (x *Index) runWrite(ctx context.Context, run func() error) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 
-	if x.write == nil || x.replaced() {
+	if x.write == nil || x.isFileReplaced() {
 		if err := x.connect(ctx); err != nil {
 			return err
 		}
 	}
 
 	if err := x.transact(ctx, run); err != nil {
-		return x.explained(err)
+		return x.removeIfDamaged(err)
 	}
 
-	x.signal()
+	x.notifyChanged()
 	return nil
 }
 
-// signal wakes goroutines that wait for a change.
-func (x *Index) signal() {
+// notifyChanged wakes goroutines that wait for a change.
+func (x *Index) notifyChanged() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	close(x.changed)
 	x.changed = make(chan struct{})
 }
 
-// renew creates a new index if the file was deleted.
-func (x *Index) renew(ctx context.Context) error {
-	if !x.replaced() {
+// recreateIfDeleted creates a new index if the file was deleted.
+func (x *Index) recreateIfDeleted(ctx context.Context) error {
+	if !x.isFileReplaced() {
 		return nil
 	}
-	return x.change(ctx, func() error { return nil })
+	return x.runWrite(ctx, func() error { return nil })
 }
 
 func (x *Index) transact(ctx context.Context, run func() error) error {
@@ -318,9 +318,9 @@ func (x *Index) transact(ctx context.Context, run func() error) error {
 // ErrDamaged indicates a damaged index. Its file has been deleted.
 var ErrDamaged = errors.New("the call index was damaged and is being rebuilt: try again in a moment")
 
-// explained deletes the file if an error shows that it is damaged.
-func (x *Index) explained(err error) error {
-	if !unusable(err) {
+// removeIfDamaged deletes the file if an error shows that it is damaged.
+func (x *Index) removeIfDamaged(err error) error {
+	if !needsRebuild(err) {
 		return err
 	}
 	x.remove()

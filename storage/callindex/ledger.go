@@ -102,12 +102,12 @@ func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
 	}
 }
 
-// catchUp calls [Index.readOn] until the index has the whole ledger, and returns its number of entries.
+// catchUp calls [Index.indexNextBatch] until the index has the whole ledger, and returns its number of entries.
 func (x *Index) catchUp(ctx context.Context, l Ledger, last int64, failed func(error)) (next int64, err error) {
 	next = last
 	transactions := 0
 	for more := true; more && err == nil; transactions++ {
-		next, more, err = x.readOn(ctx, l, next)
+		next, more, err = x.indexNextBatch(ctx, l, next)
 		if x.missed > 0 && x.unsent.Load() {
 			failed(fmt.Errorf("the calls in %d entries were not exported to the log receiver because this node "+
 				"skipped those entries; they are in the archive: %w", x.missed, merkle.ErrPruned))
@@ -143,7 +143,7 @@ const (
 // written. It returns the number of entries that the index has then, which may be fewer.
 func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 	x.want()
-	if err := x.renew(ctx); err != nil {
+	if err := x.recreateIfDeleted(ctx); err != nil {
 		return 0, err
 	}
 
@@ -172,9 +172,9 @@ func (x *Index) Generation() string {
 	return cmp.Or(id, documents.FirstGeneration)
 }
 
-// readOn adds the next entries. It returns the number of entries in the index, and whether there are more.
-// last is the result of the previous call; if the ledger has not grown since, readOn does nothing.
-func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next int64, more bool, err error) {
+// indexNextBatch adds the next entries. It returns the number of entries in the index, and whether there are more.
+// last is the result of the previous call; if the ledger has not grown since, indexNextBatch does nothing.
+func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64) (next int64, more bool, err error) {
 	view, err := l.View()
 	if err != nil {
 		return last, false, fmt.Errorf("read the ledger: %w", err)
@@ -197,7 +197,7 @@ func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next 
 	}
 
 	err = x.Write(ctx, func(w *Writer) (err error) {
-		if next, err = w.next(view, size); err != nil {
+		if next, err = w.nextEntryToIndex(view, size); err != nil {
 			return err
 		}
 		if next == size {
@@ -225,14 +225,14 @@ func (x *Index) readOn(ctx context.Context, l fsm.ViewOpener, last int64) (next 
 
 	x.entries.Store(next)
 	// Await may have checked before the count was stored, so it is woken again.
-	x.signal()
+	x.notifyChanged()
 	return next, more, nil
 }
 
 // addBatch adds consecutive entries, and moves the ledger's cursor to next, the entry after them.
 func (w *Writer) addBatch(view *fsm.View, batch []*entry.Entry, next int64) error {
 	w.loadCachedSums()
-	if err := w.entries(view, batch); err != nil {
+	if err := w.addLedgerEntries(view, batch); err != nil {
 		return err
 	}
 
@@ -248,9 +248,9 @@ func (w *Writer) addBatch(view *fsm.View, batch []*entry.Entry, next int64) erro
 	return nil
 }
 
-// next returns the first entry that the ledger has and the index lacks. If the index belongs to another ledger, next
+// nextEntryToIndex returns the first entry that the ledger has and the index lacks. If the index belongs to another ledger, next
 // clears it.
-func (w *Writer) next(v *fsm.View, size int64) (int64, error) {
+func (w *Writer) nextEntryToIndex(v *fsm.View, size int64) (int64, error) {
 	first, err := v.Ledger().First()
 	if err != nil {
 		return 0, err
@@ -265,7 +265,7 @@ func (w *Writer) next(v *fsm.View, size int64) (int64, error) {
 		if next > 0 {
 			w.index.missed = first - next
 		}
-		return first, w.advance(cursorFirst, first)
+		return first, w.advanceCursor(cursorFirst, first)
 	}
 
 	if unreadable == nil && next <= size {
@@ -277,7 +277,7 @@ func (w *Writer) next(v *fsm.View, size int64) (int64, error) {
 	if err := w.Clear(); err != nil {
 		return 0, err
 	}
-	return first, w.advance(cursorFirst, first)
+	return first, w.advanceCursor(cursorFirst, first)
 }
 
 func sumOf(v *fsm.View, index int64) (string, error) {
@@ -314,15 +314,15 @@ func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*entry.Entry, error)
 
 const hasLoggedCalls = `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`
 
-// entries adds consecutive entries of the ledger.
-func (w *Writer) entries(view *fsm.View, entries []*entry.Entry) error {
+// addLedgerEntries adds consecutive entries of the ledger.
+func (w *Writer) addLedgerEntries(view *fsm.View, entries []*entry.Entry) error {
 	reader, err := callreader.New(view)
 	if err != nil {
 		return err
 	}
 
 	w.flushCalls()
-	w.one(&w.hasLog, hasLoggedCalls)
+	w.queryValue(&w.hasLog, hasLoggedCalls)
 
 	keys := make([]wire.Entry, len(entries))
 	for i, e := range entries {
@@ -350,12 +350,12 @@ func (w *Writer) addCall(reader *callreader.Reader, e *entry.Entry) error {
 
 	at := time.UnixMilli(e.ClockMillis())
 	row := &Row{Row: *call, Instances: instancesOf(call.Person, call.Agent)}
-	w.score(&e.Outcome.Details, at)
+	w.addScores(&e.Outcome.Details, at)
 
 	// If the local log was indexed first, a row for this call already exists.
 	if w.hasLog {
 		if logged := w.findProof(e.Index, row.Digest); logged != nil {
-			return w.Change(logged, func(r *Row) { r.takeEntry(row) })
+			return w.Change(logged, func(r *Row) { r.mergeEntryRow(row) })
 		}
 	}
 	return w.Add(at, row)
@@ -418,11 +418,11 @@ func describeEvent(view *fsm.View, e *entry.Entry) (string, error) {
 	case step != nil && step.Step == entry.StepAdopt:
 		return describeAdoption(view, e, step.Version)
 	case e.Accepted(action.FederationAdopt):
-		return describeAdoption(view, e, number(e.Envelope.Payload.Data, "version"))
+		return describeAdoption(view, e, numberAt(e.Envelope.Payload.Data, "version"))
 	case e.Accepted(action.RegionRules):
 		return "replaced the regional rules", nil
 	case e.Accepted(action.RegionRecover):
-		kept := cmp.Or(number(e.Envelope.Payload.Data, "kept"), e.Index)
+		kept := cmp.Or(numberAt(e.Envelope.Payload.Data, "kept"), e.Index)
 		return fmt.Sprintf("restored the region; earlier entries from %d onward may be lost", kept), nil
 	default:
 		return "", nil
@@ -444,7 +444,7 @@ func describeAdoption(view *fsm.View, e *entry.Entry, version int64) (string, er
 	return event, nil
 }
 
-func number(v pci.Value, path ...string) int64 {
+func numberAt(v pci.Value, path ...string) int64 {
 	n, _ := v.At(path...).Int64()
 	return n
 }

@@ -157,8 +157,8 @@ func entryQueries(size, stride int64) (queries []wire.EntryQuery) {
 // runAllQueries runs searches of all kinds, and returns a line for each. It looks at one of stride entries.
 func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []string) {
 	ctx := t.Context()
-	add := func(search, answer any) {
-		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(answer))))
+	add := func(search, queryResult any) {
+		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(queryResult))))
 	}
 
 	for _, q := range []wire.CallQuery{

@@ -42,7 +42,7 @@ func (s sessionScript) call(on string, more ...any) string { return s.step(on, "
 
 func TestIndex_AssignsResultsToCalls(t *testing.T) {
 	harmful := []any{object{"does": "delete", "what": "files", "where": "home", "whole": true}}
-	answer := object{"inference": object{"model": "small", "tier": "edge", "took_ms": 9}}
+	modelResponse := object{"inference": object{"model": "small", "tier": "edge", "took_ms": 9}}
 
 	for _, c := range []struct {
 		name          string
@@ -74,10 +74,10 @@ func TestIndex_AssignsResultsToCalls(t *testing.T) {
 			s.submit(action.SessionRollback, s.call(merged), object{"ancestor": root, "reason": "retry"})
 		}, []string{"allowed  0", "allowed  0", "allowed  0"}, 3, 0},
 		{"the closing step has a model's answer", func(s sessionScript) {
-			s.step(s.call("", "tool", effect.ModelTool, "meta", answer), "terminated", "previous", "failed", "meta", answer)
+			s.step(s.call("", "tool", effect.ModelTool, "meta", modelResponse), "terminated", "previous", "failed", "meta", modelResponse)
 		}, []string{"allowed failed 9 small"}, 0, 0},
 		{"a tool cannot pass for a model", func(s sessionScript) {
-			s.call("", "meta", answer)
+			s.call("", "meta", modelResponse)
 		}, []string{"allowed  0"}, 1, 0},
 		{"meta hides neither a call nor a denial", func(s sessionScript) {
 			head := s.call("", "meta", object{"verdict": "denied"})
@@ -117,7 +117,7 @@ func indexScript(t *testing.T, stepwise bool, run func(sessionScript)) *Index {
 
 	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Lenient), "a")
 	read := func() {
-		if _, _, err := x.readOn(t.Context(), &busyLedger{Machine: region.Machine}, -1); err != nil {
+		if _, _, err := x.indexNextBatch(t.Context(), &busyLedger{Machine: region.Machine}, -1); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -45,7 +45,7 @@ func (w *Writer) find(condition string, args ...any) *Row {
 	w.flushCalls()
 
 	var r Row
-	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
+	if !w.queryValue(w.index.packer.scannerFor(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
 		return nil
 	}
 	return &r
@@ -58,7 +58,7 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 	}
 
 	was := wordsOf(r)
-	w.count(r, -1)
+	w.addToCounts(r, -1)
 	change(r)
 	if is := wordsOf(r); is != was {
 		if _, added := w.words[r.Ran]; added {
@@ -70,7 +70,7 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 
 	w.flushCalls()
 	w.exec(`INSERT OR REPLACE INTO calls VALUES `+callColumns, w.appendColumns(nil, r)...)
-	w.count(r, 1)
+	w.addToCounts(r, 1)
 	return w.err
 }
 
@@ -79,15 +79,15 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 func (w *Writer) Join(r, logged *Row) error {
 	ledger := w.findProof(*logged.Entry, logged.Digest)
 	if ledger == nil || ledger.Record != "" {
-		return w.Change(r, func(r *Row) { r.takeVerdict(logged) })
+		return w.Change(r, func(r *Row) { r.copyVerdictFrom(logged) })
 	}
 
 	w.remove(ledger)
-	return w.Change(r, func(r *Row) { r.takeEntry(ledger) })
+	return w.Change(r, func(r *Row) { r.mergeEntryRow(ledger) })
 }
 
-// takeVerdict replaces the decision of this machine's guard by that of the region.
-func (r *Row) takeVerdict(of *Row) {
+// copyVerdictFrom replaces the decision of this machine's guard by that of the region.
+func (r *Row) copyVerdictFrom(of *Row) {
 	r.Entry = of.Entry
 	r.Digest = of.Digest
 	r.Session = of.Session
@@ -101,9 +101,9 @@ func (r *Row) takeVerdict(of *Row) {
 	}
 }
 
-// takeEntry adds the row of its entry to a call of this machine's log.
-func (r *Row) takeEntry(of *Row) {
-	r.takeVerdict(of)
+// mergeEntryRow adds the row of its entry to a call of this machine's log.
+func (r *Row) mergeEntryRow(of *Row) {
+	r.copyVerdictFrom(of)
 	r.Awaits = of.Awaits
 	r.Instances = of.Instances
 	r.Generation = of.Generation
@@ -146,7 +146,7 @@ func (w *Writer) remove(r *Row) {
 	}
 	delete(w.words, r.Ran)
 	delete(w.replace, r.Ran)
-	w.count(r, -1)
+	w.addToCounts(r, -1)
 }
 
 // awaitsJoin reports whether a row is in its [joinWindow].
@@ -157,6 +157,6 @@ func (x *Index) awaitsJoin(ctx context.Context, row *Row) (bool, error) {
 	}
 
 	const query = `SELECT count(*) FROM calls WHERE record = ? AND agent = ? AND entry IS NULL`
-	count, err := x.searchNumber(ctx, query, row.LogID, row.AgentID)
+	count, err := x.queryNumber(ctx, query, row.LogID, row.AgentID)
 	return count > 0, err
 }

@@ -79,7 +79,7 @@ const modelUses = `SELECT tier, backend, model, weights,
 
 // Models sums up the latest model responses, and lists the latest audits.
 func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
-	used, err := search(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
+	used, err := queryAll(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
 		return []any{
 			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Latest, &u.Responses, &u.Failed, &u.Unpriced, &u.Tokens,
 			&u.Cost,
@@ -90,7 +90,7 @@ func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 		return nil, err
 	}
 
-	audits, err := search(ctx, x,
+	audits, err := queryAll(ctx, x,
 		`SELECT entry, time, auditor, provider, model, verdict, difference, threshold FROM audits ORDER BY n DESC`, nil,
 		func(a *wire.ModelAudit) []any {
 			return []any{&a.Entry, &a.Time, &a.Auditor, &a.Provider, &a.Model, &a.Verdict, &a.Difference, &a.Threshold}

@@ -58,8 +58,8 @@ type packBuffers struct {
 	packed []byte
 }
 
-// usualTexts and usualNumbers return most of the binary fields. Any change needs a new formVersion.
-func (r *Row) usualTexts() [20]*string {
+// packedStrings and packedNumbers return most of the binary fields. Any change needs a new formVersion.
+func (r *Row) packedStrings() [20]*string {
 	return [...]*string{
 		&r.ID, &r.Digest, &r.At, &r.AgentID, &r.Agent, &r.Person, &r.Host, &r.Session, &r.Conversation, &r.Dir,
 		&r.Project, &r.Tool, &r.Command, &r.ArgumentsState, &r.Policy, (*string)(&r.Verdict), &r.Result, &r.LogID,
@@ -67,7 +67,7 @@ func (r *Row) usualTexts() [20]*string {
 	}
 }
 
-func (r *Row) usualNumbers() [5]*int64 {
+func (r *Row) packedNumbers() [5]*int64 {
 	return [...]*int64{&r.Number, &r.Ran, &r.Awaits, &r.PolicyVersion, &r.TookMillis}
 }
 
@@ -85,11 +85,11 @@ func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
 	}
 
 	column := appendBytes(make([]byte, 0, usualRowBytes), rest)
-	for _, text := range row.usualTexts() {
+	for _, text := range row.packedStrings() {
 		// Readers rely on valid UTF-8, as they can for the fields in JSON.
 		column = appendBytes(column, strings.ToValidUTF8(*text, "\ufffd"))
 	}
-	for _, number := range row.usualNumbers() {
+	for _, number := range row.packedNumbers() {
 		column = binary.AppendVarint(column, *number)
 	}
 	column = appendBytes(column, row.InputSum)
@@ -116,10 +116,10 @@ func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
 func (p packer) packRest(row *Row, buffers *packBuffers) ([]byte, error) {
 	rest := &buffers.rest
 	*rest = *row
-	for _, text := range rest.usualTexts() {
+	for _, text := range rest.packedStrings() {
 		*text = ""
 	}
-	for _, number := range rest.usualNumbers() {
+	for _, number := range rest.packedNumbers() {
 		*number = 0
 	}
 	rest.InputSum = nil
@@ -143,7 +143,7 @@ func (p packer) packRest(row *Row, buffers *packBuffers) ([]byte, error) {
 	return buffers.packed, nil
 }
 
-// appendBytes appends what [runReader.bytes] reads.
+// appendBytes appends what [runReader.readBytes] reads.
 func appendBytes[T string | []byte](column []byte, text T) []byte {
 	column = binary.AppendVarint(column, int64(len(text)))
 	return append(column, text...)
@@ -167,16 +167,16 @@ func appendEffect(column []byte, e *effect.Effect) []byte {
 
 func readEffect(column *runReader) (e effect.Effect) {
 	for _, text := range textsOf(&e) {
-		*text = string(column.bytes())
+		*text = string(column.readBytes())
 	}
 
-	e.Whole = column.integer() != 0
-	e.Lost = column.integer() != 0
+	e.Whole = column.readInt() != 0
+	e.Lost = column.readInt() != 0
 	return e
 }
 
-// into returns a scanner that reads the column into an empty row.
-func (p packer) into(row *Row) unpacker { return unpacker{p.dict, row} }
+// scannerFor returns a scanner that reads the column into an empty row.
+func (p packer) scannerFor(row *Row) unpacker { return unpacker{p.dict, row} }
 
 // unpacker is a [sql.Scanner] for the column of a call.
 type unpacker struct {
@@ -189,32 +189,32 @@ var errUnreadableRow = errors.New("failed to decode a row")
 func (u unpacker) Scan(stored any) error {
 	// The JSON comes first, because it has empty values for some of the binary fields.
 	column := newRunReader(stored)
-	if err := u.unpackRest(column.bytes()); err != nil {
+	if err := u.unpackRest(column.readBytes()); err != nil {
 		return fmt.Errorf("%w: %w", errUnreadableRow, err)
 	}
 
 	row := u.row
-	for _, text := range row.usualTexts() {
-		*text = string(column.bytes())
+	for _, text := range row.packedStrings() {
+		*text = string(column.readBytes())
 	}
-	for _, number := range row.usualNumbers() {
-		*number = column.integer()
+	for _, number := range row.packedNumbers() {
+		*number = column.readInt()
 	}
-	row.InputSum = append([]byte(nil), column.bytes()...)
+	row.InputSum = append([]byte(nil), column.readBytes()...)
 
-	if hasEntry := column.integer() != 0; hasEntry {
-		row.Entry = new(column.integer())
+	if hasEntry := column.readInt() != 0; hasEntry {
+		row.Entry = new(column.readInt())
 	}
-	if hasMain := column.integer() != 0; hasMain {
+	if hasMain := column.readInt() != 0; hasMain {
 		row.Main = new(readEffect(&column))
 	}
 
 	row.Effects = []effect.Effect{}
-	for left := column.integer(); left > 0 && column.err == nil; left-- {
+	for left := column.readInt(); left > 0 && column.err == nil; left-- {
 		row.Effects = append(row.Effects, readEffect(&column))
 	}
 
-	if column.more() {
+	if column.hasMore() {
 		return errUnreadableRow
 	}
 	return column.err

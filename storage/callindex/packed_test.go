@@ -48,7 +48,7 @@ func repack(t *testing.T, row *Row) *Row {
 	t.Helper()
 	p := newPacker()
 	unpacked := new(Row)
-	check.NoError(t, p.into(unpacked).Scan(check.Must(p.pack(row, &packBuffers{}))))
+	check.NoError(t, p.scannerFor(unpacked).Scan(check.Must(p.pack(row, &packBuffers{}))))
 	return unpacked
 }
 
@@ -81,7 +81,7 @@ func FuzzUnpack(f *testing.F) {
 	f.Add(append(column, 0))
 
 	f.Fuzz(func(t *testing.T, column []byte) {
-		if err := p.into(new(Row)).Scan(column); err != nil && !unusable(err) {
+		if err := p.scannerFor(new(Row)).Scan(column); err != nil && !needsRebuild(err) {
 			t.Errorf("decoding %x: %v, want an error that causes a rebuild", column, err)
 		}
 	})

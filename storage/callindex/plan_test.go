@@ -19,11 +19,11 @@ import (
 func planOf(t *testing.T, x *Index, query string, args ...any) string {
 	t.Helper()
 	columns := func(step *string) []any { return []any{new(int), new(int), new(int), step} }
-	return strings.Join(check.Must(search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, args, columns)), "\n")
+	return strings.Join(check.Must(queryAll(t.Context(), x, `EXPLAIN QUERY PLAN `+query, args, columns)), "\n")
 }
 
 func TestQueryPlans_NeitherScanNorSort(t *testing.T) {
-	newestEntries, entryArgs := selectEntries(wire.EntryQuery{Agent: "a", Limit: 1})
+	latestEntries, entryArgs := selectEntries(wire.EntryQuery{Agent: "a", Limit: 1})
 	oldestEntries, _ := selectEntries(wire.EntryQuery{Agent: "a", Limit: 1, OldestFirst: true})
 
 	// SQLite calls every use of FTS5 a scan. After the colon, M stands for a match, and < and > for bounds of the rowid.
@@ -33,7 +33,7 @@ func TestQueryPlans_NeitherScanNorSort(t *testing.T) {
 		args  []any
 		want  string
 	}{
-		"newest entries": {newestEntries, entryArgs, ":M1><"},
+		"newest entries": {latestEntries, entryArgs, ":M1><"},
 		"oldest entries": {oldestEntries, entryArgs, ":M1><"},
 		"digest prefix":  {selectRows + byDigestPrefix, []any{"a", 1}, ":M1\nSEARCH c USING INTEGER PRIMARY KEY"},
 		"all sessions":   {selectSessions(""), []any{"", 1, 1}, "USING INDEX sessions_newest (newest>? AND newest<?)"},

@@ -31,7 +31,7 @@ const (
 
 // First returns the entry from which on the index is complete. It is 0 unless the ledger was pruned.
 func (x *Index) First(ctx context.Context) (int64, error) {
-	return x.searchNumber(ctx, `SELECT `+firstEntry)
+	return x.queryNumber(ctx, `SELECT `+firstEntry)
 }
 
 // NeededFrom returns the first entry that the ledger must keep for the receiver of [Index.TrackUnsent], so that a
@@ -40,11 +40,11 @@ func (x *Index) NeededFrom(ctx context.Context) (int64, error) {
 	if !x.unsent.Load() {
 		return math.MaxInt64, nil
 	}
-	if err := x.renew(ctx); err != nil {
+	if err := x.recreateIfDeleted(ctx); err != nil {
 		return 0, err
 	}
 
-	return x.searchNumber(ctx, `SELECT min(?1, coalesce((SELECT entry FROM unsent u CROSS JOIN calls USING (number)
+	return x.queryNumber(ctx, `SELECT min(?1, coalesce((SELECT entry FROM unsent u CROSS JOIN calls USING (number)
 		WHERE entry IS NOT NULL ORDER BY u.number LIMIT 1), ?1))`, x.entries.Load())
 }
 
@@ -57,11 +57,11 @@ func (x *Index) PruneBefore(ctx context.Context, first int64) error {
 
 	var swept, slot int64
 	err := x.Write(ctx, func(w *Writer) error {
-		swept = w.position(cursorSwept)
+		swept = w.cursorIndex(cursorSwept)
 
 		// The lowest time counts, so that a clock that was ahead for a while deletes nothing early.
-		w.one(&slot, `SELECT slot FROM gates WHERE newest >= ? ORDER BY slot LIMIT 1`, first)
-		return w.advance(cursorFirst, first)
+		w.queryValue(&slot, `SELECT slot FROM gates WHERE newest >= ? ORDER BY slot LIMIT 1`, first)
+		return w.advanceCursor(cursorFirst, first)
 	})
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (x *Index) PruneBefore(ctx context.Context, first int64) error {
 func (x *Index) KeepDays(ctx context.Context, days int) error {
 	const day = 24 * time.Hour
 
-	oldest, err := x.searchNumber(ctx, `WITH RECURSIVE days(start) AS (
+	oldest, err := x.queryNumber(ctx, `WITH RECURSIVE days(start) AS (
 			SELECT (SELECT max(ran) FROM calls) / ?1 * ?1
 			UNION ALL
 			SELECT (SELECT max(ran) FROM calls WHERE ran < start) / ?1 * ?1 FROM days WHERE start IS NOT NULL LIMIT ?2
@@ -126,7 +126,7 @@ func (x *Index) deleteCalls(ctx context.Context, condition string, args ...any) 
 	return x.inBatches(ctx, func(w *Writer) bool {
 		var count int
 		var keys string
-		w.row([]any{&count, &keys}, query, args...)
+		w.queryRow([]any{&count, &keys}, query, args...)
 		if count == 0 {
 			return false
 		}
@@ -145,7 +145,7 @@ func (x *Index) deleteBelow(ctx context.Context, table, column string, value int
 	findLast := fmt.Sprintf(`SELECT %s FROM %s WHERE %[1]s < ? ORDER BY 1 LIMIT 1 OFFSET ?`, column, table)
 	return x.inBatches(ctx, func(w *Writer) bool {
 		last := value - 1
-		more := w.one(&last, findLast, value, rowsAtATime)
+		more := w.queryValue(&last, findLast, value, rowsAtATime)
 
 		w.exec(fmt.Sprintf(`DELETE FROM %s WHERE %s <= ?`, table, column), last)
 		return more
@@ -175,7 +175,7 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
 		w.exec(`DELETE FROM setbacks WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)
-		return w.advance(cursorSwept, first)
+		return w.advanceCursor(cursorSwept, first)
 	})
 }
 
@@ -186,7 +186,7 @@ func (x *Index) sweepEntries(ctx context.Context, first int64) error {
 	return x.inBatches(ctx, func(w *Writer) bool {
 		var count int
 		var indexes string
-		w.row([]any{&count, &indexes}, query, first, rowsAtATime)
+		w.queryRow([]any{&count, &indexes}, query, first, rowsAtATime)
 		if count == 0 {
 			return false
 		}
@@ -205,7 +205,7 @@ func (x *Index) sweepFollowups(ctx context.Context, first int64) error {
 	const query = `SELECT min(
 		(SELECT coalesce(min(entry), ?1) FROM calls WHERE entry < ?1),
 		(SELECT coalesce(min(awaits), ?1) FROM calls WHERE awaits != entry AND awaits < ?1))`
-	oldest, err := x.searchNumber(ctx, query, first)
+	oldest, err := x.queryNumber(ctx, query, first)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (x *Index) Shrink(ctx context.Context) error {
 		return nil // the next transaction opens the file again
 	}
 	if _, err := x.write.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
-		return fmt.Errorf("shrink the call index: %w", x.explained(err))
+		return fmt.Errorf("shrink the call index: %w", x.removeIfDamaged(err))
 	}
 	return nil
 }
@@ -241,7 +241,7 @@ func (x *Index) sweepProgress(ctx context.Context, first int64) error {
 	from := [3]int64{math.MinInt64, math.MinInt64, math.MinInt64}
 	return x.inBatches(ctx, func(w *Writer) bool {
 		end := [3]int64{math.MaxInt64, math.MaxInt64, math.MaxInt64}
-		more := w.row([]any{&end[0], &end[1], &end[2]}, findEnd, from[0], from[1], from[2], rowsAtATime)
+		more := w.queryRow([]any{&end[0], &end[1], &end[2]}, findEnd, from[0], from[1], from[2], rowsAtATime)
 
 		w.exec(deleteOld, from[0], from[1], from[2], end[0], end[1], end[2], first)
 		from = end
@@ -263,15 +263,15 @@ func (x *Index) inBatches(ctx context.Context, batch func(*Writer) (more bool)) 
 	return nil
 }
 
-// position returns a cursor that is the index of an entry, or 0.
-func (w *Writer) position(cursor string) int64 {
+// cursorIndex returns a cursor that is the index of an entry, or 0.
+func (w *Writer) cursorIndex(cursor string) int64 {
 	entry, _ := strconv.ParseInt(w.Cursor(cursor), 10, 64)
 	return entry
 }
 
-// advance sets such a cursor, unless it is further already.
-func (w *Writer) advance(cursor string, entry int64) error {
-	if entry <= w.position(cursor) {
+// advanceCursor sets such a cursor, unless it is further already.
+func (w *Writer) advanceCursor(cursor string, entry int64) error {
+	if entry <= w.cursorIndex(cursor) {
 		return w.err
 	}
 	return w.SetCursor(cursor, strconv.FormatInt(entry, 10))

@@ -37,10 +37,10 @@ func addLocalCall(t *testing.T, x *Index, id string, millis int64, entry *int64)
 func countEntriesAfterPruneIndex(t *testing.T, x *Index) (count int) {
 	t.Helper()
 	var runs [][]int64
-	for _, index := range check.Must(search(t.Context(), x, `SELECT rowid FROM entries`, nil, func(n *int64) []any { return []any{n} })) {
+	for _, index := range check.Must(queryAll(t.Context(), x, `SELECT rowid FROM entries`, nil, func(n *int64) []any { return []any{n} })) {
 		runs = append(runs, []int64{index})
 	}
-	for _, points := range check.Must(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
+	for _, points := range check.Must(queryAll(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
 		var run []int64
 		for _, point := range points {
 			run = append(run, point.Index)
@@ -68,7 +68,7 @@ func TestPruneBefore_MatchesRebuiltIndex(t *testing.T) {
 	indexLedger(t, pruned, l)
 	l.prune(t)
 
-	answers := func(x *Index) []any {
+	queryResults := func(x *Index) []any {
 		indexLedger(t, x, l)
 		check.NoError(t, x.PruneBefore(t.Context(), pruneIndex))
 
@@ -89,9 +89,9 @@ func TestPruneBefore_MatchesRebuiltIndex(t *testing.T) {
 		}
 	}
 
-	want := answers(rebuilt)
+	want := queryResults(rebuilt)
 	for name, x := range map[string]*Index{"pruned": pruned, "overtaken": overtaken} {
-		if got := answers(x); !reflect.DeepEqual(got, want) {
+		if got := queryResults(x); !reflect.DeepEqual(got, want) {
 			t.Errorf("the %s index answers\n%v, want\n%v", name, got, want)
 		}
 	}

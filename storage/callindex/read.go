@@ -41,8 +41,8 @@ const facetMark = "__"
 // attached is the only value of facetAttached and facetNamed.
 const attached = "yes"
 
-// facet returns a word for a value. The value is hashed, because it may contain any characters.
-func facet(kind byte, value string) string { return string(appendFacet(nil, kind, value)) }
+// facetTerm returns a word for a value. The value is hashed, because it may contain any characters.
+func facetTerm(kind byte, value string) string { return string(appendFacet(nil, kind, value)) }
 
 func appendFacet(text []byte, kind byte, value string) []byte {
 	h := fnv.New64a()
@@ -103,13 +103,13 @@ const anyApprover = ":later"
 // toolKey is equal for all names that [effect.ToolMatches] takes for the same tool.
 func toolKey(tool string) string { return strings.ToLower(effect.VisibleName(tool)) }
 
-// match returns the full-text query for the candidates of a search, or "" if all calls are candidates. They include
+// fullTextQuery returns the full-text query for the candidates of a search, or "" if all calls are candidates. They include
 // every call that [calls.Matches] selects.
-func match(query *wire.CallQuery) string {
+func fullTextQuery(query *wire.CallQuery) string {
 	var terms []string
 	add := func(kind byte, value string) {
 		if value != "" {
-			terms = append(terms, facet(kind, value))
+			terms = append(terms, facetTerm(kind, value))
 		}
 	}
 
@@ -117,11 +117,11 @@ func match(query *wire.CallQuery) string {
 	add(facetPerson, query.Person)
 	add(facetVerdict, query.Verdict)
 	if query.Rule != "" {
-		terms = append(terms, "("+facet(facetRule, query.Rule)+" OR "+facet(facetRule, outcome.AnyRule)+")")
+		terms = append(terms, "("+facetTerm(facetRule, query.Rule)+" OR "+facetTerm(facetRule, outcome.AnyRule)+")")
 	}
 	if query.Session != "" {
-		known := facet(facetSession, calls.SessionKey(query.Session))
-		terms = append(terms, "("+known+" OR "+facet(facetNamed, attached)+")")
+		known := facetTerm(facetSession, calls.SessionKey(query.Session))
+		terms = append(terms, "("+known+" OR "+facetTerm(facetNamed, attached)+")")
 	}
 	if !strings.HasSuffix(query.Tool, "*") {
 		add(facetTool, toolKey(query.Tool))
@@ -130,7 +130,7 @@ func match(query *wire.CallQuery) string {
 		add(facetEffect, word)
 	}
 	if query.By != "" {
-		terms = append(terms, "("+facet(facetApprover, query.By)+" OR "+facet(facetApprover, anyApprover)+")")
+		terms = append(terms, "("+facetTerm(facetApprover, query.By)+" OR "+facetTerm(facetApprover, anyApprover)+")")
 	}
 
 	var words []string
@@ -144,27 +144,27 @@ func match(query *wire.CallQuery) string {
 
 	// The index lacks the words of attachments, so each call with one is a candidate; see [Index.scan].
 	if len(words) > 0 {
-		hasAttachments := facet(facetAttached, attached) + " OR " + facet(facetNamed, attached)
+		hasAttachments := facetTerm(facetAttached, attached) + " OR " + facetTerm(facetNamed, attached)
 		terms = append(terms, "(("+strings.Join(words, " AND ")+") OR "+hasAttachments+")")
 	}
 	return strings.Join(terms, " AND ")
 }
 
-// hasOtherCandidates reports whether [match] may select calls that do not pass the filters.
+// hasOtherCandidates reports whether [fullTextQuery] may select calls that do not pass the filters.
 func hasOtherCandidates(query *wire.CallQuery) bool {
 	needsAttachments := query.Text != "" || query.Session != ""
 	return needsAttachments || query.By != "" || query.Result != "" || strings.HasSuffix(query.Tool, "*")
 }
 
-// selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
-func selection(query *wire.CallQuery) (clause string, args []any) {
+// buildClauses returns the FROM and WHERE clauses of a query. The table of calls is named c.
+func buildClauses(query *wire.CallQuery) (clause string, args []any) {
 	clause = "FROM calls c WHERE true"
 	ran := "c.ran"
 	where := func(condition string, arg any) {
 		args = append(args, arg)
 		clause += " AND " + strings.ReplaceAll(condition, "?", "?"+strconv.Itoa(len(args)))
 	}
-	m := match(query)
+	m := fullTextQuery(query)
 	if m != "" {
 		clause = "FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE true"
 		ran = "words.rowid"
@@ -205,7 +205,7 @@ type storedRow struct {
 }
 
 func (x *Index) rowColumns(stored *storedRow) []any {
-	return []any{x.packer.into(&stored.row), &stored.followup}
+	return []any{x.packer.scannerFor(&stored.row), &stored.followup}
 }
 
 // complete returns the row with its followup, as it stands now.
@@ -219,10 +219,10 @@ func (s *storedRow) complete() (*Row, error) {
 	return &s.row, nil
 }
 
-// rows returns the rows that a query selects, without their attachments. The query begins after the columns, and names
+// queryRows returns the rows that a query selects, without their attachments. The query begins after the columns, and names
 // the table c.
-func (x *Index) rows(ctx context.Context, query string, args ...any) ([]*Row, error) {
-	stored, err := search(ctx, x, selectRows+query, args, x.rowColumns)
+func (x *Index) queryRows(ctx context.Context, query string, args ...any) ([]*Row, error) {
+	stored, err := queryAll(ctx, x, selectRows+query, args, x.rowColumns)
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +230,7 @@ func (x *Index) rows(ctx context.Context, query string, args ...any) ([]*Row, er
 	rows := make([]*Row, len(stored))
 	for i := range stored {
 		if rows[i], err = stored[i].complete(); err != nil {
-			return nil, x.explained(err)
+			return nil, x.removeIfDamaged(err)
 		}
 	}
 	return rows, nil
@@ -247,12 +247,12 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 	stored := storedRow{row: Row{Row: *call}}
 	const query = `SELECT (SELECT followup FROM followups WHERE call = ?)`
 	if err := x.db.QueryRowContext(ctx, query, call.Awaits).Scan(&stored.followup); err != nil {
-		return nil, x.explained(err)
+		return nil, x.removeIfDamaged(err)
 	}
 
 	row, err := stored.complete()
 	if err != nil {
-		return nil, x.explained(err)
+		return nil, x.removeIfDamaged(err)
 	}
 	return &row.Call, row.ReadAttachments(x.attachmentReader(ctx))
 }
@@ -274,8 +274,8 @@ func (x *Index) scan(
 	ctx context.Context, query wire.CallQuery, batch int, visit func(*Row) bool,
 ) (result scanResult, err error) {
 	for scanned := 0; scanned < scannedMax; batch = scanBatch {
-		clause, args := selection(&query)
-		rows, err := x.rows(ctx, clause+" LIMIT ?", append(args, batch)...)
+		clause, args := buildClauses(&query)
+		rows, err := x.queryRows(ctx, clause+" LIMIT ?", append(args, batch)...)
 		if err != nil {
 			return result, err
 		}
@@ -379,22 +379,22 @@ func (x *Index) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls
 
 	type agentRow struct {
 		wire.AgentCalls
-		newest Row
+		latest Row
 	}
-	clause, args := selection(&q)
-	found, err := search(ctx, x, `SELECT a.agent, n, denied, held, call FROM (
+	clause, args := buildClauses(&q)
+	found, err := queryAll(ctx, x, `SELECT a.agent, n, denied, held, call FROM (
 			SELECT agent, count(*) AS n, sum(verdict = 'denied') AS denied, sum(verdict = 'held') AS held,
 				max(ran) AS newest
 			FROM (SELECT c.agent, c.verdict, c.ran `+clause+` LIMIT ?) WHERE verdict != '' GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *agentRow) []any {
-		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Held, x.packer.into(&a.newest)}
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Held, x.packer.scannerFor(&a.latest)}
 	})
 
 	var agents []wire.AgentCalls
 	for i := range found {
 		agent := found[i].AgentCalls
-		agent.Person = found[i].newest.Person
-		agent.Last = found[i].newest.At
+		agent.Person = found[i].latest.Person
+		agent.Last = found[i].latest.At
 		agents = append(agents, agent)
 	}
 	return agents, err
@@ -446,7 +446,7 @@ var ErrTooMany = errors.New("too many data points: use a longer step or a shorte
 // Counts counts the calls between two times for each time step, agent, verdict, rule, labels and trials. The step must
 // be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, verdict, rule, labels,
+	return queryTimeBuckets(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, verdict, rule, labels,
 		trials, sum(n) AS calls FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0
 		ORDER BY 1, 2 LIMIT ?4`,
@@ -458,9 +458,9 @@ func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Du
 // stepTime is SQL for the time at which the step of a slot begins. A slot has 300 seconds.
 const stepTime = `strftime('%Y-%m-%dT%H:%M:%fZ', 300 * (slot - (slot - ?1) % ?3), 'unixepoch')`
 
-// searchSteps runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step,
+// queryTimeBuckets runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step,
 // and a limit.
-func searchSteps[T any](
+func queryTimeBuckets[T any](
 	ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any,
 ) ([]T, error) {
 	if step < StepMin || step%StepMin != 0 {
@@ -468,7 +468,7 @@ func searchSteps[T any](
 	}
 
 	args := []any{slotOf(since), slotOf(until) + 1, int64(step / StepMin), CountsMax + 1}
-	list, err := search(ctx, x, query, args, columns)
+	list, err := queryAll(ctx, x, query, args, columns)
 	if len(list) > CountsMax {
 		return nil, ErrTooMany
 	}
@@ -478,21 +478,21 @@ func searchSteps[T any](
 // ErrSlow indicates a search that takes too long.
 var ErrSlow = errors.New("the search is taking too long: narrow the time range or search for whole words")
 
-// searchNumber runs a query that always gives one number.
-func (x *Index) searchNumber(ctx context.Context, query string, args ...any) (int64, error) {
-	found, err := search(ctx, x, query, args, func(n *int64) []any { return []any{n} })
+// queryNumber runs a query that always gives one number.
+func (x *Index) queryNumber(ctx context.Context, query string, args ...any) (int64, error) {
+	found, err := queryAll(ctx, x, query, args, func(n *int64) []any { return []any{n} })
 	if err != nil {
 		return 0, err
 	}
 	return found[0], nil
 }
 
-// search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
+// queryAll runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
 // row.
-func search[T any](
+func queryAll[T any](
 	ctx context.Context, x *Index, query string, args []any, columns func(*T) []any,
 ) (list []T, err error) {
-	if err := x.renew(ctx); err != nil {
+	if err := x.recreateIfDeleted(ctx); err != nil {
 		return nil, err
 	}
 
@@ -513,7 +513,7 @@ func search[T any](
 		err = ErrSlow
 	}
 	if err != nil {
-		return nil, fmt.Errorf("search calls: %w", x.explained(err))
+		return nil, fmt.Errorf("search calls: %w", x.removeIfDamaged(err))
 	}
 	return list, nil
 }

@@ -25,7 +25,7 @@ func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
 
 	x := newActiveIndex(t)
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		command := "cat Résumé_v2.txt " + facet(facetVerdict, "denied") + " " + all.String()
+		command := "cat Résumé_v2.txt " + facetTerm(facetVerdict, "denied") + " " + all.String()
 		return w.Add(time.Now(), RowOf(wire.Call{Command: command}))
 	}))
 

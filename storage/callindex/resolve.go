@@ -31,9 +31,9 @@ const (
 // Equal calls share the id of their approval. It names the latest that ran, or else the latest that asked. The error
 // matches [ErrNotFound] or [ErrAmbiguous] unless there is one such call.
 func (x *Index) Get(ctx context.Context, name string) (*wire.Call, error) {
-	row, err := x.named(ctx, name)
+	row, err := x.findByName(ctx, name)
 	if err == nil && row == nil {
-		row, err = x.withPrefix(ctx, name)
+		row, err = x.findByPrefix(ctx, name)
 	}
 	if row == nil {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", name, ErrNotFound))
@@ -48,18 +48,18 @@ func (x *Index) Get(ctx context.Context, name string) (*wire.Call, error) {
 	return &row.Call, err
 }
 
-// first returns the latest row that a condition selects, or nil.
-func (x *Index) first(ctx context.Context, condition string, args ...any) (*Row, error) {
-	rows, err := x.rows(ctx, `FROM calls c WHERE `+condition+` ORDER BY ran DESC LIMIT 1`, args...)
+// findLatest returns the latest row that a condition selects, or nil.
+func (x *Index) findLatest(ctx context.Context, condition string, args ...any) (*Row, error) {
+	rows, err := x.queryRows(ctx, `FROM calls c WHERE `+condition+` ORDER BY ran DESC LIMIT 1`, args...)
 	if len(rows) == 0 {
 		return nil, err
 	}
 	return rows[0], nil
 }
 
-// named returns the row with an id in the machine's log, or with an entry. It returns nil if there is none.
-func (x *Index) named(ctx context.Context, name string) (*Row, error) {
-	row, err := x.first(ctx, `record = ?`, name)
+// findByName returns the row with an id in the machine's log, or with an entry. It returns nil if there is none.
+func (x *Index) findByName(ctx context.Context, name string) (*Row, error) {
+	row, err := x.findLatest(ctx, `record = ?`, name)
 	if row != nil || err != nil {
 		return row, err
 	}
@@ -71,7 +71,7 @@ func (x *Index) named(ctx context.Context, name string) (*Row, error) {
 		return nil, nil //nolint:nilnil,nilerr // there is none
 	}
 
-	row, err = x.first(ctx, `entry = ?`, entry)
+	row, err = x.findLatest(ctx, `entry = ?`, entry)
 	switch {
 	case row == nil || name == digits:
 		return row, err
@@ -84,7 +84,7 @@ func (x *Index) named(ctx context.Context, name string) (*Row, error) {
 
 // runOf returns the latest call that has used the approval of a request, or else the request itself.
 func (x *Index) runOf(ctx context.Context, request *Row) (*Row, error) {
-	runs, err := x.runs(ctx, request.Request, request.AgentID, request.Instances)
+	runs, err := x.findRuns(ctx, request.Request, request.AgentID, request.Instances)
 	runs = slices.DeleteFunc(runs, func(run *Row) bool { return run.RequestEntry != request.RequestEntry })
 	if len(runs) == 0 {
 		return request, err
@@ -92,22 +92,22 @@ func (x *Index) runOf(ctx context.Context, request *Row) (*Row, error) {
 	return latestThatRan(runs), nil
 }
 
-// byDigestPrefix is the query of [Index.rows] for a prefix of [digestFacet].
+// byDigestPrefix is the query of [Index.queryRows] for a prefix of [digestFacet].
 const byDigestPrefix = `FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE words MATCH ? LIMIT ?`
 
-// withPrefix returns the row whose approval id or digest begins with some digits, or nil.
-func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
+// findByPrefix returns the row whose approval id or digest begins with some digits, or nil.
+func (x *Index) findByPrefix(ctx context.Context, digits string) (*Row, error) {
 	isHex := strings.Trim(digits, "0123456789abcdef") == ""
 	if !isHex || len(digits) < wire.IDPrefixDigitsMin {
 		return nil, nil //nolint:nilnil // there is none
 	}
 
-	asking, err := x.withApprovalID(ctx, digits)
+	asking, err := x.findByApprovalID(ctx, digits)
 	if err != nil {
 		return nil, err
 	}
 
-	signed, err := x.rows(ctx, byDigestPrefix, digestFacet(digits)+" *", candidatesMax)
+	signed, err := x.queryRows(ctx, byDigestPrefix, digestFacet(digits)+" *", candidatesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -134,23 +134,23 @@ func (x *Index) withPrefix(ctx context.Context, digits string) (*Row, error) {
 
 // earlierRun returns the latest equal call that ran in place of one that did not. Without one, it returns that call.
 func (x *Index) earlierRun(ctx context.Context, notRun *Row) (*Row, error) {
-	runs, err := x.runs(ctx, notRun.Request, notRun.AgentID, notRun.Instances)
+	runs, err := x.findRuns(ctx, notRun.Request, notRun.AgentID, notRun.Instances)
 	if len(runs) == 0 {
 		return notRun, err
 	}
 	return latestThatRan(runs), nil
 }
 
-// withApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that id.
+// findByApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that id.
 // If a call ran, it leaves out those that only asked, because any agent can ask under any id.
-func (x *Index) withApprovalID(ctx context.Context, digits string) (found []*Row, err error) {
+func (x *Index) findByApprovalID(ctx context.Context, digits string) (found []*Row, err error) {
 	// All hexadecimal digits sort before g.
 	const query = `FROM calls c WHERE ran IN (
 		SELECT ran FROM (
 			SELECT ran, max(number) FROM calls WHERE request >= ?1 AND request < ?1 || 'g'
 			GROUP BY request, coalesce(replicas, agent), verdict = ?2)
 		) ORDER BY verdict = ?2 DESC, number DESC LIMIT ?3`
-	rows, err := x.rows(ctx, query, wire.ShortID(digits), string(outcome.Allowed), candidatesMax)
+	rows, err := x.queryRows(ctx, query, wire.ShortID(digits), string(outcome.Allowed), candidatesMax)
 
 	for _, row := range rows {
 		onlyAsked := len(found) > 0 && found[0].Verdict == outcome.Allowed && row.Verdict != outcome.Allowed
@@ -171,7 +171,7 @@ func (x *Index) EqualCalls(ctx context.Context, id string, agent *registry.Agent
 func (x *Index) equalCalls(
 	ctx context.Context, id, agentID, instances string, except int64,
 ) (*wire.EqualCalls, error) {
-	runs, err := x.runs(ctx, id, agentID, instances)
+	runs, err := x.findRuns(ctx, id, agentID, instances)
 	runs = slices.DeleteFunc(runs, func(row *Row) bool { return row.Ran == except })
 	if len(runs) == 0 {
 		return nil, err
@@ -193,16 +193,16 @@ func (x *Index) equalCalls(
 	return equal, nil
 }
 
-// runs returns the calls that were cleared to run under an id, the latest first. Another agent could use the same id,
+// findRuns returns the calls that were cleared to run under an id, the latest first. Another agent could use the same id,
 // so it also takes an agent and its [Row.Instances].
-func (x *Index) runs(ctx context.Context, id, agentID, instances string) ([]*Row, error) {
+func (x *Index) findRuns(ctx context.Context, id, agentID, instances string) ([]*Row, error) {
 	const query = `FROM calls c WHERE request = ?1 AND verdict = 'allowed' AND (agent = ?2 OR replicas = ?3)
 		ORDER BY number DESC LIMIT ?4`
-	rows, err := x.rows(ctx, query, wire.ShortID(id), agentID, instances, candidatesMax)
+	rows, err := x.queryRows(ctx, query, wire.ShortID(id), agentID, instances, candidatesMax)
 	return slices.DeleteFunc(rows, func(row *Row) bool { return row.Request != id }), err
 }
 
-// latestThatRan picks from the result of [Index.runs]. If none of them ran, it returns the latest.
+// latestThatRan picks from the result of [Index.findRuns]. If none of them ran, it returns the latest.
 func latestThatRan(runs []*Row) *Row {
 	at := slices.IndexFunc(runs, func(row *Row) bool { return !wire.IsNotRun(row.Result) })
 	return runs[max(at, 0)]

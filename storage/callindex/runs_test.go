@@ -30,7 +30,7 @@ func TestRuns_DoNotChangeResults(t *testing.T) {
 	l.prune(t)
 	check.NoError(t, stepwise.PruneBefore(t.Context(), pruneIndex))
 	check.NoError(t, atOnce.PruneBefore(t.Context(), pruneIndex))
-	if check.Must(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, pruneIndex)) == 0 {
+	if check.Must(atOnce.queryNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, pruneIndex)) == 0 {
 		t.Fatal("the cut divides no run")
 	}
 	expectSameResults(t, "after pruning", runAllQueries(t, atOnce, l, stride), runAllQueries(t, stepwise, l, stride))
@@ -55,7 +55,7 @@ func FuzzRuns(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, column []byte) {
 		for _, err := range []error{new(progressRun).Scan(column), new(pointRun).Scan(column)} {
-			if err != nil && !unusable(err) {
+			if err != nil && !needsRebuild(err) {
 				t.Errorf("decoding %x: %v, want an error that causes a rebuild", column, err)
 			}
 		}

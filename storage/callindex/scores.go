@@ -20,8 +20,8 @@ type scoreSum struct {
 	total float64
 }
 
-// score adds the measured scores of a call. Denied calls count too, because an accepted one has no low score.
-func (w *Writer) score(r *outcome.Details, at time.Time) {
+// addScores adds the measured scores of a call. Denied calls count too, because an accepted one has no low score.
+func (w *Writer) addScores(r *outcome.Details, at time.Time) {
 	if r.Fate == nil {
 		return
 	}
@@ -63,7 +63,7 @@ func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Du
 
 	query := `SELECT ` + strings.Join(columns, ", ") + `
 		FROM scores WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3 ORDER BY 1 LIMIT ?4`
-	return searchSteps(ctx, x, since, until, step, query, func(s *wire.AverageScores) []any {
+	return queryTimeBuckets(ctx, x, since, until, step, query, func(s *wire.AverageScores) []any {
 		return []any{
 			&s.At, &s.Calls, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Reputation,
 		}

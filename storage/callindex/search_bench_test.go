@@ -61,7 +61,7 @@ func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *entry.Entry) {
 						repeat(*steps[i][1])
 					}
 				}
-				if err := w.entries(view, batch); err != nil {
+				if err := w.addLedgerEntries(view, batch); err != nil {
 					return err
 				}
 			}

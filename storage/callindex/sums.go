@@ -52,16 +52,16 @@ func (r *progressRun) Scan(column any) error {
 	*r = nil
 
 	run := newRunReader(column)
-	for run.more() {
-		sums := wire.Progress{TracePoint: run.point()}
+	for run.hasMore() {
+		sums := wire.Progress{TracePoint: run.readPoint()}
 
-		rest := runReader{unread: run.bytes()}
+		rest := runReader{unread: run.readBytes()}
 		for _, count := range countsOf(&sums) {
-			*count = rest.integer()
+			*count = rest.readInt()
 		}
-		sums.Lowest = rest.float()
-		for rest.more() {
-			sums.Lanes = append(sums.Lanes, string(rest.bytes()))
+		sums.Lowest = rest.readFloat()
+		for rest.hasMore() {
+			sums.Lanes = append(sums.Lanes, string(rest.readBytes()))
 		}
 		if rest.err != nil {
 			return rest.err
@@ -89,9 +89,9 @@ func (r *pointRun) Scan(column any) error {
 	*r = make(pointRun, 0, usualRunEntries)
 
 	run := newRunReader(column)
-	for run.more() {
-		*r = append(*r, run.point())
-		run.bytes()
+	for run.hasMore() {
+		*r = append(*r, run.readPoint())
+		run.readBytes()
 	}
 	return run.err
 }
@@ -110,19 +110,19 @@ func newRunReader(column any) runReader {
 	return runReader{unread: run}
 }
 
-func (r *runReader) more() bool { return r.err == nil && len(r.unread) > 0 }
+func (r *runReader) hasMore() bool { return r.err == nil && len(r.unread) > 0 }
 
-func (r *runReader) point() (point wire.TracePoint) {
-	point.Index = r.integer()
-	point.Time = outcome.Time(r.integer())
-	point.Tokens = r.integer()
-	if belief := r.float(); belief != noBelief {
+func (r *runReader) readPoint() (point wire.TracePoint) {
+	point.Index = r.readInt()
+	point.Time = outcome.Time(r.readInt())
+	point.Tokens = r.readInt()
+	if belief := r.readFloat(); belief != noBelief {
 		point.Belief = new(belief)
 	}
 	return point
 }
 
-func (r *runReader) integer() int64 {
+func (r *runReader) readInt() int64 {
 	value, size := binary.Varint(r.unread)
 	if size <= 0 {
 		r.err = errUnreadableRow
@@ -133,7 +133,7 @@ func (r *runReader) integer() int64 {
 	return value
 }
 
-func (r *runReader) float() float64 {
+func (r *runReader) readFloat() float64 {
 	bits := r.take(8)
 	if r.err != nil {
 		return 0
@@ -141,8 +141,8 @@ func (r *runReader) float() float64 {
 	return math.Float64frombits(binary.BigEndian.Uint64(bits))
 }
 
-// bytes reads a length, and then that many bytes.
-func (r *runReader) bytes() []byte { return r.take(r.integer()) }
+// readBytes reads a length, and then that many bytes.
+func (r *runReader) readBytes() []byte { return r.take(r.readInt()) }
 
 func (r *runReader) take(size int64) []byte {
 	if size < 0 || size > int64(len(r.unread)) {

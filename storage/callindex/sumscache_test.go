@@ -13,7 +13,7 @@ func TestSumsCache_IsUsedOnlyAtItsCursors(t *testing.T) {
 	}{
 		"no change": {func(*Writer) error { return nil }, true},
 		"Clear":     {(*Writer).Clear, false},
-		"pruning":   {func(w *Writer) error { return w.advance(cursorFirst, 1) }, false},
+		"pruning":   {func(w *Writer) error { return w.advanceCursor(cursorFirst, 1) }, false},
 	} {
 		x := newActiveIndex(t)
 		indexLedger(t, x, newBusyLedger(t, 2, 1, func(*busyLedger) {}))
@@ -38,7 +38,7 @@ func TestSumsCache_IgnoresFailedTransactions(t *testing.T) {
 	failures := 0
 	l := newVariedLedger(t, 1, func(l Ledger) {
 		check.Must(failing.write.ExecContext(t.Context(), breakProgress))
-		if _, _, err := failing.readOn(t.Context(), l, -1); err != nil {
+		if _, _, err := failing.indexNextBatch(t.Context(), l, -1); err != nil {
 			failures++
 		}
 

@@ -80,7 +80,7 @@ func (w *Writer) progressOf(id string, next *entry.Entry) *sessionProgress {
 	if cached := w.cachedSums[scope]; cached != nil {
 		w.err = cmp.Or(w.err, stored.Scan(cached))
 	} else {
-		w.one(&stored, progressBefore, scope, next.TimeMillis, next.Index)
+		w.queryValue(&stored, progressBefore, scope, next.TimeMillis, next.Index)
 	}
 
 	w.progress[id] = &sessionProgress{scope: scope, latest: stored.before(next.Index)}
@@ -112,7 +112,7 @@ func (w *Writer) addProgress(view *fsm.View, entry *parsedEntry) {
 	case keys.Ancestor != "":
 		progress.Rollbacks++
 	case keys.To != "":
-		progress.Tokens += min(number(entry.at("spent"), "tokens"), claimedMax)
+		progress.Tokens += min(numberAt(entry.field("spent"), "tokens"), claimedMax)
 		countCalls(progress, view, entry)
 	}
 
@@ -159,7 +159,7 @@ func countCalls(progress *wire.Progress, view *fsm.View, entry *parsedEntry) {
 
 // isToolCall leaves out model calls, because only tool calls can be wasted.
 func (e *parsedEntry) isToolCall() bool {
-	return e.keys.To == "computing" && e.at("tool").String() != effect.ModelTool
+	return e.keys.To == "computing" && e.field("tool").String() != effect.ModelTool
 }
 
 func (e *parsedEntry) isWasted() bool {
@@ -194,10 +194,10 @@ const samples = `WITH RECURSIVE runs(began, sums) AS (
 			ORDER BY time DESC, first DESC LIMIT 1)
 	) SELECT sums FROM runs WHERE sums IS NOT NULL`
 
-// curve returns the latest point of a session at each sample time, without repetitions.
-func (x *Index) curve(ctx context.Context, scope, startMillis, durationMillis int64) ([]wire.TracePoint, error) {
+// sampleTrace returns the latest point of a session at each sample time, without repetitions.
+func (x *Index) sampleTrace(ctx context.Context, scope, startMillis, durationMillis int64) ([]wire.TracePoint, error) {
 	args := []any{scope, startMillis, durationMillis, curveSteps}
-	runs, err := search(ctx, x, samples, args, func(run *pointRun) []any { return []any{run} })
+	runs, err := queryAll(ctx, x, samples, args, func(run *pointRun) []any { return []any{run} })
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +223,7 @@ func (x *Index) curve(ctx context.Context, scope, startMillis, durationMillis in
 // sumsBefore returns the sums of a session before an entry of the ledger.
 func (x *Index) sumsBefore(ctx context.Context, scope, timeMillis, index int64) (wire.Progress, error) {
 	args := []any{scope, timeMillis, index}
-	runs, err := search(ctx, x, progressBefore, args, func(run *progressRun) []any { return []any{run} })
+	runs, err := queryAll(ctx, x, progressBefore, args, func(run *progressRun) []any { return []any{run} })
 	if len(runs) == 0 {
 		return wire.Progress{}, err
 	}
@@ -261,7 +261,7 @@ func (x *Index) Trace(ctx context.Context, session string, before *entry.Entry) 
 		t.Before.Tokens = 0
 	}
 
-	t.Curve, err = x.curve(ctx, scope, start.time, max(int64(t.Total.Time)-start.time, 0))
+	t.Curve, err = x.sampleTrace(ctx, scope, start.time, max(int64(t.Total.Time)-start.time, 0))
 	if err == nil && len(t.Curve) == 0 {
 		err = ErrNotFound
 	}
@@ -284,7 +284,7 @@ func (x *Index) startOf(ctx context.Context, scope int64) (traceStart, error) {
 
 	var run progressRun
 	var firstKept int64
-	found, err := search(ctx, x, query, []any{scope}, func(s *traceStart) []any {
+	found, err := queryAll(ctx, x, query, []any{scope}, func(s *traceStart) []any {
 		return []any{&s.time, &s.reopened, &s.swept, &run, &firstKept}
 	})
 	oldest := slices.IndexFunc(run, func(p wire.Progress) bool { return p.Index >= firstKept })

@@ -43,7 +43,7 @@ func TestTrace_UsesPrimaryKeySeeks(t *testing.T) {
 		progressBefore: {"(scope=? AND (time,first)<(?,?))"},
 		samples:        {"(scope=? AND time<?)", "(scope=? AND time=? AND first=?)"},
 	} {
-		steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3, 4}, func(step *string) []any {
+		steps, err := queryAll(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3, 4}, func(step *string) []any {
 			return []any{new(int), new(int), new(int), step}
 		})
 		for _, seek := range seeks {
@@ -75,7 +75,7 @@ func TestCurve_HasLatestPointOfEachSample(t *testing.T) {
 		}
 		want = slices.Compact(want)
 
-		for _, point := range check.Must(x.curve(t.Context(), scopeOf("", "s"), 1, duration)) {
+		for _, point := range check.Must(x.sampleTrace(t.Context(), scopeOf("", "s"), 1, duration)) {
 			got = append(got, point.Index)
 		}
 		if !slices.Equal(got, want) {

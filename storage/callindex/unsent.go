@@ -43,7 +43,7 @@ type Unsent struct {
 // TrackUnsent makes the index list the calls to send, at first all of them. [Index.MarkSent] removes them.
 // This works for one receiver only.
 func (x *Index) TrackUnsent(ctx context.Context) error {
-	err := x.change(ctx, func() error {
+	err := x.runWrite(ctx, func() error {
 		x.unsent.Store(true)
 		return x.createUnsent(ctx)
 	})
@@ -75,14 +75,14 @@ func (x *Index) MarkSent(ctx context.Context, calls []Unsent) error {
 
 // CountUnsent returns the number of calls to send.
 func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
-	return x.searchNumber(ctx, `SELECT count(*) FROM unsent`)
+	return x.queryNumber(ctx, `SELECT count(*) FROM unsent`)
 }
 
 // ListUnsent returns the oldest calls to send, or the latest. It leaves out calls that have changed within the duration
 // quiet, because they may soon change again.
-func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
+func (x *Index) ListUnsent(ctx context.Context, latestFirst bool, quiet time.Duration, limit int) ([]Unsent, error) {
 	order := "ASC"
-	if newest {
+	if latestFirst {
 		order = "DESC"
 	}
 
@@ -93,7 +93,7 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 	query := selectRows + `, u.changes FROM unsent u JOIN calls c USING (number) WHERE u.at <= ?
 		ORDER BY u.number ` + order + ` LIMIT ?`
 	args := []any{time.Now().Add(-quiet).UnixMilli(), limit}
-	found, err := search(ctx, x, query, args, func(u *unsentRow) []any {
+	found, err := queryAll(ctx, x, query, args, func(u *unsentRow) []any {
 		return append(x.rowColumns(&u.storedRow), &u.changes)
 	})
 	if err != nil {
@@ -104,7 +104,7 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 	for i := range found {
 		row, err := found[i].complete()
 		if err != nil {
-			return nil, x.explained(err)
+			return nil, x.removeIfDamaged(err)
 		}
 		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
 			return nil, err

@@ -43,8 +43,8 @@ type Writer struct {
 
 	// words buffers the words of new calls; writing them one by one would be five times slower.
 	words   map[int64]string
-	replace map[int64]string // changed words of older calls
-	counts  map[count]int64  // changes of the counts
+	replace map[int64]string   // changed words of older calls
+	counts  map[countKey]int64 // changes of the counts
 	scores  map[scoreKey]scoreSum
 
 	progress   map[string]*sessionProgress // of the sessions in this transaction
@@ -56,22 +56,22 @@ type Writer struct {
 	hasLog bool // while the ledger is read: some calls are from the log of this machine, so an entry may have its row
 }
 
-// count is the key of the table counts.
-type count struct {
+// countKey is the key of the table counts.
+type countKey struct {
 	slot                                 int64
 	agent, verdict, rule, labels, trials string
 }
 
 // Write changes the index in one transaction. Transactions of several processes run one after another.
 func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
-	err := x.change(ctx, func() error {
+	err := x.runWrite(ctx, func() error {
 		// A transaction is short. With a context that can end, the driver would start a goroutine for each statement.
 		w := &Writer{
 			ctx:      context.WithoutCancel(ctx),
 			index:    x,
 			words:    map[int64]string{},
 			replace:  map[int64]string{},
-			counts:   map[count]int64{},
+			counts:   map[countKey]int64{},
 			scores:   map[scoreKey]scoreSum{},
 			progress: map[string]*sessionProgress{},
 		}
@@ -128,18 +128,18 @@ func (w *Writer) flush() {
 }
 
 func (w *Writer) exec(query string, args ...any) {
-	if s := w.prepared(query); w.err == nil {
+	if s := w.prepareStatement(query); w.err == nil {
 		_, w.err = s.ExecContext(w.ctx, args...)
 	}
 }
 
-// one reads the only column of one row, and reports whether there is a row.
-func (w *Writer) one(into any, query string, args ...any) bool {
-	return w.row([]any{into}, query, args...)
+// queryValue reads the only column of one row, and reports whether there is a row.
+func (w *Writer) queryValue(into any, query string, args ...any) bool {
+	return w.queryRow([]any{into}, query, args...)
 }
 
-func (w *Writer) row(columns []any, query string, args ...any) bool {
-	if s := w.prepared(query); w.err == nil {
+func (w *Writer) queryRow(columns []any, query string, args ...any) bool {
+	if s := w.prepareStatement(query); w.err == nil {
 		w.err = s.QueryRowContext(w.ctx, args...).Scan(columns...)
 		if errors.Is(w.err, sql.ErrNoRows) {
 			w.err = nil
@@ -149,7 +149,7 @@ func (w *Writer) row(columns []any, query string, args ...any) bool {
 	return w.err == nil
 }
 
-func (w *Writer) prepared(query string) *sql.Stmt {
+func (w *Writer) prepareStatement(query string) *sql.Stmt {
 	if w.index.prepared[query] == nil && w.err == nil {
 		w.index.prepared[query], w.err = w.index.write.PrepareContext(w.ctx, query)
 	}
@@ -158,7 +158,7 @@ func (w *Writer) prepared(query string) *sql.Stmt {
 
 // Cursor returns the place up to which a source was read, or "" if it was not read yet.
 func (w *Writer) Cursor(source string) (value string) {
-	w.one(&value, `SELECT value FROM places WHERE name = ?`, source)
+	w.queryValue(&value, `SELECT value FROM places WHERE name = ?`, source)
 	return value
 }
 
@@ -186,8 +186,8 @@ func (w *Writer) Clear() error {
 // Add adds a call with the given time.
 func (w *Writer) Add(at time.Time, r *Row) error {
 	if w.lastNumber == 0 {
-		w.one(&w.lastNumber, `SELECT coalesce(max(number), 0) FROM calls`)
-		w.one(&w.lastRan, `SELECT coalesce(max(ran), 0) FROM calls`)
+		w.queryValue(&w.lastNumber, `SELECT coalesce(max(number), 0) FROM calls`)
+		w.queryValue(&w.lastRan, `SELECT coalesce(max(ran), 0) FROM calls`)
 	}
 	r.Number = max(Number(at), w.lastNumber+1)
 	r.Ran = w.freeKey(at)
@@ -196,7 +196,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 
 	w.words[r.Ran] = wordsOf(r)
 	w.newCalls = w.appendColumns(w.newCalls, r)
-	w.count(r, 1)
+	w.addToCounts(r, 1)
 	return w.err
 }
 
@@ -207,7 +207,7 @@ func (w *Writer) freeKey(at time.Time) int64 {
 		key := max(from, w.lastRan+1)
 		if w.lastRan >= end { // only a call that is out of order needs a query
 			w.flushCalls()
-			w.one(&key, `SELECT coalesce(max(ran) + 1, ?1) FROM calls WHERE ran >= ?1 AND ran < ?2`, from, end)
+			w.queryValue(&key, `SELECT coalesce(max(ran) + 1, ?1) FROM calls WHERE ran >= ?1 AND ran < ?2`, from, end)
 		}
 		if key < end || w.err != nil {
 			return key
@@ -250,12 +250,12 @@ const StepMin = 5 * time.Minute
 
 func slotOf(at time.Time) int64 { return at.UnixMilli() / StepMin.Milliseconds() }
 
-func (w *Writer) count(r *Row, n int64) {
+func (w *Writer) addToCounts(r *Row, n int64) {
 	if r.IsEvent() {
 		return
 	}
 
 	labels := string(effect.LabelsOf(r.Effects))
 	slot := slotOf(time.UnixMilli(r.Ran / numbersPerMilli))
-	w.counts[count{slot, r.AgentID, string(r.Verdict), r.Rule, labels, strings.Join(r.Trials, " ")}] += n
+	w.counts[countKey{slot, r.AgentID, string(r.Verdict), r.Rule, labels, strings.Join(r.Trials, " ")}] += n
 }

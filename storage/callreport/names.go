@@ -63,15 +63,15 @@ func (w *wantedName) add(names ...string) {
 	}
 }
 
-// names looks for the tool, the agent and the rule of a query.
-type names struct{ tool, agent, rule wantedName }
+// nameChecker looks for the tool, the agent and the rule of a query.
+type nameChecker struct{ tool, agent, rule wantedName }
 
-func newNames(query *wire.CallQuery) *names {
+func newNameChecker(query *wire.CallQuery) *nameChecker {
 	isEqual := func(wanted, name string) bool { return wanted == name }
 	wanted := func(filter, name string, matches func(wanted, name string) bool) wantedName {
 		return wantedName{UnknownNameError: UnknownNameError{Filter: filter, Name: name}, matches: matches}
 	}
-	return &names{
+	return &nameChecker{
 		tool:  wanted("tool", query.Tool, effect.ToolMatches),
 		agent: wanted("agent", query.Agent, isEqual),
 		rule:  wanted("rule", query.Rule, isEqual),
@@ -79,7 +79,7 @@ func newNames(query *wire.CallQuery) *names {
 }
 
 // addEntry notes the names in an entry. row is nil if that is not a call.
-func (n *names) addEntry(recorded *entry.Entry, row *calls.Row) {
+func (n *nameChecker) addEntry(recorded *entry.Entry, row *calls.Row) {
 	if row != nil {
 		n.tool.add(row.Tool)
 		n.agent.add(calls.AgentNames(row.AgentID, row.Agent)...)
@@ -91,7 +91,7 @@ func (n *names) addEntry(recorded *entry.Entry, row *calls.Row) {
 	}
 }
 
-func (n *names) addRules(rules []effect.Rule) {
+func (n *nameChecker) addRules(rules []effect.Rule) {
 	for i := range rules {
 		n.rule.add(rules[i].Name)
 		n.tool.add(slices.Concat(rules[i].Match.Tool, rules[i].Match.UnlessTool)...)
@@ -99,7 +99,7 @@ func (n *names) addRules(rules []effect.Rule) {
 }
 
 // check adds the names in the state, and returns an [*UnknownNameError] for the first filter that matches none.
-func (n *names) check(view *fsm.View, coverage *Coverage) error {
+func (n *nameChecker) check(view *fsm.View, coverage *Coverage) error {
 	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName, fate.RepeatRuleName)
 	n.addRules(view.Policy().Rules)
 	if err := n.addConstitutions(view); err != nil {
@@ -119,7 +119,7 @@ func (n *names) check(view *fsm.View, coverage *Coverage) error {
 }
 
 // addConstitutions notes the tools and rules of every federation document that has been active.
-func (n *names) addConstitutions(view *fsm.View) error {
+func (n *nameChecker) addConstitutions(view *fsm.View) error {
 	for from := int64(0); ; {
 		index, _, found, err := view.Documents().NextReference(from)
 		if err != nil || !found {
@@ -140,7 +140,7 @@ func (n *names) addConstitutions(view *fsm.View) error {
 }
 
 // addRegistry notes the agents and invitations that have made no call.
-func (n *names) addRegistry(view *fsm.View) error {
+func (n *nameChecker) addRegistry(view *fsm.View) error {
 	const pageSize = 1000
 
 	if _, err := view.Registry().Grant(n.agent.Name); err == nil {

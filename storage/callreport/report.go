@@ -126,7 +126,7 @@ func (l *listing) takeNotes(ctx context.Context) error {
 		return err
 	}
 
-	names := newNames(&l.Query)
+	names := newNameChecker(&l.Query)
 	attachments := audit.NewAttachments(l.Source, l.Token)
 	err = l.readEntries(ctx, reader, func(recorded *entry.Entry, row *calls.Row) error {
 		names.addEntry(recorded, row)
@@ -174,10 +174,10 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		}
 
 		read := l.notes.attachmentReader(ctx, row, attached)
-		if inSession, err := l.searchSession(row, read); !inSession || err != nil {
+		if inSession, err := l.matchSession(row, read); !inSession || err != nil {
 			return err
 		}
-		if isListed, err := l.search(row, read); !isListed || err != nil {
+		if isListed, err := l.matchAttachments(row, read); !isListed || err != nil {
 			return err
 		}
 
@@ -224,8 +224,8 @@ func (l *listing) mayMatch(row *calls.Row, hasClaimedEffects bool) bool {
 	return calls.Matches(&query, &row.Call) && (l.Select == nil || l.Select(&row.Call))
 }
 
-// searchSession applies the filter by session or conversation. It counts a call that does not pass.
-func (l *listing) searchSession(row *calls.Row, read calls.ReadFunc) (inSession bool, err error) {
+// matchSession applies the filter by session or conversation. It counts a call that does not pass.
+func (l *listing) matchSession(row *calls.Row, read calls.ReadFunc) (inSession bool, err error) {
 	inSession, missing, err := row.MatchesSession(l.Query.Session, read)
 	switch {
 	case inSession:
@@ -237,9 +237,9 @@ func (l *listing) searchSession(row *calls.Row, read calls.ReadFunc) (inSession 
 	return inSession, err
 }
 
-// search reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It counts a call
+// matchAttachments reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It counts a call
 // that does not pass them.
-func (l *listing) search(row *calls.Row, read calls.ReadFunc) (isListed bool, err error) {
+func (l *listing) matchAttachments(row *calls.Row, read calls.ReadFunc) (isListed bool, err error) {
 	if err := row.ReadAttachments(read); err != nil {
 		return false, err
 	}

@@ -35,7 +35,7 @@ func (b *batch) apply(from, to int64) error {
 	late, err := b.tx.Missing(b.arrived)
 	for i := 0; err == nil && i < len(late); i++ {
 		var text string
-		_, text, err = b.record(late[i].ID, late[i].Index, 1)
+		_, text, err = b.readRecord(late[i].ID, late[i].Index, 1)
 		if text != "" {
 			err = b.tx.Fill(late[i], text)
 		}
@@ -51,7 +51,7 @@ func (b *batch) apply(from, to int64) error {
 		return nil
 	})
 	for i := 0; err == nil && i < len(kept); i++ {
-		err = b.entry(kept[i])
+		err = b.applyEntry(kept[i])
 	}
 	if err != nil {
 		return err
@@ -91,10 +91,10 @@ func revokedBefore(author *registry.Agent) int64 {
 	return author.RegisteredEntry
 }
 
-// record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
+// readRecord returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
 // attachments of count entries at once. For a late attachment, count is 1: otherwise each would make a voter read old
 // attachments again.
-func (b *batch) record(id string, index, count int64) (*memories.Memory, string, error) {
+func (b *batch) readRecord(id string, index, count int64) (*memories.Memory, string, error) {
 	rec, err := b.view.Memories().Get(id)
 	if err != nil || rec.Forgotten != 0 {
 		return rec, "", err
@@ -115,7 +115,7 @@ func (b *batch) record(id string, index, count int64) (*memories.Memory, string,
 	return rec, b.texts[attachmentKey{index, rec.Text}], nil
 }
 
-func (b *batch) entry(e *entry.Entry) error {
+func (b *batch) applyEntry(e *entry.Entry) error {
 	if e.Envelope == nil || e.Outcome.Code != pci.Success {
 		return nil
 	}
@@ -135,7 +135,7 @@ func (b *batch) add(e *entry.Entry, m Memory) error {
 	m.ID = fmt.Sprintf("%x", e.Envelope.Digest())
 	m.Index = e.Index
 	m.Time = e.ClockMillis()
-	rec, text, err := b.record(m.ID, m.Index, entriesAtATime)
+	rec, text, err := b.readRecord(m.ID, m.Index, entriesAtATime)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (b *batch) add(e *entry.Entry, m Memory) error {
 	m.Author = rec.Author
 	m.Text = text
 	m.Forgotten = rec.Forgotten != 0
-	m.Key = keyOf(m.Scope, rec.Owner)
+	m.Key = scopeKey(m.Scope, rec.Owner)
 	if r := e.Outcome.Ruling; r != nil {
 		m.Approver = r.Approver
 	}

@@ -150,7 +150,7 @@ func reportRecall(b *testing.B, options Options, file, mark string) {
 		b.ReportMetric(q.recall(rank, 1), name+"%@1")
 		b.ReportMetric(q.recall(rank, 3), name+"%@3")
 	}
-	b.ReportMetric(float64(len(q.answers)), "questions")
+	b.ReportMetric(float64(len(q.relevant)), "questions")
 }
 
 // BenchmarkRecall measures which share of a question's evidence is among the first results.

@@ -98,7 +98,7 @@ func TestFollower_ReportsEachFailedRead(t *testing.T) {
 			if _, err := f.Search(ctx, 0, nil, wire.MemoryQuery{Owned: true}); err != nil {
 				return wire.MemoryList{}, err
 			}
-			return f.searchBehind(ctx, allScopes, wire.MemoryQuery{Query: "note"})
+			return f.searchWhileLagging(ctx, allScopes, wire.MemoryQuery{Query: "note"})
 		}
 
 		_, err := search()

@@ -148,9 +148,9 @@ func (x *Index) disconnect() (err error) {
 	return err
 }
 
-// do calls f with the lock held and the file open. It deletes a damaged file.
+// withOpenFile calls f with the lock held and the file open. It deletes a damaged file.
 // The context of f never ends, because an interrupted statement would cost the connection.
-func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
+func (x *Index) withOpenFile(ctx context.Context, f func(context.Context) error) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
@@ -334,6 +334,6 @@ func (x *Index) row(place int64) *row {
 
 // Position returns the number of ledger entries that the index has read.
 func (x *Index) Position(ctx context.Context) (position int64, err error) {
-	err = x.do(ctx, func(context.Context) error { position = x.position; return nil })
+	err = x.withOpenFile(ctx, func(context.Context) error { position = x.position; return nil })
 	return position, err
 }

@@ -47,9 +47,9 @@ type matcher struct {
 	total     float64   // weight of all of them
 }
 
-// byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
+// scoreByWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
 // scopes. A row's coverage is the share of the terms that it has, from 0 to 1, where rare terms count more.
-func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scores, coverage []float64, err error) {
+func (x *Index) scoreByWords(ctx context.Context, visible view, terms []string) (scores, coverage []float64, err error) {
 	match := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
 	match.covered = make([]float64, len(visible.rows))
 	for _, r := range visible.rows {
@@ -66,14 +66,14 @@ func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scor
 		if err != nil {
 			return nil, nil, err
 		}
-		match.add(whole, match.rarity(len(whole)))
+		match.addScores(whole, match.rarity(len(whole)))
 
 		partial, err := match.findParts(ctx, term, whole, len(terms) <= scannedTermsMax)
 		if err != nil {
 			return nil, nil, err
 		}
-		match.add(partial, partWeight*match.rarity(len(whole)+len(partial)))
-		match.cover(term, whole, partial)
+		match.addScores(partial, partWeight*match.rarity(len(whole)+len(partial)))
+		match.addCoverage(term, whole, partial)
 	}
 
 	for i, weight := range match.covered {
@@ -84,8 +84,8 @@ func (x *Index) byWords(ctx context.Context, visible view, terms []string) (scor
 	return match.scores, match.covered, nil
 }
 
-// cover counts a term for the rows that have all of it. An identifier may be shortened, as a commit hash is.
-func (m *matcher) cover(term string, whole, partial []int) {
+// addCoverage counts a term for the rows that have all of it. An identifier may be shortened, as a commit hash is.
+func (m *matcher) addCoverage(term string, whole, partial []int) {
 	weight := m.rarity(len(whole))
 	if len(term) >= identifierMin && strings.ContainsFunc(term, unicode.IsDigit) && !quantity.MatchString(term) {
 		weight *= identifierWeight
@@ -144,7 +144,7 @@ func (m *matcher) rarity(matches int) float64 {
 	return math.Log(1 + (m.live-float64(matches)+0.5)/(float64(matches)+0.5))
 }
 
-func (m *matcher) add(matches []int, weight float64) {
+func (m *matcher) addScores(matches []int, weight float64) {
 	for _, i := range matches {
 		relativeLength := float64(m.visible.rows[i].terms) * m.live / m.length
 		m.scores[i] += weight / (1 - lengthWeight + lengthWeight*relativeLength)

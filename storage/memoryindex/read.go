@@ -14,21 +14,21 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// keyOf returns the name of a scope in the whole region.
-func keyOf(scope, owner string) string {
+// scopeKey returns the name of a scope in the whole region.
+func scopeKey(scope, owner string) string {
 	if memory.IsTeam(scope) {
 		return scope
 	}
 	return scope + " " + owner
 }
 
-// allows returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read all.
-func allows(a *registry.Agent, scopes []string) func(key string) bool {
+// scopeFilter returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read all.
+func scopeFilter(a *registry.Agent, scopes []string) func(key string) bool {
 	return func(key string) bool {
 		scope, _, _ := strings.Cut(key, " ")
 		inAllTeams := memory.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
 		asked := len(scopes) == 0 || slices.Contains(scopes, scope) || inAllTeams
-		mayRead := a == nil || (key == keyOf(scope, a.Payer()) && a.MayUseScope(scope))
+		mayRead := a == nil || (key == scopeKey(scope, a.Payer()) && a.MayUseScope(scope))
 		return asked && mayRead
 	}
 }
@@ -42,20 +42,20 @@ func (f *Follower) Search(
 		return f.listOwned(ctx, size, a, q)
 	}
 
-	allowed := allows(a, q.Scopes)
+	allowed := scopeFilter(a, q.Scopes)
 	soon, cancel := context.WithTimeout(ctx, searchPatience)
 	defer cancel()
 
 	x, err := f.catchUp(soon, size)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return f.searchBehind(ctx, allowed, q)
+		return f.searchWhileLagging(ctx, allowed, q)
 	}
 	if err != nil || x == nil {
-		return wire.MemoryList{Memories: shown()}, err
+		return wire.MemoryList{Memories: toWireMemories()}, err
 	}
 
 	found, degraded, err := x.Search(ctx, allowed, indexQuery(q), time.Now())
-	return wire.MemoryList{Memories: shown(found...), Degraded: degraded}, err
+	return wire.MemoryList{Memories: toWireMemories(found...), Degraded: degraded}, err
 }
 
 func indexQuery(q wire.MemoryQuery) Query {
@@ -67,29 +67,29 @@ func indexQuery(q wire.MemoryQuery) Query {
 func (f *Follower) listOwned(
 	ctx context.Context, size int64, agent *registry.Agent, q wire.MemoryQuery,
 ) (wire.MemoryList, error) {
-	mayRead := allows(agent, q.Scopes)
+	mayRead := scopeFilter(agent, q.Scopes)
 	index, err := f.catchUp(ctx, size)
 	if err != nil || index == nil {
-		return wire.MemoryList{Memories: shown()}, err
+		return wire.MemoryList{Memories: toWireMemories()}, err
 	}
 
 	query := indexQuery(q)
 	query.Text = "" // a match would give away the words of a text that is withheld
 	query.Owners = func(owner string) bool { return agent == nil || owner == agent.Payer() }
 
-	found, _, err := index.Search(ctx, allows(nil, q.Scopes), query, time.Now())
+	found, _, err := index.Search(ctx, scopeFilter(nil, q.Scopes), query, time.Now())
 	for i, m := range found {
 		if agent != nil && (m.Hidden || !mayRead(m.Key)) {
 			found[i].Text = ""
 		}
 	}
-	return wire.MemoryList{Memories: shown(found...)}, err
+	return wire.MemoryList{Memories: toWireMemories(found...)}, err
 }
 
 // Get returns a memory by a prefix of its id, once the index has size entries.
 // Only readers see the memories of a revoked agent.
 func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefix string) (*wire.MemoryHistory, error) {
-	allowed := allows(a, nil)
+	allowed := scopeFilter(a, nil)
 	x, err := f.catchUp(ctx, size)
 	if err != nil || x == nil {
 		return nil, cmp.Or(err, ErrNotFound)
@@ -100,10 +100,10 @@ func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefi
 	if err != nil || hidden(m) {
 		return nil, cmp.Or(err, ErrNotFound)
 	}
-	return &wire.MemoryHistory{Memory: shown(m)[0], History: shown(slices.DeleteFunc(history, hidden)...)}, nil
+	return &wire.MemoryHistory{Memory: toWireMemories(m)[0], History: toWireMemories(slices.DeleteFunc(history, hidden)...)}, nil
 }
 
-func shown(all ...Memory) []wire.Memory {
+func toWireMemories(all ...Memory) []wire.Memory {
 	list := make([]wire.Memory, len(all))
 	for i, m := range all {
 		list[i] = wire.Memory{

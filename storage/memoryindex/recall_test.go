@@ -18,8 +18,8 @@ const (
 
 // A quiz is some notes, and questions that one of them answers.
 type quiz struct {
-	notes   []Memory
-	answers map[string]string // the note's text, by question
+	notes    []Memory
+	relevant map[string]string // the note's text, by question
 }
 
 // loadQuiz stores the notes of a file in testdata, and returns them with the questions that have a mark. One agent
@@ -28,10 +28,10 @@ func loadQuiz(f *fixture, file, mark string) quiz {
 	b, err := os.ReadFile("testdata/" + file)
 	f.must(err)
 
-	q := quiz{answers: map[string]string{}}
+	q := quiz{relevant: map[string]string{}}
 	for line := range strings.Lines(string(b)) {
 		if question, ok := strings.CutPrefix(line, mark); ok {
-			q.answers[strings.TrimSpace(question)] = q.notes[len(q.notes)-1].Text
+			q.relevant[strings.TrimSpace(question)] = q.notes[len(q.notes)-1].Text
 		} else if !strings.ContainsAny(line[:1], "#?=") {
 			q.notes = append(q.notes, Memory{
 				Text: strings.TrimSpace(line),
@@ -48,13 +48,13 @@ func loadQuiz(f *fixture, file, mark string) quiz {
 // recall returns the percentage of the questions whose note is among the first k of a ranking.
 func (q quiz) recall(rank func(question string) []Memory, k int) float64 {
 	right := 0.0
-	for question, answer := range q.answers {
+	for question, wantedNote := range q.relevant {
 		found := rank(question)
-		if slices.ContainsFunc(found[:min(k, len(found))], func(m Memory) bool { return m.Text == answer }) {
+		if slices.ContainsFunc(found[:min(k, len(found))], func(m Memory) bool { return m.Text == wantedNote }) {
 			right++
 		}
 	}
-	return 100 * right / float64(len(q.answers))
+	return 100 * right / float64(len(q.relevant))
 }
 
 func (f *fixture) rankBySearch(question string) []Memory { return f.search(allScopes, question, 10) }
@@ -76,7 +76,7 @@ func (f *fixture) cosineRanking(notes []Memory) func(question string) []Memory {
 		wanted := embed(question)
 		ranked := slices.Clone(notes)
 		for i, vector := range vectors {
-			ranked[i].Score = dot(wanted, vector) / math.Sqrt(dot(vector, vector))
+			ranked[i].Score = dotProduct(wanted, vector) / math.Sqrt(dotProduct(vector, vector))
 		}
 		slices.SortFunc(ranked, func(a, b Memory) int { return cmp.Compare(b.Score, a.Score) })
 		return ranked

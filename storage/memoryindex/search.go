@@ -32,7 +32,7 @@ const (
 	runTime      = 30 * time.Minute // and this much time
 )
 
-// How the first results are chosen with embeddings. See [Index.chooseLeaders].
+// How the first results are chosen with embeddings. See [Index.chooseTopResults].
 const (
 	leaders        = 3
 	coverageMin    = 0.6 // a memory with less of the query gains nothing from its words
@@ -78,8 +78,8 @@ func (x *Index) Search(
 	}
 
 	vector := x.embedQuery(ctx, query.Text)
-	err = x.do(ctx, func(ctx context.Context) error {
-		v := x.view(allowed, query.Owners, now.UnixMilli())
+	err = x.withOpenFile(ctx, func(ctx context.Context) error {
+		v := x.visibleRows(allowed, query.Owners, now.UnixMilli())
 		if x.options.Embed != nil && !query.isListing() {
 			degraded = v.explainDegraded(vector)
 		}
@@ -89,7 +89,7 @@ func (x *Index) Search(
 			return err
 		}
 
-		for _, i := range v.best(scores, query.Limit) {
+		for _, i := range v.topK(scores, query.Limit) {
 			if err := x.read(ctx, `WHERE m.place = ?`, []any{v.rows[i].place}, func(_ int64, m Memory, _ string) error {
 				if !query.isListing() {
 					m.Score = scores[i] / topScore
@@ -113,7 +113,7 @@ func (x *Index) score(ctx context.Context, v view, query Query, vector []byte) (
 	if err != nil {
 		return nil, err
 	}
-	v.raiseExact(scores, maphash.String(x.seed, query.Text), query.isListing())
+	v.boostExactMatches(scores, maphash.String(x.seed, query.Text), query.isListing())
 
 	if query.After == 0 {
 		return scores, nil
@@ -142,8 +142,8 @@ func (v view) dropEarlierPages(scores []float64, query Query) error {
 	return nil
 }
 
-// raiseExact gives the top score to the memories whose text has the query's hash, or to all in a listing.
-func (v view) raiseExact(scores []float64, hash uint64, listing bool) {
+// boostExactMatches gives the top score to the memories whose text has the query's hash, or to all in a listing.
+func (v view) boostExactMatches(scores []float64, hash uint64, listing bool) {
 	for i, r := range v.rows {
 		if r != nil && (listing || r.hash == hash) {
 			scores[i] = topScore
@@ -151,8 +151,8 @@ func (v view) raiseExact(scores []float64, hash uint64, listing bool) {
 	}
 }
 
-// view returns the live rows of some scopes, or those that [Query.Owners] selects.
-func (x *Index) view(allowed, owners func(string) bool, now int64) view {
+// visibleRows returns the live rows of some scopes, or those that [Query.Owners] selects.
+func (x *Index) visibleRows(allowed, owners func(string) bool, now int64) view {
 	v := view{start: map[int64]int{}}
 	for key, n := range x.numbers {
 		if allowed(key) {
@@ -182,8 +182,8 @@ func (v view) position(place int64) (i int, ok bool) {
 	return i, ok && i < len(v.rows) && v.rows[i] != nil && v.rows[i].place == place
 }
 
-// best returns the positions of the k highest scores above 0. Of two equal memories, the newer comes first.
-func (v view) best(scores []float64, k int) (top []int) {
+// topK returns the positions of the k highest scores above 0. Of two equal memories, the newer comes first.
+func (v view) topK(scores []float64, k int) (top []int) {
 	for i, score := range slices.Backward(scores) {
 		beats := func(j int) bool {
 			if score == scores[top[j]] {
@@ -198,10 +198,10 @@ func (v view) best(scores []float64, k int) (top []int) {
 	return top
 }
 
-// scale maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as
+// normalize maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as
 // matches.
-func (v view) scale(scores []float64, weight float64) {
-	top := v.best(scores, candidates)
+func (v view) normalize(scores []float64, weight float64) {
+	top := v.topK(scores, candidates)
 	last := 0.0
 	if len(top) == 0 {
 		return
@@ -217,31 +217,31 @@ func (v view) scale(scores []float64, weight float64) {
 
 // rank returns a score for each row of a view.
 func (x *Index) rank(ctx context.Context, v view, query string, vector []byte) ([]float64, error) {
-	scores, coverage, err := x.byWords(ctx, v, queryTerms(query))
+	scores, coverage, err := x.scoreByWords(ctx, v, queryTerms(query))
 	if err != nil {
 		return nil, err
 	}
-	v.scale(scores, 1-vectorWeight)
-	v.raiseNeighbors(scores)
+	v.normalize(scores, 1-vectorWeight)
+	v.boostNeighbors(scores)
 	if vector == nil {
-		return scores, x.raiseSpelled(ctx, v, scores, query)
+		return scores, x.boostExactSpellings(ctx, v, scores, query)
 	}
 
-	similar, err := x.byVector(ctx, v, vector)
+	similar, err := x.scoreByVector(ctx, v, vector)
 	if err != nil {
 		return nil, err
 	}
-	first, err := x.chooseLeaders(ctx, v, query, similar, coverage)
+	first, err := x.chooseTopResults(ctx, v, query, similar, coverage)
 	if err != nil {
 		return nil, err
 	}
 
-	v.scale(similar, vectorWeight)
-	v.raiseNeighbors(similar)
+	v.normalize(similar, vectorWeight)
+	v.boostNeighbors(similar)
 	for i := range scores {
 		scores[i] += similar[i]
 	}
-	err = x.raiseSpelled(ctx, v, scores, query)
+	err = x.boostExactSpellings(ctx, v, scores, query)
 
 	for place, i := range first {
 		scores[i] = topScore - 1 - float64(place)
@@ -249,36 +249,36 @@ func (x *Index) rank(ctx context.Context, v view, query string, vector []byte) (
 	return scores, err
 }
 
-// chooseLeaders returns the positions of the first results. They are ranked by cosine, because a paraphrase shares a
+// chooseTopResults returns the positions of the first results. They are ranked by cosine, because a paraphrase shares a
 // word with unrelated memories more often than with its own. Words count only if a memory has most of the query, as in
 // a search for a name or an ID. Partial matches and neighbors, which help to find a turn of a conversation, decide only
 // the later results.
-func (x *Index) chooseLeaders(ctx context.Context, v view, query string, cosines, coverage []float64) ([]int, error) {
+func (x *Index) chooseTopResults(ctx context.Context, v view, query string, cosines, coverage []float64) ([]int, error) {
 	scores := make([]float64, len(coverage))
 	for i, share := range coverage {
 		scores[i] = coverageWeight * max(0, share-coverageMin)
 	}
-	err := x.raiseSpelled(ctx, v, scores, query)
+	err := x.boostExactSpellings(ctx, v, scores, query)
 
 	for i, cosine := range cosines {
 		scores[i] += cosine
 	}
-	first := v.best(scores, leaders)
+	first := v.topK(scores, leaders)
 
 	// A term may only look like an ID, so the nearest memory is always among them.
-	nearest := v.best(cosines, 1)
+	nearest := v.topK(cosines, 1)
 	if len(first) == leaders && len(nearest) == 1 && !slices.Contains(first, nearest[0]) {
 		first[leaders-1] = nearest[0]
 	}
 	return first, err
 }
 
-// raiseNeighbors raises the matches that one author wrote into the same scope shortly before or after a good match.
+// boostNeighbors raises the matches that one author wrote into the same scope shortly before or after a good match.
 // A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
-func (v view) raiseNeighbors(own []float64) {
+func (v view) boostNeighbors(own []float64) {
 	near := map[int]float64{}
 	run := map[int]float64{}
-	for _, i := range v.best(own, candidates) {
+	for _, i := range v.topK(own, candidates) {
 		a := v.rows[i]
 		run[i] = max(run[i], own[i])
 		for _, step := range []int{-1, 1} {
@@ -317,7 +317,7 @@ func inSameRun(a, b *row) bool {
 func (x *Index) Get(
 	ctx context.Context, allowed func(key string) bool, prefix string,
 ) (m Memory, history []Memory, err error) {
-	err = x.do(ctx, func(ctx context.Context) error {
+	err = x.withOpenFile(ctx, func(ctx context.Context) error {
 		bounds := []any{prefix, prefix + "\x7f"}
 		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, bounds, func(_ int64, other Memory, _ string) error {
 			if allowed(other.Key) {

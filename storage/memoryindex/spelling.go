@@ -25,8 +25,8 @@ const (
 // also finds each emoji.
 var innerSpelling = regexp.MustCompile(`\pL+[+#]+|\d+(\.\d+)+|^--?[\w-]+|\.\pL+$|\p{So}`)
 
-// spellings returns the words of a text without the punctuation of its sentences.
-func spellings(text string) (all []string) {
+// splitSpellings returns the words of a text without the punctuation of its sentences.
+func splitSpellings(text string) (all []string) {
 	for word := range strings.FieldsFuncSeq(norm.NFC.String(text), endsSpelling) {
 		// An operator such as ?? has nothing but punctuation.
 		if trimmed := strings.TrimRight(word, ".:!?"); trimmed != "" || len(word) == 1 {
@@ -59,14 +59,14 @@ func hasSymbol(word string) bool {
 // symbolTerms returns a term for each spelling with a symbol, so that one C++ is found among thousands of C. It also
 // joins the parts of such a word, so that utf-8 and utf8 find each other.
 func symbolTerms(text string) (terms []string) {
-	for _, word := range spellings(text) {
+	for _, word := range splitSpellings(text) {
 		if len(word) == 1 || len(word) > spellingBytesMax || !hasSymbol(word) {
 			continue
 		}
 
 		word = strings.ToLower(word)
 		terms = append(terms, strings.Map(escapeSymbol, word))
-		if parts := split(word, false); len(parts) > 1 && hasLetter(word) {
+		if parts := tokenize(word, false); len(parts) > 1 && hasLetter(word) {
 			terms = append(terms, strings.Join(parts, ""))
 		}
 	}
@@ -83,10 +83,10 @@ func escapeSymbol(r rune) rune {
 
 func hasLetter(word string) bool { return strings.ContainsFunc(word, unicode.IsLetter) }
 
-// raiseSpelled raises the best candidates that spell words as the query does. Having them all doubles a score. Having a
+// boostExactSpellings raises the best candidates that spell words as the query does. Having them all doubles a score. Having a
 // few counts little, because the words of a question often have other endings in its answer.
-func (x *Index) raiseSpelled(ctx context.Context, visible view, scores []float64, query string) error {
-	wanted := slices.DeleteFunc(spellings(query), isStopWord)
+func (x *Index) boostExactSpellings(ctx context.Context, visible view, scores []float64, query string) error {
+	wanted := slices.DeleteFunc(splitSpellings(query), isStopWord)
 	wanted = wanted[:min(len(wanted), termsMax)]
 	if len(wanted) == 0 {
 		return nil
@@ -94,7 +94,7 @@ func (x *Index) raiseSpelled(ctx context.Context, visible view, scores []float64
 
 	// Reading texts is slow, and a longer query leaves fewer of them with the same terms.
 	places := []int64{}
-	for _, i := range visible.best(scores, max(candidates/len(wanted), spelledMin)) {
+	for _, i := range visible.topK(scores, max(candidates/len(wanted), spelledMin)) {
 		places = append(places, visible.rows[i].place)
 	}
 	list, _ := json.Marshal(places) // numbers can always be encoded
@@ -105,15 +105,15 @@ func (x *Index) raiseSpelled(ctx context.Context, visible view, scores []float64
 	var text string
 	return x.query(ctx, selectTexts, []any{string(list)}, []any{&place, &text}, func() error {
 		if i, ok := visible.position(place); ok {
-			share := shareSpelled(wanted, spellings(text))
+			share := spellingOverlap(wanted, splitSpellings(text))
 			scores[i] *= 1 + share*share
 		}
 		return nil
 	})
 }
 
-// shareSpelled returns how much of the wanted spellings a text has, from 0 to 1.
-func shareSpelled(wanted, written []string) float64 {
+// spellingOverlap returns how much of the wanted spellings a text has, from 0 to 1.
+func spellingOverlap(wanted, written []string) float64 {
 	sum := 0.0
 	for _, word := range wanted {
 		if !slices.ContainsFunc(written, func(other string) bool { return strings.EqualFold(word, other) }) {

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	pieceBytesMax  = 500 // small models refuse more than 512 tokens
-	batchMax       = 16  // memories in one request
-	dimensionsMax  = 8192
-	answerBytesMax = 32 << 20
-	rescored       = 400 // the memories with the most similar signs, whose vectors are read
-	batchTimeout   = 2 * time.Minute
-	queryTimeout   = 500 * time.Millisecond
-	queryPause     = 30 * time.Second // after a failure, searches do not wait for the endpoint
+	pieceBytesMax    = 500 // small models refuse more than 512 tokens
+	batchMax         = 16  // memories in one request
+	dimensionsMax    = 8192
+	responseBytesMax = 32 << 20
+	rescored         = 400 // the memories with the most similar signs, whose vectors are read
+	batchTimeout     = 2 * time.Minute
+	queryTimeout     = 500 * time.Millisecond
+	queryPause       = 30 * time.Second // after a failure, searches do not wait for the endpoint
 )
 
 // An Endpoint makes vectors as OpenAI's API does. It receives the text of every memory and every query.
@@ -78,29 +78,29 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 		// Its body may quote a text, which no log may keep.
 		return nil, fmt.Errorf("the endpoint returned status %d", res.StatusCode)
 	}
-	return decodeVectors(io.LimitReader(res.Body, answerBytesMax), len(texts))
+	return decodeVectors(io.LimitReader(res.Body, responseBytesMax), len(texts))
 }
 
 // decodeVectors reads a response with n vectors, and scales each to int8.
 func decodeVectors(r io.Reader, n int) ([][]byte, error) {
-	var answer struct {
+	var response struct {
 		Data []struct {
 			Index     int       `json:"index"`
 			Embedding []float32 `json:"embedding"`
 		} `json:"data"`
 	}
 
-	errAnswer := fmt.Errorf("the endpoint did not return %d vectors of 1 to %d dimensions", n, dimensionsMax)
-	if json.NewDecoder(r).Decode(&answer) != nil || len(answer.Data) != n {
-		return nil, errAnswer
+	errResponse := fmt.Errorf("the endpoint did not return %d vectors of 1 to %d dimensions", n, dimensionsMax)
+	if json.NewDecoder(r).Decode(&response) != nil || len(response.Data) != n {
+		return nil, errResponse
 	}
 
 	vectors := make([][]byte, n)
-	for _, d := range answer.Data {
+	for _, d := range response.Data {
 		wrongIndex := d.Index < 0 || d.Index >= n || vectors[d.Index] != nil
 		wrongSize := len(d.Embedding) == 0 || len(d.Embedding) > dimensionsMax
 		if wrongIndex || wrongSize {
-			return nil, errAnswer
+			return nil, errResponse
 		}
 		largest := float64(max(slices.Max(d.Embedding), -slices.Min(d.Embedding), math.SmallestNonzeroFloat32))
 		for _, f := range d.Embedding {
@@ -111,8 +111,8 @@ func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 	return vectors, nil
 }
 
-// pieces splits a text into parts that a small model accepts, at spaces if it can.
-func pieces(text string) (parts []string) {
+// splitIntoChunks splits a text into parts that a small model accepts, at spaces if it can.
+func splitIntoChunks(text string) (parts []string) {
 	for len(text) > pieceBytesMax {
 		n := strings.LastIndexAny(text[:pieceBytesMax], " \n") + 1
 		if n < pieceBytesMax/2 {
@@ -132,7 +132,7 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 		return nil
 	}
 
-	vectors, err := x.options.Embed.embed(ctx, queryTimeout, pieces(query)[:1])
+	vectors, err := x.options.Embed.embed(ctx, queryTimeout, splitIntoChunks(query)[:1])
 	if err == nil {
 		return vectors[0]
 	} else if ctx.Err() == nil {
@@ -150,7 +150,7 @@ func (v view) explainDegraded(vector []byte) string {
 		return "the embedding endpoint failed or was too slow, so only keywords were matched"
 	}
 
-	size := len(signs(vector))
+	size := len(signBits(vector))
 	lacksVector := func(r *row) bool { return r != nil && (len(r.signs) == 0 || len(r.signs[0]) != size) }
 	if slices.ContainsFunc(v.rows, lacksVector) {
 		return "some memories have no embeddings yet, so only their keywords were matched"
@@ -188,7 +188,7 @@ func (x *Index) makeVectors(ctx context.Context) {
 // queue.
 func (x *Index) embedPending(ctx context.Context, size int) (int, error) {
 	var batch embedBatch
-	err := x.do(ctx, func(ctx context.Context) error { return x.takePending(ctx, &batch, size) })
+	err := x.withOpenFile(ctx, func(ctx context.Context) error { return x.takePending(ctx, &batch, size) })
 	if batch.rows == nil {
 		return 0, err
 	}
@@ -197,7 +197,7 @@ func (x *Index) embedPending(ctx context.Context, size int) (int, error) {
 		batch.vectors, err = x.options.Embed.embed(ctx, batchTimeout, batch.texts)
 	}
 
-	storeErr := x.do(ctx, func(ctx context.Context) error {
+	storeErr := x.withOpenFile(ctx, func(ctx context.Context) error {
 		if err != nil {
 			retry := slices.DeleteFunc(slices.Clone(batch.rows), x.isGone)
 			x.pending = append(x.pending, retry...)
@@ -228,7 +228,7 @@ func (x *Index) takePending(ctx context.Context, batch *embedBatch, size int) er
 
 		batch.rows = append(batch.rows, r)
 		err := x.read(ctx, `WHERE m.place = ?`, []any{r.place}, func(_ int64, m Memory, _ string) error {
-			for _, piece := range pieces(m.Text) {
+			for _, piece := range splitIntoChunks(m.Text) {
 				batch.owners = append(batch.owners, r)
 				batch.texts = append(batch.texts, piece)
 			}
@@ -249,7 +249,7 @@ func (x *Index) storeVectors(ctx context.Context, batch *embedBatch) error {
 			continue
 		}
 
-		r.signs = append(r.signs, signs(vector))
+		r.signs = append(r.signs, signBits(vector))
 		err := x.exec(ctx, `INSERT INTO vectors VALUES (?, ?, ?)`, r.place, x.options.Embed.Model, vector)
 		if err != nil {
 			return err
@@ -275,13 +275,13 @@ func (x *Index) loadVectors(ctx context.Context) error {
 	return errors.Join(x.exec(ctx, `DELETE FROM vectors WHERE model != ?`, x.options.Embed.Model),
 		x.query(ctx, `SELECT place, vector FROM vectors`, nil, []any{&place, &vector}, func() error {
 			if r := x.row(place); r != nil && !r.dead {
-				r.signs = append(r.signs, signs(vector))
+				r.signs = append(r.signs, signBits(vector))
 			}
 			return nil
 		}))
 }
 
-func signs(vector []byte) []uint64 {
+func signBits(vector []byte) []uint64 {
 	s := make([]uint64, (len(vector)+63)/64)
 	for i, b := range vector {
 		s[i/64] |= uint64(b>>7) << (i % 64)
@@ -289,11 +289,11 @@ func signs(vector []byte) []uint64 {
 	return s
 }
 
-// byVector returns the cosine of the best piece of each memory whose signs are close to the query's, and 0 for the
+// scoreByVector returns the cosine of the best piece of each memory whose signs are close to the query's, and 0 for the
 // others.
-func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, error) {
+func (x *Index) scoreByVector(ctx context.Context, v view, query []byte) ([]float64, error) {
 	scores := make([]float64, len(v.rows))
-	wanted := signs(query)
+	wanted := signBits(query)
 	for i, r := range v.rows {
 		for p := 0; r != nil && p < len(r.signs) && len(r.signs[p]) == len(wanted); p++ {
 			equal := 1
@@ -306,7 +306,7 @@ func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, 
 
 	places := []int64{}
 	at := map[int64]int{}
-	for _, i := range v.best(scores, rescored) {
+	for _, i := range v.topK(scores, rescored) {
 		places = append(places, v.rows[i].place)
 		at[v.rows[i].place] = i
 	}
@@ -318,13 +318,13 @@ func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, 
 	return scores, x.query(ctx, `SELECT place, vector FROM vectors WHERE place IN (SELECT value FROM json_each(?))`,
 		[]any{string(list)}, []any{&place, &vector}, func() error {
 			if i, ok := at[place]; ok && len(vector) == len(query) {
-				scores[i] = max(scores[i], dot(query, vector)/math.Sqrt(max(1, dot(query, query)*dot(vector, vector))))
+				scores[i] = max(scores[i], dotProduct(query, vector)/math.Sqrt(max(1, dotProduct(query, query)*dotProduct(vector, vector))))
 			}
 			return nil
 		})
 }
 
-func dot(a, b []byte) float64 {
+func dotProduct(a, b []byte) float64 {
 	sum := 0
 	for i := range a {
 		sum += int(int8(a[i])) * int(int8(b[i])) //nolint:gosec // the bytes are int8

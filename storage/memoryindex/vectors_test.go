@@ -298,10 +298,10 @@ func FuzzDecodeVectors(f *testing.F) {
 	} {
 		f.Add(`{"data":[{"index":0,"embedding":[0.5,-1]},{"index":` + second + `}]}`)
 	}
-	f.Fuzz(func(t *testing.T, answer string) {
-		vectors, err := decodeVectors(strings.NewReader(answer), 2)
+	f.Fuzz(func(t *testing.T, responseBody string) {
+		vectors, err := decodeVectors(strings.NewReader(responseBody), 2)
 		if err == nil && (len(vectors) != 2 || len(vectors[0]) == 0 || len(vectors[1]) == 0) {
-			t.Errorf("%q gave the vectors %v", answer, vectors)
+			t.Errorf("%q gave the vectors %v", responseBody, vectors)
 		}
 	})
 }

@@ -12,9 +12,9 @@ const stopWords = " a an and any are as at be been by can could did do does for 
 	"if in is it its me my of on or our s she so" +
 	" that the their them they this to was we were what when where which who whom why will with would you your "
 
-// split returns the terms of a text. They have no ASCII but small letters and digits, so none can be syntax of FTS5.
-func split(text string, indexing bool) (terms []string) {
-	runes := []rune(norm.NFC.String(strings.Map(fold, norm.NFKD.String(text))))
+// tokenize returns the terms of a text. They have no ASCII but small letters and digits, so none can be syntax of FTS5.
+func tokenize(text string, indexing bool) (terms []string) {
+	runes := []rune(norm.NFC.String(strings.Map(foldRune, norm.NFKD.String(text))))
 	for len(runes) > 0 {
 		n := 1
 		for n < len(runes) && classOf(runes[n]) == classOf(runes[0]) {
@@ -62,8 +62,8 @@ func classOf(r rune) int {
 	return spaced
 }
 
-// fold drops accents and Arabic vowel marks from decomposed text, and unifies the Arabic letters that writers exchange.
-func fold(r rune) rune {
+// foldRune drops accents and Arabic vowel marks from decomposed text, and unifies the Arabic letters that writers exchange.
+func foldRune(r rune) rune {
 	switch {
 	case r >= 0x300 && r <= 0x36f, r >= 0x64b && r <= 0x65f, r == 0x670, r == 0x640:
 		return -1
@@ -113,8 +113,8 @@ func appendWord(terms []string, word []rune) []string {
 // queryTerms returns the first termsMax different terms of a query. It leaves out stop words, unless there is nothing
 // else.
 func queryTerms(query string) (terms []string) {
-	all := append(split(query, false), symbolTerms(query)...)
-	written := spellings(query)
+	all := append(tokenize(query, false), symbolTerms(query)...)
+	written := splitSpellings(query)
 	stop := func(term string) bool {
 		if !isStopWord(term) {
 			return false

@@ -23,7 +23,7 @@ type Tx struct {
 // on.
 func (x *Index) Update(ctx context.Context, from, to int64, f func(*Tx) error) error {
 	defer periodic.Wake(x.added)
-	return x.do(ctx, func(ctx context.Context) error {
+	return x.withOpenFile(ctx, func(ctx context.Context) error {
 		if x.position != from {
 			return ErrRestarted
 		}
@@ -97,7 +97,7 @@ func (m *Memory) terms() string {
 	}
 
 	source := m.Author + " " + m.Owner + " " + time.UnixMilli(m.Time).UTC().Format("2 January 2006 ") + m.Text
-	terms := strings.Join(append(split(source, true), symbolTerms(m.Text)...), " ")
+	terms := strings.Join(append(tokenize(source, true), symbolTerms(m.Text)...), " ")
 
 	bytesMax := termBytesPerByte * len(source)
 	if len(terms) <= bytesMax {

@@ -102,7 +102,7 @@ func (e *Exporter) Run(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			pause = e.pauseAfter(err, failures)
+			pause = e.backoffAfter(err, failures)
 			failures++
 			if text := err.Error(); text != last {
 				last = text
@@ -123,8 +123,8 @@ func (e *Exporter) Run(ctx context.Context) {
 	}
 }
 
-// pauseAfter returns the pause after an error. It is what the receiver asks for, otherwise it doubles each time.
-func (e *Exporter) pauseAfter(err error, failures int) time.Duration {
+// backoffAfter returns the pause after an error. It is what the receiver asks for, otherwise it doubles each time.
+func (e *Exporter) backoffAfter(err error, failures int) time.Duration {
 	if busy, ok := errors.AsType[*busyError](err); ok && busy.retryAfter > 0 {
 		return busy.retryAfter
 	}
@@ -151,7 +151,7 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 			e.batch = max(len(calls)/8, 1)
 			return true, nil
 		}
-		return true, e.giveUp(ctx, calls[0], err)
+		return true, e.dropRefusedCall(ctx, calls[0], err)
 	}
 
 	if err != nil {
@@ -163,9 +163,9 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 	return more, e.index.MarkSent(ctx, calls)
 }
 
-// giveUp removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the
+// dropRefusedCall removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the
 // problem may be the receiver, and the call must wait.
-func (e *Exporter) giveUp(ctx context.Context, refused callindex.Unsent, reason error) error {
+func (e *Exporter) dropRefusedCall(ctx context.Context, refused callindex.Unsent, reason error) error {
 	others, err := e.index.ListUnsent(ctx, true, e.interval, 1)
 	if err != nil {
 		return err

@@ -270,7 +270,7 @@ func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 
 	for _, c := range []struct {
 		name       string
-		answer     func([]*logs.LogRecord) (int, int64)
+		respond    func([]*logs.LogRecord) (int, int64)
 		retryAfter string
 		refused    []string // calls that do not arrive
 		requests   int      // at least
@@ -303,7 +303,7 @@ func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			x, r := newIndex(t), newFakeReceiver(t)
-			r.respond = c.answer
+			r.respond = c.respond
 			if c.retryAfter != "" {
 				r.header.Set("Retry-After", c.retryAfter)
 			}
@@ -416,7 +416,7 @@ func TestExporter_OmitsCommandsIfConfigured(t *testing.T) {
 	calls := []callindex.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
 	for _, without := range []bool{false, true} {
 		e := &Exporter{cfg: Config{Receiver: Receiver{WithoutCommands: without}}}
-		if sent := e.request(calls).String(); strings.Contains(sent, "hunter") == without || !strings.Contains(sent, "Bash") {
+		if sent := e.buildRequest(calls).String(); strings.Contains(sent, "hunter") == without || !strings.Contains(sent, "Bash") {
 			t.Errorf("WithoutCommands is %v, and the request is %s", without, sent)
 		}
 	}

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	requestTimeout = 30 * time.Second
-	retryAfterMax  = 10 * time.Minute
-	answerBytesMax = 64 << 10
-	mediaProtobuf  = "application/x-protobuf"
-	logsPath       = "/v1/logs"
-	tracesPath     = "/v1/traces"
+	requestTimeout   = 30 * time.Second
+	retryAfterMax    = 10 * time.Minute
+	responseBytesMax = 64 << 10
+	mediaProtobuf    = "application/x-protobuf"
+	logsPath         = "/v1/logs"
+	tracesPath       = "/v1/traces"
 )
 
 // Receiver is the address for logs or traces.
@@ -124,7 +124,7 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 }
 
 // send sends one request and returns the response. The error matches errRefused, or is a [*busyError].
-func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err error) {
+func (s *sender) send(ctx context.Context, m proto.Message) (response []byte, err error) {
 	text, err := proto.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("encode the records: %w", err)
@@ -146,38 +146,38 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 	}
 	defer resp.Body.Close()
 
-	answer, err = io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
+	response, err = io.ReadAll(io.LimitReader(resp.Body, responseBytesMax))
 	if err != nil {
 		return nil, fmt.Errorf("read the response from %s: %w", s.address, err)
 	}
 	if resp.StatusCode/100 == 2 {
-		return answer, nil
+		return response, nil
 	}
 
-	err = fmt.Errorf("%s returned %s: %.200q", s.address, resp.Status, answer)
+	err = fmt.Errorf("%s returned %s: %.200q", s.address, resp.Status, response)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge,
 		http.StatusUnprocessableEntity, http.StatusInternalServerError:
 		return nil, fmt.Errorf("%w: %w", errRefused, err)
 	}
 	// This includes a wrong token or path, which somebody will correct.
-	return nil, &busyError{retryAfterOf(resp.Header.Get("Retry-After"), time.Now()), err}
+	return nil, &busyError{parseRetryAfter(resp.Header.Get("Retry-After"), time.Now()), err}
 }
 
 // send sends calls in one request. It returns nil if the receiver has accepted the request, even if it refused some of
 // the records.
 func (e *Exporter) send(ctx context.Context, calls []callindex.Unsent) error {
-	answer, err := e.to.send(ctx, e.request(calls))
+	response, err := e.to.send(ctx, e.buildRequest(calls))
 	if err == nil {
-		e.accepted(len(calls), answer)
+		e.countAccepted(len(calls), response)
 	}
 	return err
 }
 
-// accepted counts the records of an accepted request. The receiver may have refused some of them.
-func (e *Exporter) accepted(records int, answer []byte) {
+// countAccepted counts the records of an accepted request. The receiver may have refused some of them.
+func (e *Exporter) countAccepted(records int, response []byte) {
 	var a collector.ExportLogsServiceResponse
-	if err := proto.Unmarshal(answer, &a); err != nil {
+	if err := proto.Unmarshal(response, &a); err != nil {
 		a.Reset() // some receivers answer with plain text
 	}
 	refused := min(max(a.GetPartialSuccess().GetRejectedLogRecords(), 0), int64(records))
@@ -188,7 +188,7 @@ func (e *Exporter) accepted(records int, answer []byte) {
 	}
 }
 
-// retryAfterOf returns the wait that a Retry-After header asks for, up to retryAfterMax.
-func retryAfterOf(text string, now time.Time) time.Duration {
+// parseRetryAfter returns the wait that a Retry-After header asks for, up to retryAfterMax.
+func parseRetryAfter(text string, now time.Time) time.Duration {
 	return min(wire.RetryAfter(text, now), retryAfterMax)
 }

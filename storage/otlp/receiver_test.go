@@ -43,7 +43,7 @@ func TestRetryAfterOf(t *testing.T) {
 		"99999999":                      retryAfterMax,
 		"Tue, 01 Dec 2026 12:00:30 GMT": 30 * time.Second,
 	} {
-		if got := retryAfterOf(text, noon); got != want {
+		if got := parseRetryAfter(text, noon); got != want {
 			t.Errorf("Retry-After %q: %v, want %v", text, got, want)
 		}
 	}

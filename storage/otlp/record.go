@@ -21,8 +21,8 @@ import (
 
 const eventName = "bizra.tool_call"
 
-// request returns a request with the records of calls.
-func (e *Exporter) request(calls []callindex.Unsent) *collector.ExportLogsServiceRequest {
+// buildRequest returns a request with the records of calls.
+func (e *Exporter) buildRequest(calls []callindex.Unsent) *collector.ExportLogsServiceRequest {
 	records := make([]*logs.LogRecord, len(calls))
 	now := time.Now()
 	for i := range calls {
@@ -57,19 +57,19 @@ func (e *Exporter) request(calls []callindex.Unsent) *collector.ExportLogsServic
 func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	record := &logs.LogRecord{
 		EventName:            eventName,
-		ObservedTimeUnixNano: nanos(now),
+		ObservedTimeUnixNano: unixNanos(now),
 		SeverityNumber:       logs.SeverityNumber_SEVERITY_NUMBER_INFO,
 		SeverityText:         "INFO",
 	}
 	if at, err := time.Parse(time.RFC3339, call.At); err == nil {
-		record.TimeUnixNano = nanos(at)
+		record.TimeUnixNano = unixNanos(at)
 	}
 
 	if call.IsStopped() || call.Verdict == outcome.Recorded {
 		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		record.SeverityText = "WARN"
 	}
-	record.Body = text(fmt.Sprintf("%s: %s %s",
+	record.Body = stringValue(fmt.Sprintf("%s: %s %s",
 		cmp.Or(string(call.Verdict), "event"), call.AgentID, describe.Command(call, action.ValueBytesMax)))
 
 	var attrs attributes
@@ -112,22 +112,22 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.addList("bizra.other_rules", call.OtherRules)
 	attrs.addList("bizra.trials", call.Trials)
 	if call.Retries != 0 {
-		attrs.set("bizra.retries", number(call.Retries))
+		attrs.set("bizra.retries", intValue(call.Retries))
 	}
 	if call.Targets.Rated() {
-		attrs.set("bizra.targets.signal", number(call.Targets.Signal))
-		attrs.set("bizra.targets.noise", number(call.Targets.Noise))
+		attrs.set("bizra.targets.signal", intValue(call.Targets.Signal))
+		attrs.set("bizra.targets.noise", intValue(call.Targets.Noise))
 	}
 
 	if call.Entry != nil {
-		attrs.set("bizra.entry", number(*call.Entry))
+		attrs.set("bizra.entry", intValue(*call.Entry))
 	}
 	attrs.addNumbers("bizra.entries", call.Entries)
 	if call.PolicyVersion != 0 {
-		attrs.set("bizra.policy_version", number(call.PolicyVersion))
+		attrs.set("bizra.policy_version", intValue(call.PolicyVersion))
 	}
 	if call.TookMillis != 0 {
-		attrs.set("bizra.took_ms", number(call.TookMillis))
+		attrs.set("bizra.took_ms", intValue(call.TookMillis))
 	}
 	attrs.add("log.record.uid", uidOf(call, region))
 	record.Attributes = attrs
@@ -150,7 +150,7 @@ func resultOf(call *wire.Call) string {
 	return call.Result
 }
 
-func nanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
+func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 
 // uidOf returns an id for the present state of a call. It is the same each time this state is sent.
 func uidOf(c *wire.Call, region string) string {
@@ -161,11 +161,11 @@ func uidOf(c *wire.Call, region string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-func text(s string) *common.AnyValue {
+func stringValue(s string) *common.AnyValue {
 	return &common.AnyValue{Value: &common.AnyValue_StringValue{StringValue: s}}
 }
 
-func number(n int64) *common.AnyValue {
+func intValue(n int64) *common.AnyValue {
 	return &common.AnyValue{Value: &common.AnyValue_IntValue{IntValue: n}}
 }
 
@@ -178,7 +178,7 @@ func (a *attributes) set(name string, value *common.AnyValue) {
 // add adds an attribute, unless the text is empty.
 func (a *attributes) add(name, value string) {
 	if value != "" {
-		a.set(name, text(value))
+		a.set(name, stringValue(value))
 	}
 }
 
@@ -186,7 +186,7 @@ func (a *attributes) add(name, value string) {
 func (a *attributes) addNumbers(name string, values []int64) {
 	list := &common.ArrayValue{}
 	for _, v := range values {
-		list.Values = append(list.Values, number(v))
+		list.Values = append(list.Values, intValue(v))
 	}
 	if len(values) > 0 {
 		a.set(name, &common.AnyValue{Value: &common.AnyValue_ArrayValue{ArrayValue: list}})
@@ -197,7 +197,7 @@ func (a *attributes) addNumbers(name string, values []int64) {
 func (a *attributes) addList(name string, values []string) {
 	list := &common.ArrayValue{}
 	for _, v := range values {
-		list.Values = append(list.Values, text(v))
+		list.Values = append(list.Values, stringValue(v))
 	}
 	if len(values) > 0 {
 		a.set(name, &common.AnyValue{Value: &common.AnyValue_ArrayValue{ArrayValue: list}})

@@ -81,7 +81,7 @@ func (e *TraceExporter) sendAll(ctx context.Context) error {
 			return nil
 		}
 
-		_, err := e.to.send(ctx, e.request(e.waiting))
+		_, err := e.to.send(ctx, e.buildRequest(e.waiting))
 		switch {
 		case err == nil:
 			e.sent.Add(float64(len(e.waiting)))
@@ -98,7 +98,7 @@ func (e *TraceExporter) sendAll(ctx context.Context) error {
 	}
 }
 
-func (e *TraceExporter) request(list []sdktrace.ReadOnlySpan) *collector.ExportTraceServiceRequest {
+func (e *TraceExporter) buildRequest(list []sdktrace.ReadOnlySpan) *collector.ExportTraceServiceRequest {
 	spans := make([]*traces.Span, len(list))
 	for i, s := range list {
 		spans[i] = spanOf(s)
@@ -124,7 +124,7 @@ func spanOf(recorded sdktrace.ReadOnlySpan) *traces.Span {
 	traceID := recorded.SpanContext().TraceID()
 	spanID := recorded.SpanContext().SpanID()
 	parentID := recorded.Parent().SpanID()
-	start := nanos(recorded.StartTime())
+	start := unixNanos(recorded.StartTime())
 	span := &traces.Span{
 		TraceId:           traceID[:],
 		SpanId:            spanID[:],
@@ -132,7 +132,7 @@ func spanOf(recorded sdktrace.ReadOnlySpan) *traces.Span {
 		Name:              recorded.Name(),
 		Kind:              traces.Span_SPAN_KIND_INTERNAL,
 		StartTimeUnixNano: start,
-		EndTimeUnixNano:   max(start, nanos(recorded.EndTime())), // the clock may have been set back
+		EndTimeUnixNano:   max(start, unixNanos(recorded.EndTime())), // the clock may have been set back
 	}
 	if recorded.SpanKind() == oteltrace.SpanKindServer {
 		span.Kind = traces.Span_SPAN_KIND_SERVER
@@ -147,7 +147,7 @@ func spanOf(recorded sdktrace.ReadOnlySpan) *traces.Span {
 		case string:
 			converted.add(string(attribute.Key), value)
 		case int64:
-			converted.set(string(attribute.Key), number(value))
+			converted.set(string(attribute.Key), intValue(value))
 		}
 	}
 

@@ -83,7 +83,7 @@ type refusal struct{ reason, sentence string }
 
 func (r *refusal) Error() string { return r.sentence }
 
-func because(reason string) error { return &refusal{reason, grant.Explain(reason)} }
+func newRefusal(reason string) error { return &refusal{reason, grant.Explain(reason)} }
 
 func refusef(format string, args ...any) error {
 	return &refusal{sentence: fmt.Sprintf(format, args...)}
@@ -118,7 +118,7 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 
 	now := s.nowMillis()
 	if held.RoleAt(now) == "" {
-		return until, because(held.DenialReason(now))
+		return until, newRefusal(held.DenialReason(now))
 	}
 
 	// A read replica gets every entry, and the recovery may have lost its revocation.
@@ -133,26 +133,26 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 
 // Respond implements [p2p.PeerManagerConfig.AccessRequests].
 func (s *AdmissionServer) Respond(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
-	standing, err := s.decide(ctx, from)
-	answer := p2p.AccessResponse{Status: standing}
-	if from.Introduced || standing.Accepted {
-		answer.Region = s.cfg.Region
-		answer.Open = s.cfg.Open != nil && from.Loopback
+	status, err := s.decide(ctx, from)
+	response := p2p.AccessResponse{Status: status}
+	if from.Introduced || status.Accepted {
+		response.Region = s.cfg.Region
+		response.Open = s.cfg.Open != nil && from.Loopback
 		if from.Document {
-			answer.Document = s.cfg.Node.Document().Canonical()
+			response.Document = s.cfg.Node.Document().Canonical()
 		}
 	}
 
 	if refused, ok := errors.AsType[*refusal](err); ok {
-		answer.Status = p2p.AccessStatus{Reason: refused.reason}
-		answer.Refusal = refused.sentence
-		return answer, nil
+		response.Status = p2p.AccessStatus{Reason: refused.reason}
+		response.Refusal = refused.sentence
+		return response, nil
 	}
 
-	if err == nil && from.CallKey && standing.Role == grant.Agent && standing.State == grant.Active {
-		answer.Status.CallKey, err = s.callKey(from.ID)
+	if err == nil && from.CallKey && status.Role == grant.Agent && status.State == grant.Active {
+		response.Status.CallKey, err = s.callKey(from.ID)
 	}
-	return answer, err
+	return response, err
 }
 
 // callKey returns the secret with which an agent and all its instances compute the IDs of their calls. It does not
@@ -188,10 +188,10 @@ func (s *AdmissionServer) callKey(id peer.ID) ([]byte, error) {
 }
 
 // decide submits what an application needs, and returns the caller's standing after that.
-func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) (standing p2p.AccessStatus, err error) {
+func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) (status p2p.AccessStatus, err error) {
 	caller, err := p2p.NodeKey(from.ID)
 	if err != nil {
-		return standing, refusef("%v", err)
+		return status, refusef("%v", err)
 	}
 
 	if from.Uninvited {
@@ -201,69 +201,69 @@ func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) 
 	if len(from.Proof) > 0 {
 		proof, err := s.checkProof(ctx, caller, from.Proof)
 		if err != nil {
-			return standing, err
+			return status, err
 		}
 		if proof != nil {
-			return s.standingAfter(ctx, caller, proof)
+			return s.submitAndReadStatus(ctx, caller, proof)
 		}
 	}
 
-	err = s.check(ctx, s.readStanding(caller, &standing))
-	return standing, err
+	err = s.checkState(ctx, s.accessStatusReader(caller, &status))
+	return status, err
 }
 
 // decideUninvited lists a node that the ledger does not know as a pending request. It reads only this node's state, so
 // a flood of requests does not reach the leader. If that state is behind, a later request finds the acceptance.
 func (s *AdmissionServer) decideUninvited(
 	ctx context.Context, caller federation.Key, from p2p.AccessRequester,
-) (standing p2p.AccessStatus, err error) {
+) (status p2p.AccessStatus, err error) {
 	if from.Pin != nil && *from.Pin != p2p.TagOf(from.ID, s.cfg.Node.Document().Digest()) {
-		return standing, refusef("%v: this is a different federation, or its federation document has changed",
+		return status, refusef("%v: this is a different federation, or its federation document has changed",
 			p2p.ErrPin)
 	}
 
-	err = s.cfg.Node.Read(s.readStanding(caller, &standing))
+	err = s.cfg.Node.Read(s.accessStatusReader(caller, &status))
 	if _, unknown := errors.AsType[*refusal](err); !unknown {
-		return standing, err
+		return status, err
 	}
 	if !s.cfg.Votes() {
-		return standing, refusef("this node is not a voter, and only voters accept join requests: " +
+		return status, refusef("this node is not a voter, and only voters accept join requests: " +
 			"use a voter's multiaddr from `bizra status`")
 	}
 
-	if from.Loopback && s.takeOpenPlace(caller) {
-		proof, err := s.grantOpenly(caller)
+	if from.Loopback && s.takeOpenSlot(caller) {
+		proof, err := s.signOpenGrant(caller)
 		if err != nil {
-			return standing, err
+			return status, err
 		}
-		return s.standingAfter(ctx, caller, proof)
+		return s.submitAndReadStatus(ctx, caller, proof)
 	}
 
 	s.Pending.Add(PendingRequest{Key: caller, Role: grant.ReadReplica, Address: from.Address})
 	return p2p.AccessStatus{Role: grant.ReadReplica, State: grant.Pending, Reason: grant.ReasonPending}, nil
 }
 
-// standingAfter submits a proof, and returns the caller's standing after it.
-func (s *AdmissionServer) standingAfter(
+// submitAndReadStatus submits a proof, and returns the caller's standing after it.
+func (s *AdmissionServer) submitAndReadStatus(
 	ctx context.Context, caller federation.Key, proof *pci.Envelope,
-) (standing p2p.AccessStatus, err error) {
+) (status p2p.AccessStatus, err error) {
 	if err := s.submit(ctx, proof); err != nil {
-		return standing, err
+		return status, err
 	}
-	err = s.cfg.Node.ReadCurrent(ctx, s.readStanding(caller, &standing))
-	return standing, err
+	err = s.cfg.Node.ReadCurrent(ctx, s.accessStatusReader(caller, &status))
+	return status, err
 }
 
-func (s *AdmissionServer) readStanding(key federation.Key, into *p2p.AccessStatus) func(*fsm.View) error {
+func (s *AdmissionServer) accessStatusReader(key federation.Key, into *p2p.AccessStatus) func(*fsm.View) error {
 	return func(v *fsm.View) (err error) {
-		*into, err = s.standing(v, key)
+		*into, err = s.accessStatus(v, key)
 		return err
 	}
 }
 
-// check calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
+// checkState calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
 // the region's current state confirms it.
-func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) error {
+func (s *AdmissionServer) checkState(ctx context.Context, fn func(*fsm.View) error) error {
 	if s.cfg.Node.Read(fn) == nil {
 		return nil
 	}
@@ -273,10 +273,10 @@ func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) e
 	return s.cfg.Node.ReadCurrent(ctx, fn)
 }
 
-func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.AccessStatus, error) {
+func (s *AdmissionServer) accessStatus(v *fsm.View, key federation.Key) (p2p.AccessStatus, error) {
 	held, err := v.Registry().GrantByKey(key)
 	if errors.Is(err, fsm.ErrNotFound) {
-		err = because(grant.ReasonUnknown)
+		err = newRefusal(grant.ReasonUnknown)
 	}
 	if err != nil {
 		return p2p.AccessStatus{}, err
@@ -313,7 +313,7 @@ func (s *AdmissionServer) checkProof(ctx context.Context, caller federation.Key,
 	}
 
 	done := false
-	err = s.check(ctx, func(v *fsm.View) (err error) {
+	err = s.checkState(ctx, func(v *fsm.View) (err error) {
 		done, err = isDone(v, caller, proof)
 		return err
 	})
@@ -339,8 +339,8 @@ func (s *AdmissionServer) checkJoin(v *fsm.View, caller federation.Key, proof *p
 	}
 
 	// A holder that restarts has just released its lease, and this node may not know that yet.
-	standing, _ := s.standing(v, caller) // a newcomer has none
-	return joined && !standing.Leased, nil
+	status, _ := s.accessStatus(v, caller) // a newcomer has none
+	return joined && !status.Leased, nil
 }
 
 func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
@@ -348,21 +348,21 @@ func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *
 		return false, refusef("the proof's key does not match the connection's key")
 	}
 
-	standing, err := s.standing(v, caller)
+	status, err := s.accessStatus(v, caller)
 	switch {
 	case err != nil:
 		return false, err
-	case standing.State == grant.Active:
-		return !standing.Leased, nil
+	case status.State == grant.Active:
+		return !status.Leased, nil
 	case proof.Payload.Action == action.AccessRelease:
 		return true, nil
 	default:
-		return false, because(standing.Reason)
+		return false, newRefusal(status.Reason)
 	}
 }
 
-// takeOpenPlace reports whether membership is open, and has room for a node.
-func (s *AdmissionServer) takeOpenPlace(node federation.Key) bool {
+// takeOpenSlot reports whether membership is open, and has room for a node.
+func (s *AdmissionServer) takeOpenSlot(node federation.Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -373,8 +373,8 @@ func (s *AdmissionServer) takeOpenPlace(node federation.Key) bool {
 	return true
 }
 
-// grantOpenly returns the proof that `bizra access accept` would sign for a node's request.
-func (s *AdmissionServer) grantOpenly(node federation.Key) (*pci.Envelope, error) {
+// signOpenGrant returns the proof that `bizra access accept` would sign for a node's request.
+func (s *AdmissionServer) signOpenGrant(node federation.Key) (*pci.Envelope, error) {
 	doc := s.cfg.Node.Document()
 	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: node}}}
 	data, err := pci.FromGo(batch.Data(doc, s.cfg.Region))

@@ -143,8 +143,8 @@ func TestAdmission_OpenAdmissionIsLocalAndBounded(t *testing.T) {
 	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
 		open := p2p.AccessRequest{Uninvited: true}
-		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: peerIDOf("far")}); answer.Status.State != grant.Pending {
-			t.Errorf("a node of another machine got %+v, %v; want it to wait", answer, err)
+		if response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: peerIDOf("far")}); response.Status.State != grant.Pending {
+			t.Errorf("a node of another machine got %+v, %v; want it to wait", response, err)
 		}
 
 		for i := range OpenReadReplicasMax + 1 { // the first node asks again at the end
@@ -158,14 +158,14 @@ func TestAdmission_RateLimitsLeaderReadsForUnknownKeys(t *testing.T) {
 	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		for _, want := range []int{doubtsBurst, doubtsPerSec} {
 			<-time.After(time.Second)
-			answered := 0
+			served := 0
 			for range 2 * doubtsBurst {
 				if _, err := r.server.Respond(t.Context(), p2p.AccessRequester{ID: peerIDOf("stranger")}); err == nil {
-					answered++
+					served++
 				}
 			}
-			if answered != want {
-				t.Errorf("%d strangers were answered in a second, want %d", answered, want)
+			if served != want {
+				t.Errorf("%d strangers were answered in a second, want %d", served, want)
 			}
 		}
 		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))
@@ -267,9 +267,9 @@ func TestAdmission_ReportsClockSkewAndKeepsInvitation(t *testing.T) {
 			}
 
 			asked := p2p.AccessRequester{AccessRequest: p2p.AccessRequest{Proof: proof.Canonical()}, ID: peerIDOf("node")}
-			answer, err := r.server.Respond(t.Context(), asked)
-			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
-				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)
+			response, err := r.server.Respond(t.Context(), asked)
+			if !strings.Contains(response.Refusal, "this machine's clock") || !strings.Contains(response.Refusal, "2h0m0s") {
+				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, response.Refusal, err)
 			}
 		}
 		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))

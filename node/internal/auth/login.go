@@ -60,19 +60,19 @@ func NewLoginHandler(c *SSO, tokens func(secret string) (Identity, error)) (http
 
 	l := &LoginHandler{control: c, tokens: tokens, page: t}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.show(w, r, http.StatusOK, "") })
-	mux.HandleFunc("POST "+LoginPath, l.withToken)
+	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.renderLoginPage(w, r, http.StatusOK, "") })
+	mux.HandleFunc("POST "+LoginPath, l.loginWithToken)
 	if c.provider != nil {
-		mux.HandleFunc("GET "+providerPath, l.toProvider)
-		mux.HandleFunc("GET "+callbackPath, l.fromProvider)
+		mux.HandleFunc("GET "+providerPath, l.redirectToProvider)
+		mux.HandleFunc("GET "+callbackPath, l.handleCallback)
 	}
 
 	mux.HandleFunc("POST "+logoutPath, l.logout)
 	return http.NewCrossOriginProtection().Handler(mux), nil
 }
 
-// show writes the login page. fault says why the user is not signed in.
-func (l *LoginHandler) show(w http.ResponseWriter, r *http.Request, status int, fault string) {
+// renderLoginPage writes the login page. fault says why the user is not signed in.
+func (l *LoginHandler) renderLoginPage(w http.ResponseWriter, r *http.Request, status int, fault string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
@@ -84,54 +84,54 @@ func (l *LoginHandler) show(w http.ResponseWriter, r *http.Request, status int, 
 	w.WriteHeader(status)
 	data := struct {
 		Next, Fault, Issuer string
-	}{Next: nextOf(r.FormValue("next")), Fault: fault}
+	}{Next: safeNextPath(r.FormValue("next")), Fault: fault}
 	if p := l.control.provider; p != nil {
 		data.Issuer = p.Issuer
 	}
 	_ = l.page.Execute(w, data) // an error means that the browser has gone
 }
 
-// nextOf returns the path to continue with. It accepts only paths on this host.
-func nextOf(path string) string {
+// safeNextPath returns the path to continue with. It accepts only paths on this host.
+func safeNextPath(path string) string {
 	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsAny(path, "\\\r\n\t") {
 		return "/"
 	}
 	return path
 }
 
-func (l *LoginHandler) withToken(w http.ResponseWriter, r *http.Request) {
+func (l *LoginHandler) loginWithToken(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, tokenFormMax)
 	token := strings.TrimSpace(r.PostFormValue("token"))
 	if _, err := l.tokens(token); err != nil {
-		l.show(w, r, http.StatusForbidden,
+		l.renderLoginPage(w, r, http.StatusForbidden,
 			fmt.Sprintf("Invalid token: %v. Ask an operator of the region for a new one.", err))
 		return
 	}
-	l.enter(w, r, sealToken, token, r.PostFormValue("next"))
+	l.startSession(w, r, purposeToken, token, r.PostFormValue("next"))
 }
 
-// enter stores a credential in the browser and continues. The credential is sealed, because a browser also sends its
+// startSession stores a credential in the browser and continues. The credential is sealed, because a browser also sends its
 // cookies to servers on other ports of this host.
-func (l *LoginHandler) enter(w http.ResponseWriter, r *http.Request, purpose string, credential any, next string) {
+func (l *LoginHandler) startSession(w http.ResponseWriter, r *http.Request, purpose string, credential any, next string) {
 	valid := lifetimeOf(purpose)
-	text, err := l.control.sealer().seal(purpose, credential, valid)
+	text, err := l.control.cookieCipher().encrypt(purpose, credential, valid)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 
 	l.setCookie(w, r, l.sessionCookie(r), text, valid)
-	http.Redirect(w, r, nextOf(next), http.StatusSeeOther) //nolint:gosec // nextOf returns only paths of this host
+	http.Redirect(w, r, safeNextPath(next), http.StatusSeeOther) //nolint:gosec // safeNextPath returns only paths of this host
 }
 
-// secure reports whether the browser uses TLS, to this node or to a proxy in front of it.
-func (c *SSO) secure(r *http.Request) bool {
+// usesTLS reports whether the browser uses TLS, to this node or to a proxy in front of it.
+func (c *SSO) usesTLS(r *http.Request) bool {
 	behindTLSProxy := c.provider != nil && strings.HasPrefix(c.provider.Callback, "https://")
 	return r.TLS != nil || behindTLSProxy
 }
 
 func (l *LoginHandler) sessionCookie(r *http.Request) string {
-	if l.control.secure(r) {
+	if l.control.usesTLS(r) {
 		return cookieSecure
 	}
 	return cookiePlain
@@ -145,7 +145,7 @@ func (l *LoginHandler) setCookie(w http.ResponseWriter, r *http.Request, name, v
 		Path:     "/",
 		MaxAge:   int(valid.Seconds()),
 		HttpOnly: true,
-		Secure:   l.control.secure(r),
+		Secure:   l.control.usesTLS(r),
 		SameSite: http.SameSiteLaxMode,
 	})
 }
@@ -158,7 +158,7 @@ func (c *SSO) SessionOf(r *http.Request) string {
 	}
 
 	name := cookiePlain
-	if c.secure(r) {
+	if c.usesTLS(r) {
 		name = cookieSecure
 	}
 
@@ -168,7 +168,7 @@ func (c *SSO) SessionOf(r *http.Request) string {
 	}
 
 	var token string
-	if c.sealer().open(sealToken, cookie.Value, &token) == nil {
+	if c.cookieCipher().decrypt(purposeToken, cookie.Value, &token) == nil {
 		return token
 	}
 	return cookie.Value
@@ -179,11 +179,11 @@ func (l *LoginHandler) logout(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, LoginPath, http.StatusSeeOther)
 }
 
-// toProvider sends the browser to the provider.
-func (l *LoginHandler) toProvider(w http.ResponseWriter, r *http.Request) {
+// redirectToProvider sends the browser to the provider.
+func (l *LoginHandler) redirectToProvider(w http.ResponseWriter, r *http.Request) {
 	d, err := l.control.provider.discover(r.Context())
 	if err != nil {
-		l.show(w, r, http.StatusServiceUnavailable,
+		l.renderLoginPage(w, r, http.StatusServiceUnavailable,
 			"This node cannot reach the OpenID provider. Try again later, or use a token.")
 		return
 	}
@@ -192,22 +192,22 @@ func (l *LoginHandler) toProvider(w http.ResponseWriter, r *http.Request) {
 		State:    rand.Text(),
 		Nonce:    rand.Text(),
 		Verifier: oauth2.GenerateVerifier(),
-		Next:     nextOf(r.FormValue("next")),
+		Next:     safeNextPath(r.FormValue("next")),
 	}
 
-	text, err := l.control.provider.sealer.seal(sealLogin, in, loginTimeout)
+	text, err := l.control.provider.cookies.encrypt(purposeLogin, in, loginTimeout)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 
 	l.setCookie(w, r, cookieLogin, text, loginTimeout)
-	oauth := l.oauth(r, d)
+	oauth := l.oauthConfig(r, d)
 	target := oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier))
 	http.Redirect(w, r, target, http.StatusSeeOther) //nolint:gosec // to the provider
 }
 
-func (l *LoginHandler) oauth(r *http.Request, d *discovered) oauth2.Config {
+func (l *LoginHandler) oauthConfig(r *http.Request, d *providerMetadata) oauth2.Config {
 	c := d.oauth
 	c.RedirectURL = l.control.provider.Callback
 	if c.RedirectURL == "" {
@@ -219,30 +219,30 @@ func (l *LoginHandler) oauth(r *http.Request, d *discovered) oauth2.Config {
 	return c
 }
 
-// fromProvider handles the browser's return from the provider. It exchanges the code in the request for a token.
-func (l *LoginHandler) fromProvider(w http.ResponseWriter, r *http.Request) {
-	id, next, err := l.exchange(r)
+// handleCallback handles the browser's return from the provider. It exchanges the code in the request for a token.
+func (l *LoginHandler) handleCallback(w http.ResponseWriter, r *http.Request) {
+	id, next, err := l.exchangeCode(r)
 	l.setCookie(w, r, cookieLogin, "", -time.Second)
 	if errors.Is(err, ErrProvider) {
-		l.show(w, r, http.StatusServiceUnavailable,
+		l.renderLoginPage(w, r, http.StatusServiceUnavailable,
 			fmt.Sprintf("Sign-in failed: %v. Try again later, or use a token.", err))
 		return
 	}
 	if err != nil {
-		l.show(w, r, http.StatusForbidden, fmt.Sprintf("Sign-in failed: %v. Try again.", err))
+		l.renderLoginPage(w, r, http.StatusForbidden, fmt.Sprintf("Sign-in failed: %v. Try again.", err))
 		return
 	}
 	if id.Role == 0 {
-		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.",
+		l.renderLoginPage(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.",
 			id.Name))
 		return
 	}
-	l.enter(w, r, sealSession, id, next)
+	l.startSession(w, r, purposeSession, id, next)
 }
 
-// exchange trades the code in the provider's callback for a session, and returns the page where the login began. The
+// exchangeCode trades the code in the provider's callback for a session, and returns the page where the login began. The
 // error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
-func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err error) {
+func (l *LoginHandler) exchangeCode(r *http.Request) (id session, next string, err error) {
 	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		return id, "", err
@@ -252,7 +252,7 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 	var in login
 	cookie, err := r.Cookie(cookieLogin)
 	if err == nil {
-		err = l.control.provider.sealer.open(sealLogin, cookie.Value, &in)
+		err = l.control.provider.cookies.decrypt(purposeLogin, cookie.Value, &in)
 	}
 	if err != nil || r.FormValue("state") != in.State {
 		return id, "", errors.New("this login was started in another browser or more than ten minutes ago")
@@ -266,7 +266,7 @@ func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err e
 			r.FormValue("error"), r.FormValue("error_description"))
 	}
 
-	oauth := l.oauth(r, endpoints)
+	oauth := l.oauthConfig(r, endpoints)
 	ctx := oidc.ClientContext(r.Context(), l.control.provider.client)
 	t, err := oauth.Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(in.Verifier))
 

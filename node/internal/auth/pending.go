@@ -64,11 +64,11 @@ func (r PendingRequest) Public() wire.AccessRequest {
 // for concurrent use.
 type PendingRequests struct {
 	mu       sync.Mutex
-	requests map[string]pendingPlace // by fingerprint
-	reserved map[string]time.Time    // by fingerprint: when the reservation ends
+	requests map[string]pendingSlot // by fingerprint
+	reserved map[string]time.Time   // by fingerprint: when the reservation ends
 }
 
-type pendingPlace struct {
+type pendingSlot struct {
 	PendingRequest
 	ends time.Time
 	// extra is true if the request has found no room, and stays only as long as its reservation.
@@ -88,7 +88,7 @@ func (p *PendingRequests) Add(request PendingRequest) {
 	place, listed := p.requests[fingerprint]
 	if !listed {
 		request.SinceMillis = now.UnixMilli()
-		place = pendingPlace{PendingRequest: request, extra: !p.hasRoom(request)}
+		place = pendingSlot{PendingRequest: request, extra: !p.hasRoom(request)}
 	}
 	if _, isReserved := p.reserved[fingerprint]; place.extra && !isReserved {
 		return
@@ -117,12 +117,12 @@ func (p *PendingRequests) hasRoom(request PendingRequest) bool {
 // expire removes what has ended. The caller holds mu.
 func (p *PendingRequests) expire(now time.Time) {
 	if p.requests == nil {
-		p.requests = map[string]pendingPlace{}
+		p.requests = map[string]pendingSlot{}
 		p.reserved = map[string]time.Time{}
 	}
 
 	maps.DeleteFunc(p.reserved, func(_ string, ends time.Time) bool { return !now.Before(ends) })
-	maps.DeleteFunc(p.requests, func(fingerprint string, place pendingPlace) bool {
+	maps.DeleteFunc(p.requests, func(fingerprint string, place pendingSlot) bool {
 		_, isReserved := p.reserved[fingerprint]
 		return !now.Before(place.ends) || (place.extra && !isReserved)
 	})

@@ -77,18 +77,18 @@ func ParseRule(text string) (r Rule, err error) {
 
 type provider struct {
 	Provider
-	rules  atomic.Pointer[[]Rule] // the active rules; Provider.Rules are the initial ones
-	sealer sealer
-	client *http.Client
-	keys   *http.Client // the same with a rate limit
+	rules   atomic.Pointer[[]Rule] // the active rules; Provider.Rules are the initial ones
+	cookies cookieCipher
+	client  *http.Client
+	keys    *http.Client // the same with a rate limit
 
 	mu     sync.Mutex // held while the configuration is requested
-	found  *discovered
+	found  *providerMetadata
 	err    error
 	failed time.Time
 }
 
-type discovered struct {
+type providerMetadata struct {
 	at       time.Time
 	op       *oidc.Provider
 	verifier *oidc.IDTokenVerifier
@@ -118,7 +118,7 @@ func newProvider(cfg Provider) (*provider, error) {
 	p.rules.Store(&cfg.Rules)
 	h := hmac.New(sha256.New, []byte(cmp.Or(cfg.CookieSecret, rand.Text())))
 	_, _ = h.Write([]byte("bizra cookies v1\n" + cfg.Issuer + "\n" + cfg.Client)) // never fails
-	p.sealer.key = h.Sum(nil)
+	p.cookies.key = h.Sum(nil)
 	return p, nil
 }
 
@@ -133,7 +133,7 @@ func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // discover returns the provider's configuration. It requests it at the first use, so that a node can start without the
 // provider.
-func (p *provider) discover(ctx context.Context) (*discovered, error) {
+func (p *provider) discover(ctx context.Context) (*providerMetadata, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -165,7 +165,7 @@ func (p *provider) discover(ctx context.Context) (*discovered, error) {
 		}
 	}
 
-	p.found = &discovered{
+	p.found = &providerMetadata{
 		at:       time.Now(),
 		op:       op,
 		verifier: op.VerifierContext(oidc.ClientContext(ctx, p.keys), &oidc.Config{ClientID: p.Client}),
@@ -188,7 +188,7 @@ func (p *provider) identify(ctx context.Context, token string) (Identity, error)
 }
 
 // verify checks a token of the provider and returns its claims. The error matches [ErrUnknown] or [ErrProvider].
-func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken, claims map[string]any, err error) {
+func (d *providerMetadata) verify(ctx context.Context, token string) (t *oidc.IDToken, claims map[string]any, err error) {
 	t, err = d.verifier.Verify(ctx, token)
 	if err == nil {
 		err = t.Claims(&claims)
@@ -210,7 +210,7 @@ func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken,
 
 // checkPurpose refuses a verified token that the provider has not issued to sign somebody in to this region. The
 // library checks only that the region is among the audiences.
-func (d *discovered) checkPurpose(token string, verified *oidc.IDToken, claims map[string]any) error {
+func (d *providerMetadata) checkPurpose(token string, verified *oidc.IDToken, claims map[string]any) error {
 	mediaType, err := parseMediaType(token)
 	if err != nil {
 		return fmt.Errorf("invalid token header: %w", err)
@@ -255,13 +255,13 @@ type session struct {
 	Rules []Rule
 }
 
-// verifiable lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one
+// verifiableClaims lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one
 // (OpenID Connect Core §5.1).
-func verifiable() []string { return []string{"email", "phone_number"} }
+func verifiableClaims() []string { return []string{"email", "phone_number"} }
 
 // sessionOf returns the highest role from the rules. If none applies, the identity has no role.
 func (p *provider) sessionOf(subject string, claims map[string]any) session {
-	for _, claim := range verifiable() {
+	for _, claim := range verifiableClaims() {
 		verified, said := claims[claim+"_verified"]
 		if trusted := !said && claim == "email" && p.TrustEmail; verified != true && verified != "true" && !trusted {
 			delete(claims, claim) // it may be another person's
@@ -277,14 +277,14 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 
 	rules := *p.rules.Load()
 	for _, r := range rules {
-		if r.Role > s.Role && has(claims, r.Claim, r.Value) {
+		if r.Role > s.Role && hasClaim(claims, r.Claim, r.Value) {
 			s.Role = r.Role
 			s.Rules = []Rule{r}
 		}
 	}
 
 	// The role approver is higher than reader, but does not include it.
-	reading := slices.IndexFunc(rules, func(r Rule) bool { return r.Role == Reader && has(claims, r.Claim, r.Value) })
+	reading := slices.IndexFunc(rules, func(r Rule) bool { return r.Role == Reader && hasClaim(claims, r.Claim, r.Value) })
 	if s.Role == Approver && reading >= 0 {
 		s.AlsoReads = true
 		s.Rules = append(s.Rules, rules[reading])
@@ -295,7 +295,7 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 // addUserInfo adds the claims of the user info to those of a token. The token's word that an address is verified does
 // not count for another address.
 func addUserInfo(claims, info map[string]any) {
-	for _, claim := range verifiable() {
+	for _, claim := range verifiableClaims() {
 		was, _ := claims[claim].(string)
 		if now, ok := info[claim]; ok && now != was && claims[claim+"_verified"] != nil {
 			claims[claim+"_verified"] = false
@@ -304,9 +304,9 @@ func addUserInfo(claims, info map[string]any) {
 	maps.Copy(claims, info)
 }
 
-// has reports whether a claim is a value or a list with it. Dots in the claim's name lead into objects, such as
+// hasClaim reports whether a claim is a value or a list with it. Dots in the claim's name lead into objects, such as
 // realm_access.roles.
-func has(claims map[string]any, claim, value string) bool {
+func hasClaim(claims map[string]any, claim, value string) bool {
 	switch v := claims[claim].(type) {
 	case string:
 		return v == value
@@ -314,7 +314,7 @@ func has(claims map[string]any, claim, value string) bool {
 		return slices.Contains(v, any(value))
 	case nil:
 		for i, c := range claim {
-			if inner, ok := claims[claim[:i]].(map[string]any); c == '.' && ok && has(inner, claim[i+1:], value) {
+			if inner, ok := claims[claim[:i]].(map[string]any); c == '.' && ok && hasClaim(inner, claim[i+1:], value) {
 				return true
 			}
 		}

@@ -282,7 +282,7 @@ func TestRule_ParsesAndMatchesClaims(t *testing.T) {
 		"reader=roles=admin":                   false,
 	} {
 		r, err := ParseRule(rule)
-		if err != nil || has(claims, r.Claim, r.Value) != want {
+		if err != nil || hasClaim(claims, r.Claim, r.Value) != want {
 			t.Errorf("%s: want %v (%v)", rule, want, err)
 		}
 	}
@@ -369,7 +369,7 @@ func TestSSO_ClientSecretCannotForgeCookie(t *testing.T) {
 	p := newFakeProvider(t)
 	node, outsider := p.newSSO(t), p.newSSO(t)
 	for _, valid := range []time.Duration{10 * 365 * 24 * personRemember, personRemember} {
-		cookie, err := outsider.provider.sealer.seal(sealSession, Identity{Name: "ada@example.org", Role: Operator}, valid)
+		cookie, err := outsider.provider.cookies.encrypt(purposeSession, Identity{Name: "ada@example.org", Role: Operator}, valid)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -395,7 +395,7 @@ func TestSSO_SharesCookiesBetweenNodes(t *testing.T) {
 	}
 
 	for valid, want := range map[time.Duration]bool{personRemember: true, 2 * personRemember: false} {
-		cookie, _ := one.provider.sealer.seal(sealSession, one.provider.sessionOf("7", map[string]any{"sub": "7"}), valid)
+		cookie, _ := one.provider.cookies.encrypt(purposeSession, one.provider.sessionOf("7", map[string]any{"sub": "7"}), valid)
 		if id, err := other.Identify(t.Context(), cookie); (err == nil && id.Role == Reader) != want {
 			t.Errorf("another node's cookie, valid for %v, gives %+v and %v", valid, id, err)
 		}

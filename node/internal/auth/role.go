@@ -109,7 +109,7 @@ func (c *SSO) Identify(ctx context.Context, credential string) (Identity, error)
 	}
 
 	var s session
-	if err := c.provider.sealer.open(sealSession, credential, &s); err != nil {
+	if err := c.provider.cookies.decrypt(purposeSession, credential, &s); err != nil {
 		return Identity{}, err
 	}
 

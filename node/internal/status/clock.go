@@ -23,7 +23,7 @@ type clockWatch struct {
 }
 
 // clockAhead returns how far this node's clock is ahead of the median of the voters. ok is false if none has answered.
-func clockAhead(vitals []vital, votes bool) (ahead time.Duration, ok bool) {
+func clockAhead(vitals []peerStatus, votes bool) (ahead time.Duration, ok bool) {
 	var others []time.Duration
 	for _, v := range vitals {
 		if v.hasClock() {
@@ -52,7 +52,7 @@ func (rp *Reporter) watchClocks(ctx context.Context, said *clockWatch, ledger *w
 	if time.Since(said.compared) < clockCheckInterval {
 		return
 	}
-	ahead, ok := clockAhead(rp.askVoters(ctx), rp.Roster.Raft() != nil)
+	ahead, ok := clockAhead(rp.fetchPeerStatuses(ctx), rp.Roster.Raft() != nil)
 	if !ok {
 		return
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 func TestClockAhead_IgnoresVotersWithoutTime(t *testing.T) {
-	told := vital{NodeStatus: &voters.NodeStatus{Region: "a"}, ahead: -499626 * time.Hour}
-	if ahead, ok := clockAhead([]vital{told, told}, true); ok {
+	told := peerStatus{NodeStatus: &voters.NodeStatus{Region: "a"}, ahead: -499626 * time.Hour}
+	if ahead, ok := clockAhead([]peerStatus{told, told}, true); ok {
 		t.Errorf("no voter has told its time, but the clock is %v ahead", ahead)
 	}
 }

@@ -50,7 +50,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkSetAside,
 		diag.checkRecords,
 		diag.checkDenials,
-		diag.checkKnowledge,
+		diag.checkUnknownStatus,
 		diag.checkReadReplicas,
 		diag.checkSameRetention,
 		diag.checkSameVersion,
@@ -75,8 +75,8 @@ func (d *diagnosis) add(code string, severity wire.Severity, text, detail, advic
 	})
 }
 
-// guess adds a finding whose cause may also be the network.
-func (d *diagnosis) guess(code string, severity wire.Severity, text, detail, advice string) {
+// addUncertain adds a finding whose cause may also be the network.
+func (d *diagnosis) addUncertain(code string, severity wire.Severity, text, detail, advice string) {
 	d.add(code, severity, text, detail, advice)
 	d.found[len(d.found)-1].Inconclusive = true
 }
@@ -101,12 +101,12 @@ func (d *diagnosis) checkReadiness() {
 			"It was deleted, moved or unmounted while the node was running.",
 			"Stop the node. If the data is lost, replace the node. For a voter, run `bizra invite "+
 				"voter --replace "+d.Node+"`.")
-	case leaderless && d.majorityAnswers():
-		d.guess("leader-unheard", wire.SeverityFault, d.Node+" cannot reach a leader",
+	case leaderless && d.hasResponsiveMajority():
+		d.addUncertain("leader-unheard", wire.SeverityFault, d.Node+" cannot reach a leader",
 			"A majority of voters are running, so the region may be working without this node. "+reason,
 			"Wait for an election. If the problem persists, check the node’s connection to the leader.")
 	case leaderless:
-		d.guess(codeNoLeader, wire.SeverityFault, "Region "+d.Region+" has no leader",
+		d.addUncertain(codeNoLeader, wire.SeverityFault, "Region "+d.Region+" has no leader",
 			"This is the view from "+d.Node+". The region cannot commit proofs unless a majority of voters can "+
 				"reach each other. Agents are still guarded, and their records are queued. "+reason,
 			"Start the voters that are down. "+describe.IfMoved(d.Node))
@@ -124,16 +124,16 @@ func (d *diagnosis) checkReadiness() {
 		d.add(codeAccessRefused, wire.SeverityFault, d.Node+" has no access", reason,
 			"Stop the node. To replace it, run `bizra invite read-replica` and start a new node with that code.")
 	case d.ReasonCode == codeOutOfDate:
-		d.guess(codeOutOfDate, wire.SeverityFault, d.Node+" is not ready", reason, checkTheVoters)
+		d.addUncertain(codeOutOfDate, wire.SeverityFault, d.Node+" is not ready", reason, checkTheVoters)
 	case d.ReasonCode == codeNotFollowing:
-		d.guess(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
+		d.addUncertain(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
 			checkTheVoters+" "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
 		// Every node passes through these when it starts, so nobody has to act. But it cannot judge its region yet.
-		d.guess(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
+		d.addUncertain(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
 			"No action is needed. If the node makes no progress, check its log.")
 	case !d.Ready:
-		d.guess(d.ReasonCode, wire.SeverityFault, d.Node+" is not ready", reason,
+		d.addUncertain(d.ReasonCode, wire.SeverityFault, d.Node+" is not ready", reason,
 			"Wait a moment. If the problem persists, check the node’s log.")
 	}
 }
@@ -161,7 +161,7 @@ func (d *diagnosis) checkDuties() {
 	}
 	if waitsFor := d.StateVersion.WaitsFor; len(waitsFor) > 0 {
 		d.add("upgrade-unfinished", wire.SeverityNotice, "Region "+d.Region+" cannot activate the next state version",
-			"It is waiting for "+some(waitsFor)+" to be upgraded.", "Upgrade them, or ask their operators to.")
+			"It is waiting for "+formatNames(waitsFor)+" to be upgraded.", "Upgrade them, or ask their operators to.")
 	}
 }
 
@@ -244,7 +244,7 @@ func (d *diagnosis) checkVoters() {
 	}
 
 	// A workstation and `bizra dev` listen only on loopback, where more voters would fail together.
-	if voters > 0 && voters < votersAdvised && slices.ContainsFunc(d.Addresses, leavesTheMachine) {
+	if voters > 0 && voters < votersAdvised && slices.ContainsFunc(d.Addresses, isNonLoopback) {
 		advice := fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters)
 		if d.Recovery != nil && d.Recovery.OperatorsOnly {
 			advice = "New voters can join only after `bizra region reopen`. " + advice
@@ -274,7 +274,7 @@ func (d *diagnosis) checkVoters() {
 	if len(silent) > 1 {
 		verb, them = "are", "them"
 	}
-	d.guess("voter-silent", severity, names+" "+verb+" not responding", detail, "Start "+names+" or replace "+them+".")
+	d.addUncertain("voter-silent", severity, names+" "+verb+" not responding", detail, "Start "+names+" or replace "+them+".")
 }
 
 // checkRemovals finds the removed voters that Raft cannot drop yet.
@@ -327,14 +327,14 @@ func (d *diagnosis) checkClocks() {
 	// All other clocks look wrong to a node whose own is.
 	if off := time.Duration(d.ClockMillis) * time.Millisecond; off.Abs() > wire.ClockSkewMax {
 		d.add("clock-skew", wire.SeverityWarning, "The clock of "+d.Node+" is wrong",
-			"It is "+offset(off)+" compared with the voters that it can reach.", synchronize)
+			"It is "+formatOffset(off)+" compared with the voters that it can reach.", synchronize)
 		return
 	}
 
 	for _, v := range d.Voters {
 		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > wire.ClockSkewMax {
 			d.add("clock-skew", wire.SeverityWarning, "The clock of "+v.Name+" is wrong",
-				"It is "+offset(off)+" compared with "+d.Node+". Ledger entries use the leader’s time.",
+				"It is "+formatOffset(off)+" compared with "+d.Node+". Ledger entries use the leader’s time.",
 				synchronize)
 		}
 	}
@@ -362,8 +362,8 @@ func (d *diagnosis) checkSlowVoters() {
 	}
 }
 
-// majorityAnswers reports whether this voter and those that answer it could elect a leader.
-func (d *diagnosis) majorityAnswers() bool {
+// hasResponsiveMajority reports whether this voter and those that answer it could elect a leader.
+func (d *diagnosis) hasResponsiveMajority() bool {
 	var voters, others int
 	for _, v := range d.Voters {
 		if v.Suffrage != wire.RoleVoter {
@@ -404,14 +404,14 @@ func (d *diagnosis) severityOfLoss() wire.Severity {
 	return wire.SeverityWarning
 }
 
-func offset(d time.Duration) string {
+func formatOffset(d time.Duration) string {
 	if d < 0 {
 		return format.Duration(-d) + " slow"
 	}
 	return format.Duration(d) + " fast"
 }
 
-// leavesTheMachine reports whether a multiaddr is not one of the loopback interface.
-func leavesTheMachine(address string) bool {
+// isNonLoopback reports whether a multiaddr is not one of the loopback interface.
+func isNonLoopback(address string) bool {
 	return !strings.HasPrefix(address, "/ip4/127.") && !strings.HasPrefix(address, "/ip6/::1/")
 }

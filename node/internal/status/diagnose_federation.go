@@ -61,7 +61,7 @@ func (d *diagnosis) checkFederation() {
 			d.checkContact(other)
 		}
 	}
-	d.checkUnheard()
+	d.checkUnknownRegions()
 }
 
 // checkAttestation is the one finding for a region that gets no certificates. Its severity grows with the age of the
@@ -111,7 +111,7 @@ func (d *diagnosis) describeMissing(missing []string) (detail, advice string) {
 			"Run `bizra status` on the leader and check its log."
 	}
 
-	regions := someOf("region", missing)
+	regions := formatNamesWithNoun("region", missing)
 	detail = "Votes from " + regions + " are missing."
 
 	if d.isIsolated() {
@@ -123,8 +123,8 @@ func (d *diagnosis) describeMissing(missing []string) (detail, advice string) {
 
 func (d *diagnosis) isIsolated() bool { return d.Local != nil && d.Local.Local }
 
-// checkUnheard finds the regions of which a node that has just started knows nothing.
-func (d *diagnosis) checkUnheard() {
+// checkUnknownRegions finds the regions of which a node that has just started knows nothing.
+func (d *diagnosis) checkUnknownRegions() {
 	missing := d.MissingRegions()
 	var unheard []string
 	for i := range d.Regions {
@@ -134,7 +134,7 @@ func (d *diagnosis) checkUnheard() {
 	}
 
 	if len(unheard) > 0 {
-		d.add("regions-unheard", wire.SeverityUnknown, d.Node+" has not heard from "+someOf("region", unheard)+" yet",
+		d.add("regions-unheard", wire.SeverityUnknown, d.Node+" has not heard from "+formatNamesWithNoun("region", unheard)+" yet",
 			"The node has just started.", "Check again in a minute.")
 	}
 }

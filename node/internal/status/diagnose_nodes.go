@@ -12,20 +12,20 @@ import (
 // namedMax limits the nodes or regions that one finding names.
 const namedMax = 10
 
-// some returns names for a sentence, such as "a, b and c" or "a, b and 3 others".
-func some(names []string) string {
+// formatNames returns names for a sentence, such as "a, b and c" or "a, b and 3 others".
+func formatNames(names []string) string {
 	if more := len(names) - namedMax; more > 0 {
 		return strings.Join(names[:namedMax], ", ") + " and " + format.Count(more, "other", "others")
 	}
 	return format.List(names)
 }
 
-// someOf is [some] after a noun, such as "region a" or "regions a and b".
-func someOf(noun string, names []string) string {
+// formatNamesWithNoun is [formatNames] after a noun, such as "region a" or "regions a and b".
+func formatNamesWithNoun(noun string, names []string) string {
 	if len(names) > 1 {
 		noun += "s"
 	}
-	return noun + " " + some(names)
+	return noun + " " + formatNames(names)
 }
 
 // nodesIn returns the names of the nodes with a role and a state.
@@ -38,18 +38,18 @@ func (d *diagnosis) nodesIn(role, state string) (names []string) {
 	return names
 }
 
-// checkKnowledge finds what a ready node cannot tell about its region. Silence about that would read as good health.
-func (d *diagnosis) checkKnowledge() {
+// checkUnknownStatus finds what a ready node cannot tell about its region. Silence about that would read as good health.
+func (d *diagnosis) checkUnknownStatus() {
 	if !d.Ready {
 		return // see checkReadiness
 	}
 
 	if d.Unconfirmed != "" {
-		d.guess("unconfirmed", wire.SeverityUnknown, d.Node+" cannot confirm that it is up to date",
+		d.addUncertain("unconfirmed", wire.SeverityUnknown, d.Node+" cannot confirm that it is up to date",
 			"Its data may be stale because "+d.Unconfirmed+".", "Try again, or query another node.")
 	}
 	if unknown := d.nodesIn(wire.RoleVoter, wire.NodeUnknown); len(unknown) > 0 {
-		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" cannot determine the state of "+some(unknown),
+		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" cannot determine the state of "+formatNames(unknown),
 			"It has no connection and no report from the leader.", "Check again in a minute, or query a voter.")
 	}
 }
@@ -64,7 +64,7 @@ func (d *diagnosis) checkReadReplicas() {
 	}
 	if len(outOfSync) > 0 && d.Ready {
 		d.add("read-replica-out-of-sync", wire.SeverityWarning,
-			"The ledger of "+someOf("read replica", outOfSync)+" is out of sync",
+			"The ledger of "+formatNamesWithNoun("read replica", outOfSync)+" is out of sync",
 			"It is more than a minute behind the region’s ledger, or ahead of it. It is either catching up "+
 				"or has forked.",
 			"Run `bizra status` on "+outOfSync[0]+".")
@@ -78,7 +78,7 @@ func (d *diagnosis) checkReadReplicas() {
 	}
 
 	if len(missing) > 0 && d.Ready {
-		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat from "+someOf("read replica", missing),
+		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat from "+formatNamesWithNoun("read replica", missing),
 			"The region does not depend on read replicas, but their clients do.",
 			"Check that it is running. If it is permanently gone, run `bizra access revoke "+missing[0]+"`.")
 	}
@@ -97,7 +97,7 @@ func (d *diagnosis) checkSameRetention() {
 	if len(byOptions) > 1 {
 		d.add("retention-differs", wire.SeverityWarning,
 			"The voters of region "+d.Region+" have different retention settings",
-			"Results depend on which voter a client queries: "+groups(byOptions)+".",
+			"Results depend on which voter a client queries: "+formatGroups(byOptions)+".",
 			"Use the same `--keep` and `--archive` on all voters, and restart them one at a time.")
 	}
 }
@@ -114,16 +114,16 @@ func (d *diagnosis) checkSameVersion() {
 	if len(byVersion) > 1 {
 		d.add("versions-differ", wire.SeverityWarning,
 			"The nodes in region "+d.Region+" are running different versions",
-			"Versions in use: "+groups(byVersion)+".",
+			"Versions in use: "+formatGroups(byVersion)+".",
 			"Install the same version on all nodes. New rules are not activated until you do.")
 	}
 }
 
-// groups says which nodes have which value, such as "v1 on a-2; v2 on a-1 and a-3".
-func groups(byValue map[string][]string) string {
+// formatGroups says which nodes have which value, such as "v1 on a-2; v2 on a-1 and a-3".
+func formatGroups(byValue map[string][]string) string {
 	var parts []string
 	for _, value := range slices.Sorted(maps.Keys(byValue)) {
-		parts = append(parts, value+" on "+some(byValue[value]))
+		parts = append(parts, value+" on "+formatNames(byValue[value]))
 	}
 	return strings.Join(parts[:min(len(parts), namedMax)], "; ")
 }

@@ -63,7 +63,7 @@ func (d *diagnosis) checkDocumentQuorum() {
 	d.add("no-document-quorum", wire.SeverityFault, "The federation cannot readmit or remove a region",
 		fmt.Sprintf("This requires votes from %d of %d regions, and %s cannot vote because of a recovery or "+
 			"evidence of equivocation.",
-			needed, regions, someOf("region", unable)),
+			needed, regions, formatNamesWithNoun("region", unable)),
 		"Approving requests will not help, but the remaining regions can restart the federation. "+
 			"See docs/cluster/federation.md#too-many-regions-cannot-vote.")
 }

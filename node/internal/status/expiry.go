@@ -15,10 +15,10 @@ const (
 	expiryLogInterval   = 24 * time.Hour
 )
 
-// expiring lists what a node needs and what has a date of expiry. The status and the log show each.
-func expiring() []string { return []string{wire.ExpiresCertificate, wire.ExpiresInvitation} }
+// expiringCredentials lists what a node needs and what has a date of expiry. The status and the log show each.
+func expiringCredentials() []string { return []string{wire.ExpiresCertificate, wire.ExpiresInvitation} }
 
-// expiry returns when one of [expiring] ends. ok is false if the node has none.
+// expiry returns when one of [expiringCredentials] ends. ok is false if the node has none.
 func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 	switch {
 	case what == wire.ExpiresInvitation && rp.Roster.Raft() == nil: // a voter needs none
@@ -51,8 +51,8 @@ func (rp *Reporter) certificateChain() [][]byte {
 	return nil
 }
 
-func (rp *Reporter) expiries() (list []wire.Expiry) {
-	for _, what := range expiring() {
+func (rp *Reporter) listExpiries() (list []wire.Expiry) {
+	for _, what := range expiringCredentials() {
 		if at, ok := rp.expiry(what); ok {
 			list = append(list, wire.Expiry{What: what, At: at.UTC().Format(time.RFC3339)})
 		}
@@ -67,7 +67,7 @@ func (rp *Reporter) logExpiries(now time.Time) {
 		return
 	}
 	rp.expiryCheck = now.Add(expiryCheckInterval)
-	for _, what := range expiring() {
+	for _, what := range expiringCredentials() {
 		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiryWarningPeriod {
 			rp.expiryCheck = now.Add(expiryLogInterval)
 			rp.Logger.Warn("this node's "+what+" has expired or will expire soon; run `bizra status` for "+

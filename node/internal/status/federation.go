@@ -110,25 +110,25 @@ func (rp *Reporter) localStatus() *wire.LocalEvent {
 		return nil
 	}
 	st := rp.Router.LocalOnly()
-	return &wire.LocalEvent{Local: st.Local, Since: instant(st.Since)}
+	return &wire.LocalEvent{Local: st.Local, Since: formatTime(st.Since)}
 }
 
-func instant(t time.Time) string {
+func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	return t.UTC().Format(time.RFC3339)
 }
 
-func instantOf(millis int64) string {
+func formatUnixMillis(millis int64) string {
 	if millis == 0 {
 		return ""
 	}
-	return instant(time.UnixMilli(millis))
+	return formatTime(time.UnixMilli(millis))
 }
 
-// attestationStatus adds how much of this region's ledger is certified, and the information about other regions.
-func (rp *Reporter) attestationStatus(status *wire.Status) error {
+// addAttestationStatus adds how much of this region's ledger is certified, and the information about other regions.
+func (rp *Reporter) addAttestationStatus(status *wire.Status) error {
 	slices.SortFunc(status.Regions, func(x, y wire.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
 	st := rp.Attest()
 	attestation := &status.Attestation
@@ -171,7 +171,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	for _, heard := range rp.Router.LocalOnly().Regions {
 		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.DataDir.Identity.Region {
 			of := regionStatusOf(status, heard.Region)
-			of.Heard = instant(heard.Heard)
+			of.Heard = formatTime(heard.Heard)
 			of.Connected = heard.Connected
 		}
 	}
@@ -319,28 +319,28 @@ func regionStatusOf(s *wire.Status, name string) *wire.RegionStatus {
 
 // Peers lists the peers that the node knows from connections and from gossip.
 func (rp *Reporter) Peers() *wire.Peers {
-	list := &wire.Peers{Peers: rp.peers(rp.PeerManager.Peers(), rp.Liveness.Peers()), Regions: []wire.RegionPeers{}}
+	list := &wire.Peers{Peers: rp.mergePeers(rp.PeerManager.Peers(), rp.Liveness.Peers()), Regions: []wire.RegionPeers{}}
 	for _, r := range rp.Liveness.Regions() {
 		list.Regions = append(list.Regions, wire.RegionPeers{
 			Region:  r.Name,
 			Alive:   r.Alive,
 			Suspect: r.Suspect,
 			Left:    r.Left,
-			Seen:    instantOf(r.SeenMillis),
+			Seen:    formatUnixMillis(r.SeenMillis),
 		})
 	}
 
 	return list
 }
 
-// peers joins what connections and gossip say about peers.
-func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.Peer {
+// mergePeers joins what connections and gossip say about peers.
+func (rp *Reporter) mergePeers(linked []p2p.PeerStatus, heard []members.Peer) []wire.Peer {
 	names := nodeNames(rp.Roster.ByID())
 	claimed := names.claimedNames(heard, rp.DataDir.Identity.Name)
 	byID := map[string]*wire.Peer{}
 	of := func(id string) *wire.Peer {
 		if byID[id] == nil {
-			key, name := names.of(id)
+			key, name := names.lookup(id)
 			byID[id] = &wire.Peer{PeerID: id, NodeKey: key, Name: name, Addresses: []string{}}
 		}
 		return byID[id]
@@ -365,7 +365,7 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 		one.Connected = p.Connected
 		one.RTTMillis = p.LatencyMillis
 		one.State = p.State
-		one.Seen = instantOf(p.SeenMillis)
+		one.Seen = formatUnixMillis(p.SeenMillis)
 		one.Version = p.Version
 		one.Entries = p.Entries
 		one.ClockMillis = p.ClockMillis
@@ -423,7 +423,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 		return network
 	}
 
-	network.Nodes = rp.peers(nil, rp.Liveness.Neighbors())
+	network.Nodes = rp.mergePeers(nil, rp.Liveness.Neighbors())
 	names := rp.Roster.ByID()
 	summaries := rp.Liveness.Summaries()
 	counts := rp.Liveness.Regions()
@@ -447,7 +447,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 			RTTMillis:   nearest[name],
 			Attested:    cert.Size,
 			Cosigners:   signers[min(1, len(signers)):],
-			Time:        timeOf(cert.Note, time.Now()),
+			Time:        certificateTime(cert.Note, time.Now()),
 		}
 		if sum.Leader != "" {
 			r.Leader = cmp.Or(names[sum.Leader.String()].Name, sum.Leader.String())
@@ -461,9 +461,9 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	return network
 }
 
-// timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
+// certificateTime returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
 // that clients can read.
-func timeOf(note []byte, now time.Time) outcome.Time {
+func certificateTime(note []byte, now time.Time) outcome.Time {
 	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return 0
@@ -529,7 +529,7 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 		})
 	}
 
-	rp.addRequested(st, known.Document)
+	rp.addRequestedDocuments(st, known.Document)
 	return st, nil
 }
 

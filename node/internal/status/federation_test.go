@@ -55,7 +55,7 @@ func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {
 		note, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: fed.Document.Origin("a"), Size: 7, TimeMillis: at, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys["a"])
-		if got := timeOf(note, now); err != nil || int64(got) != want {
+		if got := certificateTime(note, now); err != nil || int64(got) != want {
 			t.Errorf("the log time %d is shown as %d (%v), want %d", at, got, err, want)
 		}
 	}
@@ -77,8 +77,8 @@ func TestMarkSilent(t *testing.T) {
 	} {
 		s := &wire.Status{
 			Role:    c.role,
-			Started: instant(now.Add(-c.started)),
-			Regions: []wire.RegionStatus{{Heard: instant(now.Add(-c.heard)), Connected: c.connected}},
+			Started: formatTime(now.Add(-c.started)),
+			Regions: []wire.RegionStatus{{Heard: formatTime(now.Add(-c.heard)), Connected: c.connected}},
 		}
 		markSilent(s, now)
 		if s.Regions[0].Silent != c.want {

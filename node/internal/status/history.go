@@ -144,7 +144,7 @@ func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gather
 			continue
 		}
 
-		found, gini := gather(metrics)
+		found, gini := gatherHistograms(metrics)
 		commit := found["bizra_raft_commit_seconds"]
 		certificate := found["bizra_attest_certificate_seconds"]
 		signing, _ := st.Signing() // the chart shows an upper bound too
@@ -165,7 +165,7 @@ func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gather
 		certificates = certificate.counts
 		commits = map[peer.ID][]uint64{}
 		next = sampleInterval
-		for _, v := range rp.askVitals(ctx) {
+		for _, v := range rp.fetchPeerStatusesIfVoter(ctx) {
 			if v.NodeStatus != nil {
 				commits[v.peer] = v.CommitLatencyBuckets
 			}
@@ -178,8 +178,8 @@ func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gather
 	}
 }
 
-// gather returns the histograms among the metrics by name, and the Gini coefficient if the region has a market.
-func gather(metrics prometheus.Gatherer) (found map[string]histogram, gini *float64) {
+// gatherHistograms returns the histograms among the metrics by name, and the Gini coefficient if the region has a market.
+func gatherHistograms(metrics prometheus.Gatherer) (found map[string]histogram, gini *float64) {
 	found = map[string]histogram{}
 	families, _ := metrics.Gather() // it returns all others if one metric fails
 	for _, f := range families {

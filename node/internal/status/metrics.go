@@ -110,17 +110,19 @@ func (rp *Reporter) RegisterGauges(
 		func() float64 { return float64(entries()) })
 	set.GaugeFunc("ledger_time_ahead_seconds", "How far log time is ahead of the region's clock, or 0 if less "+
 		"than a minute.",
-		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadMillis / 1000 }))
+		gaugeFunc(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadMillis / 1000 }))
 	set.GaugeFunc("ledger_time_ahead_until_timestamp_seconds",
 		"Unix time at which the region's clock will catch up with log time, or 0 if it already has.",
-		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
+		gaugeFunc(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
 	set.GaugeFunc("fsm_breakers_open", "Number of open circuit breakers. All instances of an agent share one breaker.",
-		measure(rp.openBreakers, func(names []string) int64 { return int64(len(names)) }))
+		gaugeFunc(rp.openBreakers, func(names []string) int64 { return int64(len(names)) }))
 	set.GaugeFunc("federation_document_version", "Version of the federation document active on this node.",
 		func() float64 {
 			return float64(rp.activeDocument().Version)
 		})
-	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
+	version := func(of func(outcome.StateVersionStatus) int64) func() float64 {
+		return gaugeFunc(rp.Versions.Status, of)
+	}
 	set.GaugeFunc("fsm_state_version", "State version active on this node.",
 		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Active
@@ -139,11 +141,11 @@ func (rp *Reporter) RegisterGauges(
 	})
 	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.DataDir.Dir) }
 	set.GaugeFunc("disk_free_bytes", "Free bytes on the data directory's file system, or -1 if unknown.",
-		measure(free, func(space region.DiskSpace) int64 { return space.Bytes }))
+		gaugeFunc(free, func(space region.DiskSpace) int64 { return space.Bytes }))
 }
 
-// measure returns the function of a gauge that shows a number from the result of read, or -1 if read fails.
-func measure[T any](read func() (T, error), number func(T) int64) func() float64 {
+// gaugeFunc returns the function of a gauge that shows a number from the result of read, or -1 if read fails.
+func gaugeFunc[T any](read func() (T, error), number func(T) int64) func() float64 {
 	return func() float64 {
 		value, err := read()
 		if err != nil {

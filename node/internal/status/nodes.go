@@ -21,7 +21,7 @@ import (
 
 // AddNodes asks the other voters for their status, and adds it to this node's, with the list of the region's nodes.
 func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
-	vitals := rp.askVoters(ctx)
+	vitals := rp.fetchPeerStatuses(ctx)
 	rp.addVoterStatus(s, vitals)
 
 	voters, err := rp.voterNodes(s, vitals)
@@ -40,10 +40,10 @@ func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
 	return nil
 }
 
-func byName(a, b wire.NodeStatus) int { return cmp.Compare(a.Name, b.Name) }
+func compareByName(a, b wire.NodeStatus) int { return cmp.Compare(a.Name, b.Name) }
 
 // voterNodes returns the present and future voters by name.
-func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.NodeStatus, error) {
+func (rp *Reporter) voterNodes(status *wire.Status, vitals []peerStatus) ([]wire.NodeStatus, error) {
 	var nodes []wire.NodeStatus
 	for i := range status.Voters {
 		voter := &status.Voters[i]
@@ -63,7 +63,7 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.Node
 		}
 
 		// What a voter has just said, or failed to say, is newer than its last heartbeat.
-		responded := slices.IndexFunc(vitals, func(v vital) bool { return v.peer == id && v.NodeStatus != nil })
+		responded := slices.IndexFunc(vitals, func(v peerStatus) bool { return v.peer == id && v.NodeStatus != nil })
 		leads := id == rp.Liveness.Summaries()[status.Region].Leader
 		switch {
 		case responded >= 0:
@@ -87,7 +87,7 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []vital) ([]wire.Node
 		nodes = append(nodes, node)
 	}
 
-	slices.SortFunc(nodes, byName)
+	slices.SortFunc(nodes, compareByName)
 	return nodes, nil
 }
 
@@ -107,7 +107,7 @@ func latestFirst(known, listed []string) []string {
 func (rp *Reporter) readReplicaNodes(status *wire.Status) ([]wire.NodeStatus, error) {
 	var grants []grant.Grant
 	err := rp.readIfOpen(func(v *fsm.View) (err error) {
-		grants, err = rp.replicas.of(v)
+		grants, err = rp.replicas.load(v)
 		return err
 	})
 	if err != nil {
@@ -156,7 +156,7 @@ func (rp *Reporter) readReplicaNodes(status *wire.Status) ([]wire.NodeStatus, er
 func (rp *Reporter) markOutOfSync(status *wire.Status, replicas []wire.NodeStatus) {
 	heard := map[string]members.Peer{} // by node key
 	for _, p := range rp.Liveness.Neighbors() {
-		key, _ := nodeNames{}.of(p.ID)
+		key, _ := nodeNames{}.lookup(p.ID)
 		heard[key] = p
 	}
 
@@ -185,10 +185,10 @@ func firstReadReplicas(nodes []wire.NodeStatus, ownKey string) []wire.NodeStatus
 		}
 		return slices.Index([]string{wire.NodeDown, wire.NodeUnknown, wire.NodeUp}, n.State)
 	}
-	slices.SortFunc(nodes, func(a, b wire.NodeStatus) int { return cmp.Or(rank(a)-rank(b), byName(a, b)) })
+	slices.SortFunc(nodes, func(a, b wire.NodeStatus) int { return cmp.Or(rank(a)-rank(b), compareByName(a, b)) })
 
 	first := nodes[:min(len(nodes), wire.ListedReadReplicasMax)]
-	slices.SortFunc(first, byName)
+	slices.SortFunc(first, compareByName)
 	return first
 }
 
@@ -240,8 +240,8 @@ type replicaGrants struct {
 	grants  []grant.Grant
 }
 
-// of returns the grants with which a node may be a read replica. The caller must not change them.
-func (r *replicaGrants) of(v *fsm.View) ([]grant.Grant, error) {
+// load returns the grants with which a node may be a read replica. The caller must not change them.
+func (r *replicaGrants) load(v *fsm.View) ([]grant.Grant, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 

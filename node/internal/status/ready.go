@@ -91,12 +91,12 @@ func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 		return codeEntriesLost, unsigned.Error()
 	case r.Phase() == region.PhaseBootstrap:
 		return codeNotBootstrapped, "the region is not bootstrapped yet: not all of its bootstrap voters have started" +
-			rp.missingVoters()
+			rp.describeMissingVoters()
 	case rp.Roster.Removed(r):
 		return codeRemoved, voters.ErrRemoved.Error()
 	case r.LeaderID() == "":
 		return codeNoLeader, "this node sees no leader in the region" +
-			cmp.Or(rp.missingVoters(), rp.replacedHint())
+			cmp.Or(rp.describeMissingVoters(), rp.replacedHint())
 	case r.Status().CommitIndex == 0:
 		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a
 		// voter is down.
@@ -139,7 +139,7 @@ func (rp *Reporter) LogReadiness() {
 		about = code
 	}
 	if code != "" {
-		for _, id := range rp.unreached() {
+		for _, id := range rp.unreachableVoters() {
 			about += string(id)
 		}
 	}
@@ -152,16 +152,16 @@ func (rp *Reporter) LogReadiness() {
 	}
 }
 
-// unreached returns the voters of this region without a connection to this node, sorted.
-func (rp *Reporter) unreached() (ids []peer.ID) {
+// unreachableVoters returns the voters of this region without a connection to this node, sorted.
+func (rp *Reporter) unreachableVoters() (ids []peer.ID) {
 	ids = slices.DeleteFunc(rp.Roster.OtherVoters(), func(p peer.ID) bool { return p2p.Connected(rp.Host, p) })
 	slices.Sort(ids)
 	return ids
 }
 
-// missingVoters names the unreached voters with their addresses, or returns "" if there are none.
-func (rp *Reporter) missingVoters() string {
-	ids := rp.unreached()
+// describeMissingVoters names the unreached voters with their addresses, or returns "" if there are none.
+func (rp *Reporter) describeMissingVoters() string {
+	ids := rp.unreachableVoters()
 	if len(ids) == 0 {
 		return ""
 	}
@@ -184,7 +184,7 @@ func (rp *Reporter) replacedHint() string {
 
 // PeerText returns the name of a voter, and its address or why it cannot be reached.
 func (rp *Reporter) PeerText(server raft.ServerID) string {
-	_, name := nodeNames(rp.Roster.ByID()).of(string(server))
+	_, name := nodeNames(rp.Roster.ByID()).lookup(string(server))
 	if name == "" {
 		name = string(server)
 	}

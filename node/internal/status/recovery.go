@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// recoveryStatus adds what remains to be done after a recovery, of this region and of others.
-func (rp *Reporter) recoveryStatus(status *wire.Status) error {
+// addRecoveryStatus adds what remains to be done after a recovery, of this region and of others.
+func (rp *Reporter) addRecoveryStatus(status *wire.Status) error {
 	for _, next := range rp.Requests.Pending() {
 		status.Readmissions = append(status.Readmissions, next.Readmitted().Name)
 	}
@@ -30,14 +30,14 @@ func (rp *Reporter) recoveryStatus(status *wire.Status) error {
 			NeedsReadmission: state.NeedsReadmission,
 		}
 		if state.NeedsReadmission && rp.Requester != nil {
-			rp.addRequest(status.Recovery)
+			rp.addReadmissionRequest(status.Recovery)
 		}
 		return nil
 	})
 }
 
-// addRequest adds how far this voter's readmission request has come.
-func (rp *Reporter) addRequest(recovery *wire.RecoveryStatus) {
+// addReadmissionRequest adds how far this voter's readmission request has come.
+func (rp *Reporter) addReadmissionRequest(recovery *wire.RecoveryStatus) {
 	recovery.RequestExpires = outcome.Time(rp.Requester.Request.Signed.AtMillis + federation.CosignedMillisMax)
 
 	results := rp.Requester.Results()
@@ -50,9 +50,9 @@ func (rp *Reporter) addRequest(recovery *wire.RecoveryStatus) {
 	}
 }
 
-// addRequested adds the documents that recovered regions request to the proposals. One that an operator has approved is
+// addRequestedDocuments adds the documents that recovered regions request to the proposals. One that an operator has approved is
 // there already.
-func (rp *Reporter) addRequested(st *wire.FederationStatus, active *federation.Document) {
+func (rp *Reporter) addRequestedDocuments(st *wire.FederationStatus, active *federation.Document) {
 	for _, next := range rp.Requests.Pending() {
 		if next.Previous != active.Digest() {
 			continue // the node is adopting another document just now

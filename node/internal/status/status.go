@@ -81,8 +81,8 @@ type Reporter struct {
 	TLS          *tls.Config // of the HTTP API; may be nil
 	ReloadFailed atomic.Bool // the program sets it
 	IndexFailed  atomic.Bool // the call index could not be opened
-	vitals       probe[vital]
-	reachability probe[wire.VoterReachability]
+	vitals       pollCache[peerStatus]
+	reachability pollCache[wire.VoterReachability]
 	replicas     replicaGrants
 	waits        periodic.WaitLog // owned by the caller of LogReadiness
 	waitsChecked time.Time        // the same
@@ -92,8 +92,8 @@ type Reporter struct {
 // nodeNames has the voters of the document and of the ledger by peer ID.
 type nodeNames map[string]federation.Voter
 
-// of returns the node key and the name of a peer. Only voters have names here.
-func (d nodeNames) of(id string) (key, name string) {
+// lookup returns the node key and the name of a peer. Only voters have names here.
+func (d nodeNames) lookup(id string) (key, name string) {
 	if p, err := peer.Decode(id); err == nil {
 		if k, err := p2p.NodeKey(p); err == nil {
 			key = k.String()
@@ -102,9 +102,9 @@ func (d nodeNames) of(id string) (key, name string) {
 	return key, d[id].Name
 }
 
-// voter returns the status of a voter as far as the names know it.
-func (d nodeNames) voter(id, suffrage string) wire.VoterStatus {
-	key, name := d.of(id)
+// voterStatus returns the status of a voter as far as the names know it.
+func (d nodeNames) voterStatus(id, suffrage string) wire.VoterStatus {
+	key, name := d.lookup(id)
 	return wire.VoterStatus{
 		Name:      name,
 		NodeKey:   key,
@@ -173,14 +173,14 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.ReloadFailed = rp.ReloadFailed.Load()
 	status.IndexFailed = rp.IndexFailed.Load()
 	status.WordsOnly = rp.WordsOnly()
-	status.Expiries = rp.expiries()
+	status.Expiries = rp.listExpiries()
 
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()
 		status.Role = wire.RoleVoter
 		status.Removed = rp.Roster.Removed(r)
-		leader, _ := names.of(string(st.Leader))
+		leader, _ := names.lookup(string(st.Leader))
 		status.Raft = wire.RaftStatus{
 			State:        strings.ToLower(st.Role),
 			Term:         st.Term,
@@ -202,12 +202,12 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	} else {
 		status.Raft.State = "none"
 		for _, id := range rp.Roster.Listed() {
-			status.Voters = append(status.Voters, names.voter(id.String(), wire.RoleVoter))
+			status.Voters = append(status.Voters, names.voterStatus(id.String(), wire.RoleVoter))
 		}
 	}
 
 	status.Regions = rp.Regions()
-	status.Twins = rp.twins()
+	status.Twins = rp.listTwins()
 
 	var err1, err2, err3, err4 error
 	status.StateVersion, err1 = rp.Versions.Status()
@@ -216,7 +216,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.Gaps, err3 = rp.recordGaps()
 	status.OftenDenied, err4 = rp.listOftenDenied()
 	return status, errors.Join(err1, err2, err3, err4,
-		rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status), rp.recoveryStatus(status))
+		rp.addLedgerStatus(&status.Ledger), rp.addAttestationStatus(status), rp.addRecoveryStatus(status))
 }
 
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an
@@ -228,7 +228,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		if removed && string(srv.ID) == rp.Host.ID().String() {
 			continue // this voter may never receive the Raft configuration that removes it
 		}
-		v := names.voter(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
+		v := names.voterStatus(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
 		v.Leader = srv.ID == st.Leader
 		v.Leaving = slices.ContainsFunc(retired, func(id peer.ID) bool { return id.String() == v.PeerID })
 		if v.Leaving && v.Name == "" {
@@ -248,7 +248,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 
 	for _, id := range rp.Roster.Listed() {
 		if !slices.ContainsFunc(list, func(v wire.VoterStatus) bool { return v.PeerID == id.String() }) {
-			list = append(list, names.voter(id.String(), wire.SuffrageAwaited))
+			list = append(list, names.voterStatus(id.String(), wire.SuffrageAwaited))
 		}
 	}
 
@@ -272,7 +272,7 @@ func (rp *Reporter) formerName(nodeKey string) string {
 	return granted.Name
 }
 
-func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
+func (rp *Reporter) addLedgerStatus(l *wire.LedgerStatus) error {
 	return rp.readIfOpen(func(v *fsm.View) error {
 		if seal, err := v.SealAt(v.Seals() - 1); err == nil {
 			l.Seal = sealStatus(seal)
@@ -321,15 +321,15 @@ const (
 	vitalsTimeout = time.Second
 )
 
-// probe has the last results of asking all other voters for something. They are only asked when somebody wants to know.
-type probe[T any] struct {
+// pollCache has the last results of asking all other voters for something. They are only asked when somebody wants to know.
+type pollCache[T any] struct {
 	mu   sync.Mutex // held while asking
 	at   time.Time
 	last []T
 }
 
 // run calls ask for all voters at the same time, unless that was done a moment ago.
-func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
+func (p *pollCache[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -357,11 +357,11 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReachability {
 		v := wire.VoterReachability{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
-		outbound.Go(func() { v.To = reach(ctx, p, rp.PeerManager.Peer(p).Addresses) })
+		outbound.Go(func() { v.To = probeVoter(ctx, p, rp.PeerManager.Peer(p).Addresses) })
 		r, err := rp.StatusClient.Probe(ctx, p)
 		v.From = wire.ProbeResult{Address: r.Address, Fault: r.Fault}
 		if err != nil {
-			v.From = notAsked(err)
+			v.From = skippedProbeResult(err)
 		}
 		outbound.Wait()
 		return v
@@ -370,8 +370,8 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	return &wire.Reachability{Voters: voters}
 }
 
-// notAsked returns the result of a connection that a voter has not tried, because the request to it failed.
-func notAsked(err error) wire.ProbeResult {
+// skippedProbeResult returns the result of a connection that a voter has not tried, because the request to it failed.
+func skippedProbeResult(err error) wire.ProbeResult {
 	result := wire.ProbeResult{Fault: "the probe request failed: " + err.Error(), Cause: wire.ProbeNotAsked}
 	if errors.Is(err, p2p.ErrCallRefused) {
 		result.Cause = wire.ProbeDenied
@@ -379,8 +379,8 @@ func notAsked(err error) wire.ProbeResult {
 	return result
 }
 
-// reach tries a new connection to a voter.
-func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult {
+// probeVoter tries a new connection to a voter.
+func probeVoter(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult {
 	address, err := p2p.Probe(ctx, p, addresses)
 
 	// QUIC waits at a closed port until the time is up, which hides that TCP was refused at once. Only that refusal
@@ -409,18 +409,18 @@ func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult 
 	return result
 }
 
-// vital is what another voter says about itself.
-type vital struct {
+// peerStatus is what another voter says about itself.
+type peerStatus struct {
 	peer               peer.ID
 	*voters.NodeStatus               // nil if the voter does not answer
 	ahead              time.Duration // how far its clock is ahead; 0 without a clock
 }
 
 // hasClock reports whether the voter has told its time. It does not tell a voter that was removed.
-func (v vital) hasClock() bool { return v.NodeStatus != nil && v.ClockMillis != 0 }
+func (v peerStatus) hasClock() bool { return v.NodeStatus != nil && v.ClockMillis != 0 }
 
 // diskStatus returns what a voter that has responded says about its disk, or nil.
-func (v vital) diskStatus() *wire.DiskStatus {
+func (v peerStatus) diskStatus() *wire.DiskStatus {
 	if v.Disk == nil {
 		return nil
 	}
@@ -435,7 +435,7 @@ func (v vital) diskStatus() *wire.DiskStatus {
 
 // addVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
 // calls a voter silent only if the leader does.
-func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []vital) {
+func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 	votes := s.Role == wire.RoleVoter
 	ahead, _ := clockAhead(vitals, votes)
 	s.ClockMillis = ahead.Milliseconds()
@@ -483,23 +483,23 @@ func entryAge(v *fsm.View, index int64, now time.Time) (int64, error) {
 	return max(0, now.UnixMilli()-found.ClockMillis()), nil
 }
 
-// askVitals asks the other voters, if this node is a voter.
-func (rp *Reporter) askVitals(ctx context.Context) []vital {
+// fetchPeerStatusesIfVoter asks the other voters, if this node is a voter.
+func (rp *Reporter) fetchPeerStatusesIfVoter(ctx context.Context) []peerStatus {
 	if rp.Roster.Raft() == nil {
 		return nil
 	}
-	return rp.askVoters(ctx)
+	return rp.fetchPeerStatuses(ctx)
 }
 
-// askVoters asks the other voters to which this node is connected.
-func (rp *Reporter) askVoters(ctx context.Context) []vital {
-	return rp.vitals.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) vital { return rp.askVital(ctx, p) })
+// fetchPeerStatuses asks the other voters to which this node is connected.
+func (rp *Reporter) fetchPeerStatuses(ctx context.Context) []peerStatus {
+	return rp.vitals.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) peerStatus { return rp.fetchPeerStatus(ctx, p) })
 }
 
-// askVital returns at once if there is no connection to the voter. Raft connects again as soon as it can.
-func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
+// fetchPeerStatus returns at once if there is no connection to the voter. Raft connects again as soon as it can.
+func (rp *Reporter) fetchPeerStatus(ctx context.Context, p peer.ID) peerStatus {
 	if !p2p.Connected(rp.Host, p) {
-		return vital{peer: p}
+		return peerStatus{peer: p}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, vitalsTimeout)
@@ -509,10 +509,10 @@ func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
 	wall := rp.Wall()
 	s, err := rp.StatusClient.Status(ctx, p)
 	if err != nil {
-		return vital{peer: p}
+		return peerStatus{peer: p}
 	}
 
-	told := vital{peer: p, NodeStatus: s}
+	told := peerStatus{peer: p, NodeStatus: s}
 	if told.hasClock() {
 		told.ahead = time.UnixMilli(s.ClockMillis).Sub(wall.Add(time.Since(began) / 2).Round(0))
 	}

@@ -16,14 +16,14 @@ func TestNotAsked_TellsRefusalFromFailure(t *testing.T) {
 		errors.Join(p2p.ErrCallRefused): wire.ProbeDenied,
 		context.DeadlineExceeded:        wire.ProbeNotAsked,
 	} {
-		if got := notAsked(err); got.Cause != want || !strings.Contains(got.Fault, err.Error()) {
+		if got := skippedProbeResult(err); got.Cause != want || !strings.Contains(got.Fault, err.Error()) {
 			t.Errorf("%v gives %+v, want the cause %s", err, got, want)
 		}
 	}
 }
 
 func TestReach_ReportsVoterWithoutAddress(t *testing.T) {
-	if got := reach(t.Context(), "voter", nil); got.Cause != wire.ProbeNoAddress {
+	if got := probeVoter(t.Context(), "voter", nil); got.Cause != wire.ProbeNoAddress {
 		t.Errorf("got %+v, want the cause %s", got, wire.ProbeNoAddress)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func (rp *Reporter) twins() (list []wire.TwinStatus) {
+func (rp *Reporter) listTwins() (list []wire.TwinStatus) {
 	for _, tw := range rp.Twins.Found() {
 		s := wire.TwinStatus{
 			Kind:   wire.TwinNode,

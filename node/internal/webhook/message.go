@@ -102,7 +102,7 @@ func newMessage(call *approvals.Request, team string) message {
 	m := message{
 		State: call.State, ID: wire.RequestName(id, call.Entry), Call: id,
 		Team: team, Until: outcome.Time(call.UntilMillis),
-		Agent: safeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: safeName(call.Tool),
+		Agent: sanitizeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: sanitizeName(call.Tool),
 		Rule: strings.Join(call.Rules, ","),
 	}
 	m.Text = m.describe(call)
@@ -135,8 +135,8 @@ func (m *message) describe(call *approvals.Request) string {
 	}
 }
 
-// safeName makes a name harmless that an agent or an MCP server has chosen.
-func safeName(name string) string {
+// sanitizeName makes a name harmless that an agent or an MCP server has chosen.
+func sanitizeName(name string) string {
 	return format.Truncate(unsafeInName.ReplaceAllString(name, "?"), nameBytesMax)
 }
 

@@ -54,13 +54,13 @@ type Config struct {
 // notifier serves one receiver, so a slow one delays no other. Only the goroutine of [Run] uses it.
 type notifier struct {
 	Config
-	posted  map[string]bool        // by webhook-id
-	retries map[string]retry       // by webhook-id
-	recent  map[sender][]time.Time // the posts of the last minute, oldest first
-	open    []approvals.Request    // pending or approved at the last round
-	newest  int64                  // [approvals.View.LatestRequest] at the last round
-	due     time.Time              // of the next round, if nothing changes
-	warned  time.Time              // when a failure was last logged
+	posted        map[string]bool        // by webhook-id
+	retries       map[string]retry       // by webhook-id
+	recent        map[sender][]time.Time // the posts of the last minute, oldest first
+	open          []approvals.Request    // pending or approved at the last round
+	latestRequest int64                  // [approvals.View.LatestRequest] at the last round
+	due           time.Time              // of the next round, if nothing changes
+	warned        time.Time              // when a failure was last logged
 }
 
 // retry is the backoff of a message that could not be posted. Each has its own, so that it delays no other.
@@ -102,15 +102,15 @@ func Run(ctx context.Context, cfg Config) {
 
 // poll runs a round if one is due, or if a request is new or decided.
 func (n *notifier) poll(ctx context.Context) {
-	newest, err := fsm.Query(n.State, func(v *fsm.View) (int64, error) { return v.Approvals().LatestRequest() })
-	hasNews := err == nil && (newest != n.newest || n.hasDecision())
+	latest, err := fsm.Query(n.State, func(v *fsm.View) (int64, error) { return v.Approvals().LatestRequest() })
+	hasNews := err == nil && (latest != n.latestRequest || n.hasDecision())
 	if !hasNews && time.Now().Before(n.due) {
 		return
 	}
 
-	n.newest = newest
+	n.latestRequest = latest
 	n.due = time.Now().Add(rescanInterval)
-	err = n.round(ctx)
+	err = n.runRound(ctx)
 	if err != nil && ctx.Err() == nil && time.Since(n.warned) >= warnInterval {
 		n.warned = time.Now()
 		n.Log.Warn("approvers may not be notified of pending approvals; check --approval-webhook and its receiver",
@@ -133,9 +133,9 @@ func (n *notifier) hasDecision() bool {
 	return decided
 }
 
-// round posts the requests whose state is not posted yet, and forgets the states that are over.
-func (n *notifier) round(ctx context.Context) error {
-	requests, err := fsm.Query(n.State, n.requests)
+// runRound posts the requests whose state is not posted yet, and forgets the states that are over.
+func (n *notifier) runRound(ctx context.Context) error {
+	requests, err := fsm.Query(n.State, n.listRequests)
 	if err != nil {
 		return err
 	}
@@ -181,8 +181,8 @@ func (n *notifier) round(ctx context.Context) error {
 	return errors.Join(err, durable.Replace(n.File, []byte(ids)))
 }
 
-// requests returns the requests that concern the receiver, oldest first.
-func (n *notifier) requests(v *fsm.View) (wanted []approvals.Request, err error) {
+// listRequests returns the requests that concern the receiver, oldest first.
+func (n *notifier) listRequests(v *fsm.View) (wanted []approvals.Request, err error) {
 	var filter approvals.RequestFilter
 	for {
 		page, next, err := v.Approvals().Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
@@ -211,10 +211,10 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		id := messageID(call)
 		earlier, isRetry := n.retries[id]
 		if time.Now().Before(earlier.due) {
-			n.planRound(earlier.due)
+			n.scheduleRound(earlier.due)
 			continue
 		}
-		if !isRetry && !isDecided(call) && !n.takeTurn(call) {
+		if !isRetry && !isDecided(call) && !n.allowPost(call) {
 			continue
 		}
 
@@ -231,7 +231,7 @@ func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (fai
 		isDown := err != nil && !errors.Is(err, errRefused)
 		isSlow := (isRetry || err != nil) && time.Since(began) >= pollInterval
 		if (isDown || isSlow) && i+1 < len(calls) {
-			n.planRound(time.Now())
+			n.scheduleRound(time.Now())
 			break
 		}
 	}
@@ -245,11 +245,11 @@ func (n *notifier) backOff(id string) {
 	next.due = time.Now().Add(periodic.Backoff(pollInterval, rescanInterval, next.failures))
 
 	n.retries[id] = next
-	n.planRound(next.due)
+	n.scheduleRound(next.due)
 }
 
-// planRound makes a round due at the given time, unless one is due earlier.
-func (n *notifier) planRound(at time.Time) {
+// scheduleRound makes a round due at the given time, unless one is due earlier.
+func (n *notifier) scheduleRound(at time.Time) {
 	if at.Before(n.due) {
 		n.due = at
 	}
@@ -259,17 +259,17 @@ func isDecided(call *approvals.Request) bool {
 	return call.State == outcome.RequestApproved || call.State == outcome.RequestRejected
 }
 
-// takeTurn counts a post, if the rates of the call's agent and conversation allow one.
-func (n *notifier) takeTurn(call *approvals.Request) bool {
+// allowPost counts a post, if the rates of the call's agent and conversation allow one.
+func (n *notifier) allowPost(call *approvals.Request) bool {
 	agent := senderOf(call)
-	if !n.checkRate(agent, PostsPerMinute) {
+	if !n.isWithinRate(agent, PostsPerMinute) {
 		return false
 	}
 
 	if call.Conversation != "" {
 		conversation := agent
 		conversation.conversation = call.Conversation
-		if !n.checkRate(conversation, ConversationPostsPerMinute) {
+		if !n.isWithinRate(conversation, ConversationPostsPerMinute) {
 			return false
 		}
 		n.recent[conversation] = append(n.recent[conversation], time.Now())
@@ -279,14 +279,14 @@ func (n *notifier) takeTurn(call *approvals.Request) bool {
 	return true
 }
 
-// checkRate reports whether a sender has room for another post. If not, it plans a round for when it has.
-func (n *notifier) checkRate(from sender, perMinute int) bool {
+// isWithinRate reports whether a sender has room for another post. If not, it plans a round for when it has.
+func (n *notifier) isWithinRate(from sender, perMinute int) bool {
 	times := n.recent[from]
 	if len(times) < perMinute {
 		return true
 	}
 
-	n.planRound(times[0].Add(time.Minute))
+	n.scheduleRound(times[0].Add(time.Minute))
 	return false
 }
 

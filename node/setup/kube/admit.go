@@ -84,8 +84,8 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
 
-// secret derives the secret of a credential from the operator's key. A retry then finds the one that the ledger has.
-func (a *admitter) secret(name string) [32]byte {
+// deriveSecret derives the secret of a credential from the operator's key. A retry then finds the one that the ledger has.
+func (a *admitter) deriveSecret(name string) [32]byte {
 	mac := hmac.New(sha256.New, a.keyFile)
 	mac.Write([]byte("bizra-kubernetes-v1:" + name))
 	return [32]byte(mac.Sum(nil))
@@ -102,7 +102,7 @@ func (a *admitter) invite(ctx context.Context, invite grant.Invite, key string) 
 		return nil, err
 	}
 
-	line.Secret = a.secret(invite.Name)
+	line.Secret = a.deriveSecret(invite.Name)
 	invite.Key = federation.Key(line.Key().Public())
 	_, err = a.operator.Client.Grant(ctx, invite.Name)
 	if errors.Is(err, wire.ErrNotFound) {
@@ -123,13 +123,13 @@ func (a *admitter) addVoters(ctx context.Context) error {
 	for ordinal := 1; ordinal < a.Voters; ordinal++ {
 		name := fmt.Sprintf("%s-%d", a.region, ordinal+1)
 		invite := grant.Invite{Name: name, Role: grant.Voter, Max: 1, ValidMillis: voterValidMillis}
-		invited, err := a.invite(ctx, invite, a.pod(ordinal))
+		invited, err := a.invite(ctx, invite, a.podName(ordinal))
 		if err != nil {
 			return err
 		}
 
 		invitations = append(invitations, invited)
-		used[a.pod(ordinal)] = nil
+		used[a.podName(ordinal)] = nil
 	}
 
 	var newcomers []wire.Grant
@@ -194,7 +194,7 @@ func (a *admitter) addTokens(ctx context.Context) error {
 	var items []grant.Item
 	tokens := Data{}
 	add := func(key, name string, role grant.Role) {
-		token := fmt.Sprintf("bizra_%x", a.secret(name))
+		token := fmt.Sprintf("bizra_%x", a.deriveSecret(name))
 		items = append(items, grant.Item{Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token)})
 		tokens[key] = []byte(token)
 	}
@@ -209,7 +209,7 @@ func (a *admitter) addTokens(ctx context.Context) error {
 }
 
 func (a *admitter) addTestAgent(ctx context.Context) error {
-	seed := a.secret(testAgentID)
+	seed := a.deriveSecret(testAgentID)
 	key := pci.NewKeyFromSeed(seed)
 
 	_, err := a.operator.Client.Agent(ctx, testAgentID)

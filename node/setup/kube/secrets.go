@@ -45,10 +45,10 @@ const (
 )
 
 const (
-	accountDir     = "/var/run/secrets/kubernetes.io/serviceaccount/"
-	requestTimeout = 30 * time.Second
-	answerBytesMax = 4 << 20 // a Secret has at most 1 MiB, before base64
-	pollInterval   = time.Second
+	accountDir       = "/var/run/secrets/kubernetes.io/serviceaccount/"
+	requestTimeout   = 30 * time.Second
+	responseBytesMax = 4 << 20 // a Secret has at most 1 MiB, before base64
+	pollInterval     = time.Second
 )
 
 var errNotFound = errors.New("not found")
@@ -155,18 +155,18 @@ func (c *Cluster) call(ctx context.Context, method, path, media string, body []b
 
 // readSecret decodes an answer of the API server.
 func readSecret(status int, body io.Reader) (Data, error) {
-	var answer struct {
+	var response struct {
 		Data    Data   `json:"data"`
 		Message string `json:"message"`
 	}
-	err := json.NewDecoder(io.LimitReader(body, answerBytesMax)).Decode(&answer)
+	err := json.NewDecoder(io.LimitReader(body, responseBytesMax)).Decode(&response)
 
 	switch status {
 	case http.StatusOK, http.StatusCreated:
-		return answer.Data, err
+		return response.Data, err
 	case http.StatusNotFound:
 		return nil, errNotFound
 	default:
-		return nil, fmt.Errorf("%d %s: %s", status, http.StatusText(status), answer.Message)
+		return nil, fmt.Errorf("%d %s: %s", status, http.StatusText(status), response.Message)
 	}
 }

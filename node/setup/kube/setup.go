@@ -33,7 +33,7 @@ type Setup struct {
 // and the operator's keys are gone.
 func (s *Setup) Run(ctx context.Context) error { return retry(ctx, s.Log, s.attempt) }
 
-func (s *Setup) pod(ordinal int) string { return fmt.Sprintf("%s-%d", s.Release, ordinal) }
+func (s *Setup) podName(ordinal int) string { return fmt.Sprintf("%s-%d", s.Release, ordinal) }
 
 func (s *Setup) attempt(ctx context.Context) error {
 	region, err := s.Secrets.Get(ctx, secretRegion)
@@ -110,7 +110,7 @@ func storeLogin(ctx context.Context, own *login.Context, write func(context.Cont
 
 // bootstrap lets the first pod wait for a login, and logs in there.
 func (s *Setup) bootstrap(ctx context.Context) (*login.Context, error) {
-	line, err := s.firstLine(ctx)
+	line, err := s.bootstrapInvitation(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (s *Setup) bootstrap(ctx context.Context) (*login.Context, error) {
 	own, err := bootstrapper.Login(ctx)
 	if errors.Is(err, setup.ErrKnown) {
 		return nil, fmt.Errorf("%w: %s lost its volume or was rejected during bootstrap: "+
-			"uninstall the release, delete its Secrets and volumes, and reinstall it", errFinal, s.pod(0))
+			"uninstall the release, delete its Secrets and volumes, and reinstall it", errFinal, s.podName(0))
 	}
 	if err != nil {
 		return nil, err
@@ -142,17 +142,17 @@ func (s *Setup) bootstrap(ctx context.Context) (*login.Context, error) {
 	return own, storeLogin(ctx, own, s.Secrets.Change)
 }
 
-func (s *Setup) firstLine(ctx context.Context) (*connect.Invitation, error) {
+func (s *Setup) bootstrapInvitation(ctx context.Context) (*connect.Invitation, error) {
 	lines, err := s.Secrets.Get(ctx, secretInvitations)
 	if err == nil && lines[keyBootstrapPod] == nil {
-		err = s.Secrets.Add(ctx, secretInvitations, Data{keyBootstrapPod: []byte(s.pod(0))})
+		err = s.Secrets.Add(ctx, secretInvitations, Data{keyBootstrapPod: []byte(s.podName(0))})
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	if lines[keyFirstLogin] == nil {
-		return nil, fmt.Errorf("pod %s has not started with an empty volume yet", s.pod(0))
+		return nil, fmt.Errorf("pod %s has not started with an empty volume yet", s.podName(0))
 	}
 	return connect.ParseInvitation(string(lines[keyFirstLogin]))
 }

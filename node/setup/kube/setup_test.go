@@ -84,7 +84,7 @@ func newPod(t *testing.T, prepared *Setup, ordinal int) *Pod {
 
 	return &Pod{
 		Secrets: prepared.Secrets,
-		Name:    prepared.pod(ordinal),
+		Name:    prepared.podName(ordinal),
 		Dir:     t.TempDir(),
 		Region:  setup.Name{Federation: "acme", Region: "eu"},
 		Host:    p2p.Config{Listen: []string{p2p.FromHostPort(free.Addr().String())}},

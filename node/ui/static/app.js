@@ -62,10 +62,10 @@ async function go(address, how) {
   going = new AbortController()
   try {
     const body = posted()
-    const answer = await fetch(address, { signal: going.signal, method: body ? 'POST' : 'GET', body })
-    const next = parse(await answer.text())
+    const response = await fetch(address, { signal: going.signal, method: body ? 'POST' : 'GET', body })
+    const next = parse(await response.text())
     if ($('#log', next)?.dataset.path !== path) return location.assign(address)
-    if (how) history[how](null, '', answer.url)
+    if (how) history[how](null, '', response.url)
     show(next)
     listen()
     return true

@@ -23,8 +23,8 @@ type accusation struct {
 	by, about string
 }
 
-// raise records an alarm of a node.
-func (a *Auditor) raise(by *world.Node, alarm attest.Alarm) {
+// recordAlarm records an alarm of a node.
+func (a *Auditor) recordAlarm(by *world.Node, alarm attest.Alarm) {
 	a.mu.Lock()
 	if a.alarms[alarm.Kind] == nil {
 		a.alarms[alarm.Kind] = map[string]int{}

@@ -70,7 +70,7 @@ func NewAuditor(w *world.World) *Auditor {
 	named := func(name string) Tally { return Tally{name: name, auditor: auditor} }
 	auditor.survival = &survival{
 		Tally:   named(Survival),
-		proofs:  map[string][]acknowledged{},
+		proofs:  map[string][]acknowledgedProof{},
 		entries: map[[32]byte][]byte{},
 	}
 
@@ -124,24 +124,24 @@ func (a *Auditor) Add(name string) *Tally {
 func (a *Auditor) Hooks(watched *world.Node) node.Hooks {
 	// A copy of a voter is not part of the federation, but it may be the only one to have a certificate.
 	if watched.IsCopy() {
-		return node.Hooks{Certificate: func(l attest.NewCertificate) { a.contradiction.learned(watched, l) }}
+		return node.Hooks{Certificate: func(l attest.NewCertificate) { a.contradiction.checkCertificate(watched, l) }}
 	}
 
 	return node.Hooks{
 		Applied: func(res *fsm.Result) {
 			if res.Seal != nil {
-				a.states.seal(watched, watched.Region, res.Seal)
+				a.states.compareSeal(watched, watched.Region, res.Seal)
 				a.mu.Lock()
 				a.sizes[watched.Region] = max(a.sizes[watched.Region], res.Seal.Size)
 				a.mu.Unlock()
 			}
-			a.report(watched, res, nil)
+			a.notifyListener(watched, res, nil)
 		},
 		Certificate: func(l attest.NewCertificate) {
-			a.contradiction.learned(watched, l)
-			a.report(watched, nil, &l)
+			a.contradiction.checkCertificate(watched, l)
+			a.notifyListener(watched, nil, &l)
 		},
-		Alarm: func(alarm attest.Alarm) { a.raise(watched, alarm) },
+		Alarm: func(alarm attest.Alarm) { a.recordAlarm(watched, alarm) },
 	}
 }
 
@@ -155,7 +155,7 @@ func (a *Auditor) LedgerSize(region string) int64 {
 // Listen sets the function that receives everything that nodes report. It may be nil.
 func (a *Auditor) Listen(o Listener) { a.listener.Store(&o) }
 
-func (a *Auditor) report(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
+func (a *Auditor) notifyListener(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
 	if observe := a.listener.Load(); observe != nil && *observe != nil {
 		(*observe)(n, res, l)
 	}

@@ -179,7 +179,7 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 		{"memory that grows", Bounds, "the heap grew", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
-			w.Auditor.bounds.measure = func() size { return grown }
+			w.Auditor.bounds.measure = func() resourceUsage { return grown }
 			w.Auditor.bounds.liveHeap = func() int64 { return grown.heapBytes }
 		}},
 		{
@@ -187,13 +187,13 @@ func TestAuditor_DetectsViolationOfEachInvariant(t *testing.T) {
 			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				grown := w.Auditor.bounds.measureWorld()
 				grown.goroutines = 2*1000 + goroutineSlack
-				w.Auditor.bounds.measure = func() size { return grown }
+				w.Auditor.bounds.measure = func() resourceUsage { return grown }
 			},
 		},
 		{"a queue without end", Bounds, "unread bytes", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.queueBytes = w.Net.QueueBytesMax() + 1
-			w.Auditor.bounds.measure = func() size { return grown }
+			w.Auditor.bounds.measure = func() resourceUsage { return grown }
 		}},
 		{
 			"an epoch that hides inequality", Gini, "of 0 millionths, but the holdings yield 250000",
@@ -369,7 +369,7 @@ func wantViolation(t *testing.T, cfg world.Config, invariant, want string, plant
 			t.Fatalf("an invariant was violated before the test planted anything: %v", err)
 		}
 
-		w.Auditor.bounds.baseline = &size{
+		w.Auditor.bounds.baseline = &resourceUsage{
 			heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
 			goroutines: 1000,
 		}

@@ -22,13 +22,13 @@ const CertificatesCached = 120
 // bounds checks that memory, goroutines and network queues grow only with the ledgers.
 type bounds struct {
 	Tally
-	baseline *size
-	measure  func() size  // nil if the auditor of another world measures the process
-	liveHeap func() int64 // bytes that survived the last garbage collection
+	baseline *resourceUsage
+	measure  func() resourceUsage // nil if the auditor of another world measures the process
+	liveHeap func() int64         // bytes that survived the last garbage collection
 }
 
-// size describes how much a world uses.
-type size struct {
+// resourceUsage describes how much a world uses.
+type resourceUsage struct {
 	heapBytes  int64
 	goroutines int
 	queueBytes int   // of the fullest stream
@@ -82,7 +82,7 @@ func (b *bounds) audit() error {
 }
 
 // heapBytesAllowed returns the limit for the heap of a world that has grown from baseline to now.
-func heapBytesAllowed(baseline, now size, regions, nodes int64) int64 {
+func heapBytesAllowed(baseline, now resourceUsage, regions, nodes int64) int64 {
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
 	allowed += (now.entries - baseline.entries) * entryBytesMax
 
@@ -97,11 +97,11 @@ func liveHeap() int64 {
 	return int64(live[0].Value.Uint64()) //nolint:gosec // a heap of less than 8 EiB
 }
 
-func (b *bounds) measureWorld() size {
+func (b *bounds) measureWorld() resourceUsage {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	w := b.auditor.world
-	s := size{
+	s := resourceUsage{
 		heapBytes:   int64(m.HeapAlloc), //nolint:gosec // a heap of less than 8 EiB
 		goroutines:  runtime.NumGoroutine(),
 		queueBytes:  w.Net.QueueBytes(),
@@ -132,7 +132,7 @@ func ShareBounds(auditors []*Auditor) {
 		a.IgnoreBounds()
 	}
 
-	auditors[0].bounds.measure = func() (all size) {
+	auditors[0].bounds.measure = func() (all resourceUsage) {
 		for _, a := range auditors {
 			s := a.bounds.measureWorld()
 			s.entries += all.entries

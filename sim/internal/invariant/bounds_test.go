@@ -9,7 +9,7 @@ func TestHeapBytesAllowed_GrowsUntilCertificateCachesAreFull(t *testing.T) {
 		nodes   = 1000
 		full    = regions * CertificatesCached
 	)
-	baseline := size{certificates: 7}
+	baseline := resourceUsage{certificates: 7}
 
 	for _, c := range []struct{ formed, wantCached int64 }{
 		{0, regions},
@@ -18,7 +18,7 @@ func TestHeapBytesAllowed_GrowsUntilCertificateCachesAreFull(t *testing.T) {
 		{full - regions + 1, full},
 		{100 * full, full},
 	} {
-		now := size{certificates: baseline.certificates + c.formed}
+		now := resourceUsage{certificates: baseline.certificates + c.formed}
 
 		got := heapBytesAllowed(baseline, now, regions, nodes)
 		want := heapSlackBytes + c.wantCached*nodes*certificateBytes

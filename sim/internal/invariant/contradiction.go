@@ -22,7 +22,7 @@ type contradiction struct {
 	Tally
 	mu        sync.Mutex                        // guards the fields below
 	certified byRegion[Certificate]             // by region and size
-	newestAt  time.Duration                     // when a node first learned of the newest one
+	latestAt  time.Duration                     // when a node first learned of the newest one
 	doubled   map[string]int                    // by region: certificates that contradict another one of the same size
 	verified  map[string]*checkpoint.Checkpoint // by note, because every node reports the same ones
 }
@@ -34,8 +34,8 @@ type Certificate struct {
 	root merkle.Hash
 }
 
-// learned checks a certificate that a node reports.
-func (c *contradiction) learned(reporter *world.Node, cert attest.NewCertificate) {
+// checkCertificate checks a certificate that a node reports.
+func (c *contradiction) checkCertificate(reporter *world.Node, cert attest.NewCertificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -63,7 +63,7 @@ func (c *contradiction) learned(reporter *world.Node, cert attest.NewCertificate
 	body := cp.Body()
 	first, known := c.certified[cert.Origin][cp.Size]
 	if !known {
-		c.newestAt = c.auditor.Age()
+		c.latestAt = c.auditor.Age()
 		c.auditor.Note("%s received a certificate of %s with %d entries", reporter.Name(), cert.Origin, cp.Size)
 		c.certified.put(cert.Origin, cp.Size, Certificate{cert.Note, body, cp.Root})
 		return
@@ -99,8 +99,8 @@ func (c *contradiction) audit() error {
 	return nil
 }
 
-// prefixes compares all certificates of a region up to a size with a certified ledger of that size or more.
-func (c *contradiction) prefixes(region string, size int64, root func(size int64) (merkle.Hash, error)) error {
+// checkPrefixes compares all certificates of a region up to a size with a certified ledger of that size or more.
+func (c *contradiction) checkPrefixes(region string, size int64, root func(size int64) (merkle.Hash, error)) error {
 	c.mu.Lock()
 	list := maps.Clone(c.certified[region])
 	c.mu.Unlock()
@@ -130,13 +130,13 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 }
 
 // Certified returns how many entries of a region the newest certificate covers.
-func (a *Auditor) Certified(region string) (newest int64) {
+func (a *Auditor) Certified(region string) (latest int64) {
 	a.contradiction.mu.Lock()
 	defer a.contradiction.mu.Unlock()
 	for size := range a.contradiction.certified[region] {
-		newest = max(newest, size)
+		latest = max(latest, size)
 	}
-	return newest
+	return latest
 }
 
 // Certificate returns the certificate of a region with the given size.
@@ -179,7 +179,7 @@ func (a *Auditor) certificateCount() (count int64) {
 func (a *Auditor) LastCertifiedAt() time.Duration {
 	a.contradiction.mu.Lock()
 	defer a.contradiction.mu.Unlock()
-	return a.contradiction.newestAt
+	return a.contradiction.latestAt
 }
 
 // CheckpointsCertified returns how many different checkpoints of a region were certified.

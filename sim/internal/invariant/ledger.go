@@ -16,12 +16,12 @@ import (
 // survival checks that every acknowledged proof stays at its position in the region's ledger, also in copies.
 type survival struct {
 	Tally
-	proofs  map[string][]acknowledged // by region; protected by the auditor's mutex
-	entries map[[32]byte][]byte       // that audit has found, by the digest of the proof
+	proofs  map[string][]acknowledgedProof // by region; protected by the auditor's mutex
+	entries map[[32]byte][]byte            // that audit has found, by the digest of the proof
 }
 
-// acknowledged identifies the entry of an acknowledged proof.
-type acknowledged struct {
+// acknowledgedProof identifies the entry of an acknowledged proof.
+type acknowledgedProof struct {
 	region string
 	index  int64
 	digest [32]byte
@@ -31,7 +31,7 @@ type acknowledged struct {
 func (a *Auditor) Acknowledged(region string, receipt *fsm.Receipt) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.survival.proofs[region] = append(a.survival.proofs[region], acknowledged{region, receipt.Index, receipt.Digest})
+	a.survival.proofs[region] = append(a.survival.proofs[region], acknowledgedProof{region, receipt.Index, receipt.Digest})
 }
 
 func (s *survival) audit() error {
@@ -56,7 +56,7 @@ func (s *survival) audit() error {
 
 // auditLedger looks for acknowledged proofs in one node's ledger. Only the leader must have all of them, because other
 // nodes may lag behind.
-func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowledged, isLeader bool) error {
+func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowledgedProof, isLeader bool) error {
 	size, err1 := v.Ledger().Size()
 	first, err2 := v.Ledger().First()
 	if err := errors.Join(err1, err2); err != nil {
@@ -76,9 +76,9 @@ func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowl
 		s.checks.Add(1)
 		var err error
 		if x.index < first {
-			err = s.findPruned(v, first, x)
+			err = s.checkPrunedEntry(v, first, x)
 		} else {
-			err = s.find(v, entries, x)
+			err = s.checkEntry(v, entries, x)
 		}
 		if err != nil {
 			s.Violatedf("entry %d of %s was acknowledged, but is missing from the ledger with %d entries at %s: %w",
@@ -88,9 +88,9 @@ func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowl
 	return nil
 }
 
-// find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof.
+// checkEntry returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof.
 // Later, the entry must be the same.
-func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error {
+func (s *survival) checkEntry(v *fsm.View, entries ledger.View, x acknowledgedProof) error {
 	if entry, known := s.entries[x.digest]; known {
 		data, err := entries.Entry(x.index)
 		if err == nil && !bytes.Equal(data, entry) {
@@ -111,8 +111,8 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 	return nil
 }
 
-// findPruned is find for an entry before a ledger's first one. The auditor's replica must have it, under the same root.
-func (s *survival) findPruned(v *fsm.View, first int64, x acknowledged) error {
+// checkPrunedEntry is find for an entry before a ledger's first one. The auditor's replica must have it, under the same root.
+func (s *survival) checkPrunedEntry(v *fsm.View, first int64, x acknowledgedProof) error {
 	return s.auditor.reexecution.read(x.region, func(whole *fsm.View) error {
 		got, err1 := v.Ledger().Root(first)
 		want, err2 := whole.Ledger().Root(first)
@@ -122,7 +122,7 @@ func (s *survival) findPruned(v *fsm.View, first int64, x acknowledged) error {
 		if got != want {
 			return errors.New("the node has pruned other entries")
 		}
-		return s.find(whole, whole.Ledger(), x)
+		return s.checkEntry(whole, whole.Ledger(), x)
 	})
 }
 
@@ -168,8 +168,8 @@ type states struct {
 	sealed byRegion[[]byte] // checkpoint by region and size; protected by the auditor's mutex
 }
 
-// seal compares a node's seal with that of the first node.
-func (s *states) seal(n *world.Node, region string, seal *entry.Seal) {
+// compareSeal compares a node's seal with that of the first node.
+func (s *states) compareSeal(n *world.Node, region string, seal *entry.Seal) {
 	if n.IsByzantine() {
 		return
 	}
@@ -204,7 +204,7 @@ func (s *states) audit() error {
 				return nil
 			}
 			if seal != nil {
-				s.seal(n, region, seal)
+				s.compareSeal(n, region, seal)
 			}
 			return err
 		})

@@ -38,8 +38,8 @@ func (r *reexecution) read(region string, fn func(*fsm.View) error) error {
 // auditRegion executes the entries that were certified since the last call. Once the faults are healed, some node must
 // have them.
 func (r *reexecution) auditRegion(region string, healed bool) error {
-	newest := r.auditor.Certified(region)
-	if newest == 0 {
+	latest := r.auditor.Certified(region)
+	if latest == 0 {
 		return nil
 	}
 
@@ -60,8 +60,8 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 		r.replicas[region] = replica
 	}
 
-	if replica.Size() >= newest {
-		return r.prefixes(replica, region)
+	if replica.Size() >= latest {
+		return r.checkPrefixes(replica, region)
 	}
 
 	// The entries come from the first node that holds the newest certified checkpoint.
@@ -70,40 +70,40 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 	err := r.auditor.world.EachLedger(region, func(_ *world.Node, v *fsm.View) error {
 		up++
 		first, err := v.Ledger().First()
-		if err != nil || found || first > replica.Size() || !r.holds(v, region, newest) {
+		if err != nil || found || first > replica.Size() || !r.containsCheckpoint(v, region, latest) {
 			return err
 		}
 		found = true
-		if err := r.auditor.contradiction.prefixes(region, newest, v.Ledger().Root); err != nil {
+		if err := r.auditor.contradiction.checkPrefixes(region, latest, v.Ledger().Root); err != nil {
 			return err
 		}
-		if r.forked(replica, v) {
+		if r.hasForked(replica, v) {
 			return nil // the fork is reported already
 		}
-		return r.execute(replica, v, region, newest)
+		return r.execute(replica, v, region, latest)
 	})
 	if err == nil && healed && up > 0 && !found {
-		r.Violatedf("%d entries of %s are attested, but no running node holds them", newest, region)
+		r.Violatedf("%d entries of %s are attested, but no running node holds them", latest, region)
 	}
 	return err
 }
 
-// prefixes compares new certificates with the entries that were executed before.
-func (r *reexecution) prefixes(m *fsm.Machine, region string) error {
+// checkPrefixes compares new certificates with the entries that were executed before.
+func (r *reexecution) checkPrefixes(m *fsm.Machine, region string) error {
 	return fsm.WithView(m, func(v *fsm.View) error {
-		return r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root)
+		return r.auditor.contradiction.checkPrefixes(region, m.Size(), v.Ledger().Root)
 	})
 }
 
-// forked reports whether a ledger differs from the auditor's replica.
-func (r *reexecution) forked(m *fsm.Machine, from *fsm.View) bool {
+// hasForked reports whether a ledger differs from the auditor's replica.
+func (r *reexecution) hasForked(m *fsm.Machine, from *fsm.View) bool {
 	own, err1 := fsm.Query(m, func(v *fsm.View) (merkle.Hash, error) { return v.Ledger().Root(m.Size()) })
 	other, err2 := from.Ledger().Root(m.Size())
 	return err1 == nil && err2 == nil && own != other
 }
 
-// holds reports whether a ledger contains a certified checkpoint.
-func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
+// containsCheckpoint reports whether a ledger contains a certified checkpoint.
+func (r *reexecution) containsCheckpoint(v *fsm.View, region string, size int64) bool {
 	s, err := SealFrom(v, size)
 	c, ok := r.auditor.Certificate(region, size)
 	return err == nil && ok && s.Size == size && bytes.Equal(s.Body(), c.body)

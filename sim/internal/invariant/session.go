@@ -36,7 +36,7 @@ type pendingStep struct {
 	digest [32]byte
 }
 
-func (s *sessions) note(region, session string, add func(*sessionHistory)) {
+func (s *sessions) updateHistory(region, session string, add func(*sessionHistory)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.of[session] == nil {
@@ -57,7 +57,7 @@ func (s *sessions) audit() error {
 			continue
 		}
 
-		history, ok, err := s.settle(h)
+		history, ok, err := s.resolvePendingSteps(h)
 		if err != nil {
 			return fmt.Errorf("sim: session %s: %w", id, err)
 		}
@@ -80,9 +80,9 @@ func (s *sessions) audit() error {
 	return nil
 }
 
-// settle completes a history with the steps without an answer that are in the leader's ledger. They may have taken
+// resolvePendingSteps completes a history with the steps without an answer that are in the leader's ledger. They may have taken
 // effect at any time after the call. Steps that are not in the ledger had no effect.
-func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok bool, err error) {
+func (s *sessions) resolvePendingSteps(h *sessionHistory) (history []linear.Operation, ok bool, err error) {
 	history = append(history, h.known...)
 	if len(h.pending) == 0 {
 		return history, true, nil
@@ -96,7 +96,7 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 	err = leader.Read(func(v *fsm.View) error {
 		ok = true
 		for _, p := range h.pending {
-			r, err := s.receipt(v, p.digest)
+			r, err := s.findReceipt(v, p.digest)
 			if errors.Is(err, fsm.ErrNotFound) {
 				continue
 			}
@@ -116,8 +116,8 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 	return history, ok, err
 }
 
-// receipt looks for a proof in a ledger, and among the entries that it may have pruned.
-func (s *sessions) receipt(v *fsm.View, digest [32]byte) (fsm.Receipt, error) {
+// findReceipt looks for a proof in a ledger, and among the entries that it may have pruned.
+func (s *sessions) findReceipt(v *fsm.View, digest [32]byte) (fsm.Receipt, error) {
 	found, err := v.Receipt(digest)
 	if errors.Is(err, fsm.ErrNotFound) && v.Horizon() > 0 {
 		err = s.auditor.reexecution.read(v.Region(), func(whole *fsm.View) error {
@@ -130,10 +130,10 @@ func (s *sessions) receipt(v *fsm.View, digest [32]byte) (fsm.Receipt, error) {
 
 // RecordOperation records an operation on a shared session, with its outcome.
 func (a *Auditor) RecordOperation(region, session string, op linear.Operation) {
-	a.sessions.note(region, session, func(h *sessionHistory) { h.known = append(h.known, op) })
+	a.sessions.updateHistory(region, session, func(h *sessionHistory) { h.known = append(h.known, op) })
 }
 
 // RecordPending records a step whose client received no response.
 func (a *Auditor) RecordPending(region, session string, op linear.Operation, digest [32]byte) {
-	a.sessions.note(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
+	a.sessions.updateHistory(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
 }

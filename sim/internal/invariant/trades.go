@@ -89,15 +89,15 @@ func (p *property) check(e *marketEvent) {
 		}
 
 		p.Checked()
-		if fault := e.findFaultInSale(&license, lost); fault != "" {
+		if fault := e.describeImproperSale(&license, lost); fault != "" {
 			p.Violatedf("entry %d of %s takes %d units of license %d from %s %s",
 				e.entry.Index, e.region, lost, number, license.Owner, fault)
 		}
 	}
 }
 
-// findFaultInSale returns why the event must not take units from a license, or "" if it is a proper sale.
-func (e *marketEvent) findFaultInSale(license *market.License, units int64) string {
+// describeImproperSale returns why the event must not take units from a license, or "" if it is a proper sale.
+func (e *marketEvent) describeImproperSale(license *market.License, units int64) string {
 	if sale, isSale := e.trade.(market.Buy); !isSale || sale.License != license.Number {
 		return "without payment"
 	}

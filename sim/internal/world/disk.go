@@ -136,11 +136,11 @@ func (m *mount) open(dir string) (store.Store, error) {
 	durable := m.disk.states[id]
 	m.disk.mu.Unlock()
 	if durable == nil {
-		return &mounted{store.NewMemory(fsm.Series()...), m, id}, nil
+		return &mountedStore{store.NewMemory(fsm.Series()...), m, id}, nil
 	}
 
 	live, err := durable.Clone()
-	return &mounted{live, m, id}, err
+	return &mountedStore{live, m, id}, err
 }
 
 func (m *mount) remove(dir string) error {
@@ -160,14 +160,14 @@ func (m *mount) remove(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// mounted is an open state.
-type mounted struct {
+// mountedStore is an open state.
+type mountedStore struct {
 	*store.Memory
 	mount *mount
 	id    string
 }
 
-func (s *mounted) Sync() error {
+func (s *mountedStore) Sync() error {
 	durable, err := s.Clone()
 	if err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s *mounted) Sync() error {
 }
 
 // Close implements [store.Store]. It also syncs, unless the node has crashed.
-func (s *mounted) Close() error {
+func (s *mountedStore) Close() error {
 	if err := s.Sync(); err != nil && !errors.Is(err, errCrashed) {
 		return err
 	}
@@ -212,9 +212,9 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 	}
 
 	if l.node.Machine.tearsWrite() {
-		return errors.Join(errCrashed, l.tear(logs))
+		return errors.Join(errCrashed, l.tearWrite(logs))
 	}
-	if err := l.node.Machine.write(); err != nil {
+	if err := l.node.Machine.beforeWrite(); err != nil {
 		return err
 	}
 	return l.InmemStore.StoreLogs(logs)
@@ -231,23 +231,23 @@ func (l *raftLog) DeleteRange(first, last uint64) error {
 	return l.InmemStore.DeleteRange(first, last)
 }
 
-// write is called before each write to the disk, which fails or takes time if the machine has a fault.
-func (l *raftLog) write() error {
+// beforeWrite is called before each write to the disk, which fails or takes time if the machine has a fault.
+func (l *raftLog) beforeWrite() error {
 	if err := l.mount.check(); err != nil {
 		return err
 	}
-	return l.node.Machine.write()
+	return l.node.Machine.beforeWrite()
 }
 
 func (l *raftLog) Set(key, value []byte) error {
-	if err := l.write(); err != nil {
+	if err := l.beforeWrite(); err != nil {
 		return err
 	}
 	return l.InmemStore.Set(key, value)
 }
 
 func (l *raftLog) SetUint64(key []byte, value uint64) error {
-	if err := l.write(); err != nil {
+	if err := l.beforeWrite(); err != nil {
 		return err
 	}
 	return l.InmemStore.SetUint64(key, value)
@@ -255,9 +255,9 @@ func (l *raftLog) SetUint64(key []byte, value uint64) error {
 
 func (l *raftLog) Close() error { return nil }
 
-// tear writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a
+// tearWrite writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a
 // log drops that when it opens.
-func (l *raftLog) tear(logs []*raft.Log) error {
+func (l *raftLog) tearWrite(logs []*raft.Log) error {
 	l.mount.disk.mu.Lock()
 	defer l.mount.disk.mu.Unlock()
 	l.mount.dead.Store(true)

@@ -41,7 +41,7 @@ func (h *faultyHost) SetStreamHandler(proto protocol.ID, handle network.StreamHa
 		h.Host.SetStreamHandler(proto, func(s network.Stream) { handle(&entriesStream{s, h.node}) })
 	case p2p.ProtocolAttest:
 		h.Host.SetStreamHandler(proto, func(s network.Stream) {
-			if h.silent() {
+			if h.suppressesAttestation() {
 				_ = s.Reset()
 				return
 			}
@@ -60,8 +60,8 @@ func (n *Node) proxy() *Proxy {
 	return nil
 }
 
-// silent reports whether the region suppresses its attestation messages, and counts one.
-func (h *faultyHost) silent() bool {
+// suppressesAttestation reports whether the region suppresses its attestation messages, and counts one.
+func (h *faultyHost) suppressesAttestation() bool {
 	l := h.node.byzantine.Load()
 	if l == nil || !l.Silent.Load() {
 		return false
@@ -71,7 +71,7 @@ func (h *faultyHost) silent() bool {
 }
 
 func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) (network.Stream, error) {
-	if protos[0] == p2p.ProtocolAttest && h.silent() {
+	if protos[0] == p2p.ProtocolAttest && h.suppressesAttestation() {
 		return nil, errSilent
 	}
 
@@ -213,7 +213,7 @@ type entriesStream struct {
 
 func (s *entriesStream) Write(b []byte) (int, error) {
 	if l := s.node.byzantine.Load(); l != nil {
-		b = l.served(b)
+		b = l.rewriteServed(b)
 	}
 	return s.Stream.Write(b)
 }

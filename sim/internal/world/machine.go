@@ -19,8 +19,8 @@ type Machine struct {
 	frozen atomic.Pointer[chan struct{}] // closed when the machine resumes
 }
 
-// write is called before each write to Raft's log and votes.
-func (m *Machine) write() error {
+// beforeWrite is called before each write to Raft's log and votes.
+func (m *Machine) beforeWrite() error {
 	if resumed := m.frozen.Load(); resumed != nil {
 		m.Hits.Add(1)
 		<-*resumed
@@ -36,7 +36,7 @@ func (m *Machine) write() error {
 	return nil
 }
 
-func (m *Machine) free() int64 {
+func (m *Machine) freeBytes() int64 {
 	if m.DiskFull.Load() {
 		m.Hits.Add(1)
 		return 0

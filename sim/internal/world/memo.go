@@ -115,8 +115,8 @@ func newMemo() *memo {
 	}
 }
 
-// functions returns the memo for the configuration of a node with the given disk.
-func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
+// nodeMemo returns the memo for the configuration of a node with the given disk.
+func (m *memo) nodeMemo(on *mount, shareLedgers bool) node.Memo {
 	f := node.Memo{
 		OpenEntries:   m.OpenEntries,
 		OpenStatement: m.OpenStatement,

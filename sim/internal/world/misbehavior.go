@@ -92,8 +92,8 @@ func (m *Misbehavior) changeTimes(logs []*raft.Log) error {
 	return nil
 }
 
-// served returns the bytes that the region's nodes send instead of b.
-func (m *Misbehavior) served(b []byte) []byte {
+// rewriteServed returns the bytes that the region's nodes send instead of b.
+func (m *Misbehavior) rewriteServed(b []byte) []byte {
 	r := m.replacement.Load()
 	if r == nil || !bytes.Contains(b, r.from) {
 		return b

@@ -130,7 +130,7 @@ func (n *Node) Start(ctx context.Context) error {
 		return &raftLog{n.disk.log, env.mount, n}, errors.Join(env.mount.check(), os.MkdirAll(dir, 0o700))
 	}
 	raft.FreeSpace = func(string) (region.DiskSpace, error) {
-		return region.DiskSpace{Bytes: n.Machine.free(), Files: math.MaxInt64}, nil
+		return region.DiskSpace{Bytes: n.Machine.freeBytes(), Files: math.MaxInt64}, nil
 	}
 	cfg := node.Config{
 		DataDir:       n.Dir,
@@ -154,11 +154,11 @@ func (n *Node) Start(ctx context.Context) error {
 		cfg.HTTP = node.HTTPInMemory
 	}
 	if n.world.Config.Prunes {
-		cfg.Keep = n.keep()
+		cfg.Keep = n.retentionPeriod()
 		cfg.Archive = retention.NoArchive
 	}
 	if !n.world.Config.NoMemo {
-		cfg.Memo = n.world.memo.functions(env.mount, n.world.SharesLedgers())
+		cfg.Memo = n.world.memo.nodeMemo(env.mount, n.world.SharesLedgers())
 	}
 	if configure := n.world.Config.Configure; configure != nil {
 		configure(n, &cfg)
@@ -366,8 +366,8 @@ func (n *Node) Address() string {
 	return fmt.Sprintf("%s/p2p/%v", memnet.Address(public[:]), n.ID)
 }
 
-// keep returns how long a node keeps entries if days pass. The second read replica of each region keeps all.
-func (n *Node) keep() retention.Keep {
+// retentionPeriod returns how long a node keeps entries if days pass. The second read replica of each region keeps all.
+func (n *Node) retentionPeriod() retention.Keep {
 	if n.Index == n.world.Config.Voters+1 {
 		return retention.All
 	}

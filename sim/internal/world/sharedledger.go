@@ -345,7 +345,7 @@ func (c *sharedMirror) Close() error {
 // snapshot as the others can prove only what was sealed since, like a node that has just started.
 type sharedState struct {
 	*sharedMirror
-	newest []byte // last recorded certificate; used only by the goroutine that changes the state
+	lastCertificate []byte // last recorded certificate; used only by the goroutine that changes the state
 }
 
 // openReadReplicaState opens a read replica's state at its position on disk.
@@ -368,7 +368,7 @@ func (m *memo) openReadReplicaState(on *mount, dir string, cfg fsm.Config) (node
 }
 
 func (s *sharedState) Certify(signed []byte) (err error) {
-	if bytes.Equal(s.newest, signed) {
+	if bytes.Equal(s.lastCertificate, signed) {
 		return nil
 	}
 
@@ -388,7 +388,7 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 		return err
 	})
 	if err == nil && s.at.key.certified == key {
-		s.newest = signed
+		s.lastCertificate = signed
 	}
 	return err
 }

@@ -76,7 +76,7 @@ func (w *World) DropRegion(name string) {
 // AddVoters gives a new region a stopped bootstrap voter for each key.
 func (w *World) AddVoters(region string, keys []*pci.PrivateKey) error {
 	for i, key := range keys {
-		if err := w.add(region, i, true, key); err != nil {
+		if err := w.addNode(region, i, true, key); err != nil {
 			return err
 		}
 	}
@@ -87,14 +87,14 @@ func (w *World) AddVoters(region string, keys []*pci.PrivateKey) error {
 func (w *World) AddReadReplicas(region string, count int) error {
 	for i := range count {
 		key := w.Config.Key(fmt.Sprintf("%s-replica-%d", region, i))
-		if err := w.add(region, w.Config.Voters+i, false, key); err != nil {
+		if err := w.addNode(region, w.Config.Voters+i, false, key); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) error {
+func (w *World) addNode(region string, index int, votes bool, key *pci.PrivateKey) error {
 	n := &Node{
 		Region: region, Index: index, Votes: votes, world: w, Key: key, disk: newDisk(), document: w.Fed.Document,
 		Dir: filepath.Join(w.Config.Dir, fmt.Sprintf("%s-%d", region, index+1)),

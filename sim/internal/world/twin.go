@@ -200,7 +200,7 @@ func (p *Proxy) divert(voter *Node, proto protocol.ID, s network.Stream) bool {
 		return false
 	}
 
-	chosen := p.choose(caller, voter.Region, proto, s)
+	chosen := p.chooseTwin(caller, voter.Region, proto, s)
 	if chosen == p.original {
 		return false
 	}
@@ -220,7 +220,7 @@ func (p *Proxy) divert(voter *Node, proto protocol.ID, s network.Stream) bool {
 	return true
 }
 
-func (p *Proxy) choose(caller *Node, liar string, proto protocol.ID, s network.Stream) *Twin {
+func (p *Proxy) chooseTwin(caller *Node, liar string, proto protocol.ID, s network.Stream) *Twin {
 	// A real proxy would read this from the request.
 	asksFromStart := proto == p2p.ProtocolEntries && caller.hasEmptyMirror(liar)
 

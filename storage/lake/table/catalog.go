@@ -232,8 +232,8 @@ func (f files) prepare(
 	spec *iceberg.PartitionSpec,
 	properties iceberg.Properties,
 ) error {
-	folder := f.dir(id)
-	if u, err := url.Parse(folder); err != nil || u.JoinPath().String() != folder || strings.ContainsAny(folder, "#?") {
+	dir := f.dir(id)
+	if u, err := url.Parse(dir); err != nil || u.JoinPath().String() != dir || strings.ContainsAny(dir, "#?") {
 		return fmt.Errorf("the Iceberg library treats %q as a URL and would write elsewhere: use an ASCII path "+
 			"without spaces, #, ? or %%, or create a symlink whose path meets these rules",
 			f.dir(id))

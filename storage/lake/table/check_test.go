@@ -30,7 +30,7 @@ type victim struct {
 }
 
 func newVictim(t *testing.T) victim {
-	table := check.Must(folder(t).Create(t.Context(), name, schema, map[string]string{
+	table := check.Must(newDirLake(t).Create(t.Context(), name, schema, map[string]string{
 		"size":                 "1000",
 		ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead,
 	}))
@@ -199,7 +199,7 @@ func TestAppend_ChangesNothingOutsideTable(t *testing.T) {
 
 func TestAppend_WritesValidBoundsForLongStrings(t *testing.T) {
 	schema := arrow.NewSchema(append(schema.Fields()[:2], arrow.Field{Name: "tool", Type: arrow.BinaryTypes.String}), nil)
-	table := check.Must(folder(t).Create(t.Context(), name, schema, map[string]string{ice.ParquetRowGroupLimitKey: "2"}))
+	table := check.Must(newDirLake(t).Create(t.Context(), name, schema, map[string]string{ice.ParquetRowGroupLimitKey: "2"}))
 	long := strings.Repeat("x", 5000)
 	check.NoError(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
 		b := array.NewRecordBuilder(memory.DefaultAllocator, schema)

@@ -82,7 +82,7 @@ func withInterceptor(l *Lake, step func(op, name string, do func() error) error)
 	}}}
 }
 
-func TestAppend_SurvivesFailureAtEveryStep(t *testing.T) { testFailureAtEveryStep(t, folder) }
+func TestAppend_SurvivesFailureAtEveryStep(t *testing.T) { testFailureAtEveryStep(t, newDirLake) }
 
 // atEveryStep calls run with a failure at the first step of a store, then at the second, and so on until run makes no
 // more steps. run receives a new lake twice: sound, and with the failure.
@@ -132,7 +132,7 @@ func testFailureAtEveryStep(t *testing.T, open func(*testing.T) *Lake) {
 }
 
 func TestMaintain_SurvivesFailureAtEveryStep(t *testing.T) {
-	atEveryStep(t, folder, func(t *testing.T, sound, failing *Lake) (err error) {
+	atEveryStep(t, newDirLake, func(t *testing.T, sound, failing *Lake) (err error) {
 		synctest.Test(t, func(t *testing.T) {
 			check.NoError(t, appendRows(t.Context(), createUncompressed(t, sound), 1, 2, 1))
 			table := check.Must(failing.Load(t.Context(), name, schema))
@@ -150,7 +150,7 @@ func TestMaintain_SurvivesFailureAtEveryStep(t *testing.T) {
 }
 
 func TestAppend_SyncsFilesBeforeCommit(t *testing.T) {
-	l := folder(t)
+	l := newDirLake(t)
 	reopenAndCheck(t, l)
 	var mu sync.Mutex
 	var log []string
@@ -183,7 +183,7 @@ func TestAppend_SyncsFilesBeforeCommit(t *testing.T) {
 
 func TestAppend_KeepsOneDataFileOpen(t *testing.T) {
 	var open, created atomic.Int64
-	table := check.Must(withInterceptor(folder(t), func(op, name string, do func() error) error {
+	table := check.Must(withInterceptor(newDirLake(t), func(op, name string, do func() error) error {
 		if data := strings.HasSuffix(name, ".parquet"); data && op == "close" {
 			open.Add(-1)
 		} else if data && op == "create" {
@@ -202,7 +202,7 @@ func TestAppend_KeepsOneDataFileOpen(t *testing.T) {
 }
 
 func TestAppend_StalledWriterDoesNotReportCommit(t *testing.T) {
-	l := folder(t)
+	l := newDirLake(t)
 	table := check.Must(withInterceptor(l, func(op, file string, do func() error) error {
 		if op == "publish" && strings.HasSuffix(file, "/v2.metadata.json") {
 			for other := reopenAndCheck(t, l); size(other) < versionsKept+2; {
@@ -225,7 +225,7 @@ func TestAppend_SurvivesKill(t *testing.T) {
 		}
 	}
 
-	l := folder(t)
+	l := newDirLake(t)
 	for range 20 {
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestAppend_SurvivesKill$")
 		child.Env, child.Stderr = append(os.Environ(), "LAKE_TO_WRITE="+l.catalog.(files).root), os.Stderr

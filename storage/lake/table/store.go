@@ -140,11 +140,11 @@ func (b bucket) publish(ctx context.Context, name string, content []byte, replac
 	err := b.WriteAll(ctx, strings.TrimPrefix(name, b.url), content, &blob.WriterOptions{IfNotExist: !replace})
 	// gcerrors.Code will not do: it takes each error with "301" in its text, as in a request's ID, for a missing
 	// bucket.
-	var answer interface{ HTTPStatusCode() int }
-	if !errors.As(err, &answer) {
+	var httpErr interface{ HTTPStatusCode() int }
+	if !errors.As(err, &httpErr) {
 		return err
 	}
-	if status := answer.HTTPStatusCode(); status == http.StatusPreconditionFailed || status == http.StatusConflict {
+	if status := httpErr.HTTPStatusCode(); status == http.StatusPreconditionFailed || status == http.StatusConflict {
 		return fs.ErrExist
 	}
 	return err

@@ -96,7 +96,9 @@ func createUncompressed(t *testing.T, l *Lake) *Table {
 	return check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.ParquetCompressionKey: "uncompressed"}))
 }
 
-func folder(t *testing.T) *Lake { return check.Must(Open(t.Context(), t.TempDir()+"/new/lake", nil)) }
+func newDirLake(t *testing.T) *Lake {
+	return check.Must(Open(t.Context(), t.TempDir()+"/new/lake", nil))
+}
 
 func count(dir, suffix string) (n int) {
 	filepath.WalkDir(dir, func(path string, d fs.DirEntry, _ error) error {
@@ -108,7 +110,7 @@ func count(dir, suffix string) (n int) {
 	return n
 }
 
-func TestLake_CreateAppendAndList(t *testing.T) { testBasics(t, folder(t)) }
+func TestLake_CreateAppendAndList(t *testing.T) { testBasics(t, newDirLake(t)) }
 
 func testBasics(t *testing.T, l *Lake) {
 	ctx := t.Context()
@@ -146,7 +148,7 @@ func testBasics(t *testing.T, l *Lake) {
 	}
 }
 
-func TestAppend_OneOfConcurrentWritersWins(t *testing.T) { testWritersAtOnce(t, folder(t)) }
+func TestAppend_OneOfConcurrentWritersWins(t *testing.T) { testWritersAtOnce(t, newDirLake(t)) }
 
 func testWritersAtOnce(t *testing.T, l *Lake) {
 	const writers, rounds = 4, 4
@@ -187,7 +189,7 @@ func (r *refusing) CommitTable(
 }
 
 func TestAppend_DoesNotRetryConflict(t *testing.T) {
-	l := &Lake{catalog: &refusing{catalog: folder(t).catalog}}
+	l := &Lake{catalog: &refusing{catalog: newDirLake(t).catalog}}
 	table := check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.CommitNumRetriesKey: "4"}))
 	if err := appendRows(t.Context(), table, 1); !errors.Is(err, ErrConflict) {
 		t.Errorf("a refused commit: %v, want ErrConflict", err)
@@ -195,7 +197,7 @@ func TestAppend_DoesNotRetryConflict(t *testing.T) {
 }
 
 func TestLake_RepairsVersionHint(t *testing.T) {
-	l := folder(t)
+	l := newDirLake(t)
 	check.NoError(t, appendRows(t.Context(), reopenAndCheck(t, l), 1))
 	for _, hint := range []string{"", "1", "99", "\x00"} {
 		check.NoError(t, os.WriteFile(reopenAndCheck(t, l).Location()+"/metadata/version-hint.text", []byte(hint), 0o600))
@@ -206,7 +208,7 @@ func TestLake_RepairsVersionHint(t *testing.T) {
 }
 
 func TestLake_MovedTableIsReadOnly(t *testing.T) {
-	l, dir := folder(t), t.TempDir()+"/moved"
+	l, dir := newDirLake(t), t.TempDir()+"/moved"
 	check.NoError(t, appendRows(t.Context(), reopenAndCheck(t, l), 1, 2))
 	check.NoError(t, os.Rename(l.catalog.(files).root, dir))
 	l = check.Must(Open(t.Context(), dir, nil))
@@ -219,7 +221,7 @@ func TestLake_MovedTableIsReadOnly(t *testing.T) {
 }
 
 func TestScan_AppliesDeleteFiles(t *testing.T) {
-	ctx, l := t.Context(), folder(t)
+	ctx, l := t.Context(), newDirLake(t)
 	table := check.Must(l.Create(ctx, name, schema, map[string]string{ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead}))
 	check.NoError(t, appendRows(ctx, table, 1, 1))
 	table.ice = check.Must(table.ice.Delete(ctx, iceberg.EqualTo(iceberg.Reference("idx"), int64(1)), nil))
@@ -235,7 +237,7 @@ func TestScan_AppliesDeleteFiles(t *testing.T) {
 }
 
 func TestScan_RejectsManifestThatHidesFile(t *testing.T) {
-	ctx, l := t.Context(), folder(t)
+	ctx, l := t.Context(), newDirLake(t)
 	table := reopenAndCheck(t, l)
 	check.NoError(t, appendRows(ctx, table, 1))
 	s := table.ice.CurrentSnapshot()
@@ -253,7 +255,7 @@ func TestScan_RejectsManifestThatHidesFile(t *testing.T) {
 func TestMaintain_BoundsFilesAndSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC))) // every real file is now old
-		ctx, l := t.Context(), folder(t)
+		ctx, l := t.Context(), newDirLake(t)
 		table := createUncompressed(t, l)
 		old, young := table.Location()+"/data/old.orphan", table.Location()+"/data/young.orphan"
 		var readers []*Table
@@ -303,7 +305,7 @@ func TestTable_MemoryDoesNotGrowWithRows(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 
-	table := reopenAndCheck(t, folder(t))
+	table := reopenAndCheck(t, newDirLake(t))
 	before := heap()
 	calls := 0
 	measure := func(doing string) {

@@ -47,8 +47,8 @@ func (k *work) awaitAttested(ctx context.Context, at *node.Node, t *tally, proof
 	})
 }
 
-// timeWaits returns how long the clients of honest regions have waited.
-func (k *work) timeWaits() report.Timing {
+// measureWaits returns how long the clients of honest regions have waited.
+func (k *work) measureWaits() report.Timing {
 	var took []time.Duration
 	for _, group := range k.agentGroupsOf(false) {
 		took = append(took, group.tally.waited...)

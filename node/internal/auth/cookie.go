@@ -15,47 +15,47 @@ import (
 
 // Purposes of sealed texts. A text is not valid for another purpose.
 const (
-	sealSession = "bizra session v1" // a user who has signed in at the provider
-	sealToken   = "bizra token v1"   //nolint:gosec // not a credential, but the purpose of one
-	sealLogin   = "bizra login v1"   // a login that waits for the provider
+	purposeSession = "bizra session v1" // a user who has signed in at the provider
+	purposeToken   = "bizra token v1"   //nolint:gosec // not a credential, but the purpose of one
+	purposeLogin   = "bizra login v1"   // a login that waits for the provider
 )
 
 // lifetimeOf returns the longest time for which a sealed text is valid.
 func lifetimeOf(purpose string) time.Duration {
-	if purpose == sealToken {
+	if purpose == purposeToken {
 		return tokenRemember
 	}
 	return personRemember
 }
 
-// sealer creates texts that a browser can store, but neither read nor change.
-type sealer struct{ key []byte }
+// cookieCipher creates texts that a browser can store, but neither read nor change.
+type cookieCipher struct{ key []byte }
 
-// sealer returns the provider's sealer. Without a provider, cookies are valid only in this process.
-func (c *SSO) sealer() sealer {
+// cookieCipher returns the provider's sealer. Without a provider, cookies are valid only in this process.
+func (c *SSO) cookieCipher() cookieCipher {
 	if c.provider != nil {
-		return c.provider.sealer
+		return c.provider.cookies
 	}
 	c.ownKeyOnce.Do(func() { c.ownKey = []byte(rand.Text()) })
-	return sealer{c.ownKey}
+	return cookieCipher{c.ownKey}
 }
 
-type sealed struct {
+type cookiePayload struct {
 	Expires int64           `json:"e"` // in seconds since 1970
 	Value   json.RawMessage `json:"v"`
 }
 
-func (s sealer) aead() cipher.AEAD {
+func (s cookieCipher) aead() cipher.AEAD {
 	key := sha256.Sum256(s.key)
 	block, _ := aes.NewCipher(key[:])              // fails only for a key of another size
 	aead, _ := cipher.NewGCMWithRandomNonce(block) // fails only for another cipher
 	return aead
 }
 
-func (s sealer) seal(purpose string, v any, valid time.Duration) (string, error) {
+func (s cookieCipher) encrypt(purpose string, v any, valid time.Duration) (string, error) {
 	value, err := json.Marshal(v)
 	if err == nil {
-		value, err = json.Marshal(sealed{time.Now().Add(valid).Unix(), value})
+		value, err = json.Marshal(cookiePayload{time.Now().Add(valid).Unix(), value})
 	}
 	if err != nil {
 		return "", fmt.Errorf("write cookie: %w", err)
@@ -65,14 +65,14 @@ func (s sealer) seal(purpose string, v any, valid time.Duration) (string, error)
 	return base64.StdEncoding.EncodeToString(encrypted), nil
 }
 
-func (s sealer) open(purpose, text string, into any) error {
+func (s cookieCipher) decrypt(purpose, text string, into any) error {
 	encrypted, _ := pci.DecodeBase64(text)
 	value, err := s.aead().Open(nil, nil, encrypted, []byte(purpose))
 	if err != nil {
 		return ErrUnknown
 	}
 
-	var in sealed
+	var in cookiePayload
 	err = json.Unmarshal(value, &in)
 	expired := time.Now().Unix() >= in.Expires
 	lastsTooLong := in.Expires > time.Now().Add(lifetimeOf(purpose)+clocksDiffer).Unix()

@@ -110,7 +110,7 @@ func TestWait_GivesUpOnMissedPatternWithinSeconds(t *testing.T) {
 
 		began := time.Now()
 		var err error
-		timing, err = r.timePatterns(ctx)
+		timing, err = r.measurePatterns(ctx)
 		took = time.Since(began)
 		return errors.Join(err, r.world.Close())
 	})

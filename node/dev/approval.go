@@ -7,9 +7,9 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// prepareAsking makes a step a request, or gives it its approval. waits is true if its request has no answer yet. The
+// prepareApproval makes a step a request, or gives it its approval. waits is true if its request has no answer yet. The
 // agent then goes on with other work, and looks again in its next session.
-func (w *worker) prepareAsking(ctx context.Context, planned *step) (waits bool, err error) {
+func (w *worker) prepareApproval(ctx context.Context, planned *step) (waits bool, err error) {
 	work := planned.Action
 
 	// A rejection is final, so the example makes another call, and a visitor always has something to decide. The loop

@@ -11,15 +11,15 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// used is the cost of a run on this machine.
-type used struct {
+// runCost is the cost of a run on this machine.
+type runCost struct {
 	wall, cpu  time.Duration
 	goroutines int
 	phases     []report.Phase
 }
 
 // update adds what was used since the last call to a phase and to the total.
-func (u *used) update(phase string, wall, cpu time.Duration) {
+func (u *runCost) update(phase string, wall, cpu time.Duration) {
 	if k := len(u.phases); k == 0 || u.phases[k-1].Name != phase {
 		u.phases = append(u.phases, report.Phase{Name: phase})
 	}
@@ -31,15 +31,15 @@ func (u *used) update(phase string, wall, cpu time.Duration) {
 }
 
 // watchRun measures a run in real time and reports its progress, until the caller calls stop.
-func watchRun(s shape, progress func(Progress)) (stop func() used) {
+func watchRun(s shape, progress func(Progress)) (stop func() runCost) {
 	began := time.Now()
-	cpu := processTime()
-	var u used
+	cpu := processCPUTime()
+	var u runCost
 	var task periodic.Task
 	sample := func() Progress {
-		p := s.current()
+		p := s.currentProgress()
 		u.goroutines = max(u.goroutines, runtime.NumGoroutine())
-		u.update(p.Phase, time.Since(began), processTime()-cpu)
+		u.update(p.Phase, time.Since(began), processCPUTime()-cpu)
 		return p
 	}
 
@@ -50,14 +50,14 @@ func watchRun(s shape, progress func(Progress)) (stop func() used) {
 		return progressInterval
 	})
 
-	return func() used {
+	return func() runCost {
 		task.Stop()
 		sample()
 		return u
 	}
 }
 
-func (u used) addTo(r *report.Report) {
+func (u runCost) addTo(r *report.Report) {
 	r.WallSeconds = u.wall.Seconds()
 	r.CPUSeconds = u.cpu.Seconds()
 	r.GoroutinesMax = u.goroutines
@@ -65,8 +65,8 @@ func (u used) addTo(r *report.Report) {
 	r.Phases = u.phases
 }
 
-// processTime returns the processor time that this process has used, or 0 if the system does not report it.
-func processTime() time.Duration {
+// processCPUTime returns the processor time that this process has used, or 0 if the system does not report it.
+func processCPUTime() time.Duration {
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {
 		return 0
@@ -91,8 +91,8 @@ func peakMemory() int64 {
 	return u.Maxrss << 10
 }
 
-// machine describes this machine.
-func machine() report.Machine {
+// describeMachine describes this machine.
+func describeMachine() report.Machine {
 	return report.Machine{
 		CPUs:   runtime.GOMAXPROCS(0),
 		Model:  proc.Field("cpuinfo", "model name"),

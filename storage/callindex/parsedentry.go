@@ -37,8 +37,8 @@ func (e *parsedEntry) parentResult() string {
 	return e.ParentResult()
 }
 
-// at returns a field of payload.data, or null.
-func (e *parsedEntry) at(name string) pci.Value {
+// field returns a field of payload.data, or null.
+func (e *parsedEntry) field(name string) pci.Value {
 	for i := range e.data {
 		if e.data[i].Name == name {
 			return e.data[i].Value

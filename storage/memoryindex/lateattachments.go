@@ -8,7 +8,7 @@ import (
 // Bind names the ledger that feeds the index. If the index was fed by another one, Bind deletes it and returns
 // [ErrRestarted].
 func (x *Index) Bind(ctx context.Context, ledger string) error {
-	return x.do(ctx, func(ctx context.Context) error {
+	return x.withOpenFile(ctx, func(ctx context.Context) error {
 		var was string
 		if err := x.db.QueryRowContext(ctx, `SELECT ledger FROM position`).Scan(&was); err != nil || was == ledger {
 			return err

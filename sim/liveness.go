@@ -22,8 +22,8 @@ const (
 	stragglersNamed = 5
 )
 
-// waitFor shows in the progress what the run is waiting for. "" means nothing.
-func (r *run) waitFor(what string) { r.update(func(p *Progress) { p.Waiting = what }) }
+// setWaitingFor shows in the progress what the run is waiting for. "" means nothing.
+func (r *run) setWaitingFor(what string) { r.updateProgress(func(p *Progress) { p.Waiting = what }) }
 
 // catchUp is the state of the wait after the faults.
 type catchUp struct {
@@ -34,13 +34,13 @@ type catchUp struct {
 	reported   bool      // the stragglers
 }
 
-// liveness waits until everything committed is attested and every node knows it, for at most [Plan.Liveness].
-func (r *run) liveness(ctx context.Context) error {
+// awaitLiveness waits until everything committed is attested and every node knows it, for at most [Plan.Liveness].
+func (r *run) awaitLiveness(ctx context.Context) error {
 	wait := &catchUp{run: r, began: time.Now(), nextSample: r.elapsed() + time.Second}
 	const what = "everything committed to be attested and known to every node"
 	err := r.world.Auditor.AwaitProgress(ctx, r.plan.Liveness, what, func() (bool, error) {
-		missing, err := wait.missing(ctx)
-		r.waitFor(missing)
+		missing, err := wait.describeMissing(ctx)
+		r.setWaitingFor(missing)
 		return missing == "", err
 	})
 
@@ -49,9 +49,9 @@ func (r *run) liveness(ctx context.Context) error {
 		return nil
 	case errors.Is(err, invariant.ErrNoQuorum):
 		r.attestation = report.AttestationStopped
-		r.event("attestation has stopped: too few regions are honest")
+		r.recordEvent("attestation has stopped: too few regions are honest")
 		return nil
-	case r.decided():
+	case r.isDecided():
 		return errDecided
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -59,11 +59,11 @@ func (r *run) liveness(ctx context.Context) error {
 	return err
 }
 
-// missing returns what the run is still waiting for, or "".
-func (c *catchUp) missing(ctx context.Context) (string, error) {
+// describeMissing returns what the run is still waiting for, or "".
+func (c *catchUp) describeMissing(ctx context.Context) (string, error) {
 	if c.elapsed() >= c.nextSample {
 		c.nextSample += time.Second
-		c.sample()
+		c.sampleTimeline()
 	}
 
 	if err := c.world.advanceDays(ctx); err != nil {
@@ -72,12 +72,12 @@ func (c *catchUp) missing(ctx context.Context) (string, error) {
 	if replaced, err := c.world.advanceSuccessions(ctx); !replaced {
 		return "voters to be replaced", err
 	}
-	if !c.work.idle() {
+	if !c.work.isIdle() {
 		return "the last receipts", nil
 	}
 
 	proofs := c.work.counts()
-	c.update(func(p *Progress) { p.Attested = max(p.Attested, proofs.Attested) })
+	c.updateProgress(func(p *Progress) { p.Attested = max(p.Attested, proofs.Attested) })
 	if waiting := proofs.Committed - proofs.Attested; waiting > 0 {
 		return fmt.Sprintf("certificates for %d proofs", waiting), c.checkQuorum()
 	}
@@ -93,13 +93,13 @@ func (c *catchUp) missing(ctx context.Context) (string, error) {
 	if c.attestedAt.IsZero() {
 		c.attestedAt = time.Now()
 	}
-	if lagging := c.measure.lagging(); len(lagging) > 0 {
-		return c.awaitNodes(lagging, "have the latest certificates"), nil
+	if lagging := c.measure.laggingNodes(); len(lagging) > 0 {
+		return c.describeWait(lagging, "have the latest certificates"), nil
 	}
 
-	starting, err := c.world.notCaughtUp()
+	starting, err := c.world.laggingNodes()
 	if len(starting) > 0 {
-		return c.awaitNodes(starting, "catch up after a restart"), err
+		return c.describeWait(starting, "catch up after a restart"), err
 	}
 	if c.world.Config.Prunes {
 		if synced, err := c.world.Auditor.Synced(); !synced {
@@ -129,8 +129,8 @@ func (c *catchUp) checkQuorum() error {
 	return nil
 }
 
-// awaitNodes describes the wait for nodes to do something, and reports them once if they are late.
-func (c *catchUp) awaitNodes(nodes []*world.Node, to string) string {
+// describeWait describes the wait for nodes to do something, and reports them once if they are late.
+func (c *catchUp) describeWait(nodes []*world.Node, to string) string {
 	late := newStraggler(nodes, to)
 	if !c.reported && time.Since(c.attestedAt) >= stragglerTime {
 		c.reported = true
@@ -149,12 +149,12 @@ func newStraggler(nodes []*world.Node, to string) report.Straggler {
 
 func (r *run) addStraggler(late report.Straggler) {
 	r.stragglers = append(r.stragglers, late)
-	r.event(late.String())
+	r.recordEvent(late.String())
 }
 
-// notCaughtUp returns the restarted nodes of honest regions that are not ready to serve. It returns an error if one
+// laggingNodes returns the restarted nodes of honest regions that are not ready to serve. It returns an error if one
 // of them has failed.
-func (w *testbed) notCaughtUp() (nodes []*world.Node, err error) {
+func (w *testbed) laggingNodes() (nodes []*world.Node, err error) {
 	for _, n := range w.All() {
 		if n.Running() == nil || n.Starts < 2 {
 			continue

@@ -18,18 +18,18 @@ import (
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
-// sealed is the part of a ledger between two seals.
-type sealed struct {
+// sealRange is the part of a ledger between two seals.
+type sealRange struct {
 	entries     [][]byte
 	seal        *entry.Seal
 	certificate []byte // nil if the seal has none
 }
 
-// readSealed returns the entries of a region between two certified sizes.
-func (w *testbed) readSealed(region string, from, to int64) (parts []sealed, err error) {
+// readSealRanges returns the entries of a region between two certified sizes.
+func (w *testbed) readSealRanges(region string, from, to int64) (parts []sealRange, err error) {
 	err = w.Voters(region)[0].Read(func(v *fsm.View) (err error) {
 		for from < to {
-			var p sealed
+			var p sealRange
 			if p.seal, err = invariant.SealFrom(v, from+1); err != nil {
 				return err
 			}
@@ -50,7 +50,7 @@ func (w *testbed) readSealed(region string, from, to int64) (parts []sealed, err
 // executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the processor time that the
 // whole process used meanwhile, and the size of the stores afterward. It must not be called in virtual time.
 func executeOnDisk(
-	dir string, doc *federation.Document, ledgers map[string][]sealed,
+	dir string, doc *federation.Document, ledgers map[string][]sealRange,
 ) (cpu time.Duration, bytes int64, err error) {
 	for region, parts := range ledgers {
 		st, err := node.OSEnv().OpenStore(filepath.Join(dir, region), pebblestore.Options{
@@ -68,7 +68,7 @@ func executeOnDisk(
 		}
 
 		runtime.GC() // earlier garbage is not the voter's
-		began := processTime()
+		began := processCPUTime()
 		for i := 0; i < len(parts) && err == nil; i++ {
 			err = parts[i].execute(replica, doc)
 		}
@@ -76,7 +76,7 @@ func executeOnDisk(
 		if err := errors.Join(err, replica.Close()); err != nil { // Close writes everything to the disk
 			return 0, 0, err
 		}
-		cpu += processTime() - began
+		cpu += processCPUTime() - began
 	}
 
 	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
@@ -91,7 +91,7 @@ func executeOnDisk(
 
 // execute verifies and applies the entries one by one, as if each arrived alone. It then computes the seal, and
 // verifies its certificate.
-func (p sealed) execute(replica follow.Replica, doc *federation.Document) (err error) {
+func (p sealRange) execute(replica follow.Replica, doc *federation.Document) (err error) {
 	for i := range p.entries {
 		parsed, _, err := follow.ParseEntries(p.entries[i:i+1], true)
 		if err == nil {

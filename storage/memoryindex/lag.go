@@ -20,8 +20,8 @@ type boundIndex struct {
 	generation string
 }
 
-// searchBehind answers with what the index has now, and says what it lacks. It does not wait for the follower's turn.
-func (f *Follower) searchBehind(
+// searchWhileLagging answers with what the index has now, and says what it lacks. It does not wait for the follower's turn.
+func (f *Follower) searchWhileLagging(
 	ctx context.Context, allowed func(key string) bool, query wire.MemoryQuery,
 ) (list wire.MemoryList, err error) {
 	view, err := f.ledger.View()
@@ -54,7 +54,7 @@ func (f *Follower) searchBehind(
 	if err != nil {
 		return list, err
 	}
-	list.Memories = shown(found...)
+	list.Memories = toWireMemories(found...)
 	list.Behind, err = lagOf(view, indexed)
 	return list, err
 }

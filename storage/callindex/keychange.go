@@ -90,8 +90,8 @@ func (k *KeyChange) latestUncompared(ctx context.Context, name string, wanted co
 
 	const query = `SELECT c.agent, min(c.entry), max(c.entry) FROM words CROSS JOIN calls c ON c.ran = words.rowid
 		WHERE words MATCH ? AND c.replicas = ? AND c.entry IS NOT NULL GROUP BY c.agent ORDER BY 3 DESC`
-	approved := match(&wire.CallQuery{Agent: name, Tool: wanted.tool, Verdict: string(outcome.Allowed)})
-	instances, err := search(ctx, k.index, query, []any{approved, wanted.instances},
+	approved := fullTextQuery(&wire.CallQuery{Agent: name, Tool: wanted.tool, Verdict: string(outcome.Allowed)})
+	instances, err := queryAll(ctx, k.index, query, []any{approved, wanted.instances},
 		func(one *instance) []any { return []any{&one.id, &one.first, &one.last} })
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (k *KeyChange) latestUncompared(ctx context.Context, name string, wanted co
 		agent, err := k.view.Registry().Agent(one.id)
 		hasCurrentKey := err == nil && min(agent.RegisteredEntry, one.first) >= k.entry
 		if !hasCurrentKey || !wanted.hasCurrentKey {
-			return k.index.first(ctx, `entry = ?`, one.last)
+			return k.index.findLatest(ctx, `entry = ?`, one.last)
 		}
 	}
 	return nil, nil //nolint:nilnil // there is none
