@@ -28,7 +28,7 @@ type agentGroup struct {
 	draw   *rand.Rand
 	agents []*fsmtest.Sender
 
-	// Jobs that do not wait for an answer.
+	// Jobs that do not wait for a response.
 	urgent   jobs // repeat a proof without a response, or prepare an offender
 	sessions jobs
 	trades   jobs // at most one
@@ -105,11 +105,11 @@ type script interface {
 type job struct {
 	session *agentSession
 	script  script
-	pending []*proof // signed and not answered yet
+	pending []*proof // signed, but without a response so far
 	queue   *jobs    // where it waits between two requests
 }
 
-// nextProofs returns the proofs to send: those without an answer, or up to n new ones.
+// nextProofs returns the proofs to send: those without a response, or up to n new ones.
 func (j *job) nextProofs(n int) []*proof {
 	switch {
 	case j.pending != nil:
@@ -161,7 +161,8 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 	c.licensedMillis = c.world.WallMillis()
 	var all []*proof
 	for i, a := range c.agents {
-		all = append(all, c.signRegistration(a), c.signPayment(a, grantsTotal/int64(len(c.agents))), c.signFirstLicense(i))
+		all = append(all, c.signRegistration(a), c.signPayment(a, grantsTotal/int64(len(c.agents))),
+			c.signFirstLicense(i))
 	}
 
 	for part := range slices.Chunk(all, submit.ProofsMax) {
@@ -195,8 +196,8 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 	return last, nil
 }
 
-// handleResults lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
-// did.
+// handleResults lets a job continue after a response. For each proof, it reports whether it failed only because an
+// earlier one did.
 func (c *agentGroup) handleResults(j *job, outcomes []submit.Result) (follows []bool) {
 	follows = []bool{false}
 	more := j.script != nil

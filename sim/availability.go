@@ -8,7 +8,8 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// measureAvailability measures how agents were served. It returns nil unless the run had faults and completed its workload.
+// measureAvailability measures how agents were served. It returns nil unless the run had faults and completed its
+// workload.
 func (r *run) measureAvailability() *report.Availability {
 	if len(r.plan.Faults) == 0 || r.moments[len(r.moments)-1].At < r.plan.Work.Duration.Seconds() {
 		return nil
@@ -35,7 +36,8 @@ func (r *run) measureAvailability() *report.Availability {
 	return result
 }
 
-// longestOutages returns the longest outage that followed each fault. It returns none if no fault has tested a recovery.
+// longestOutages returns the longest outage that followed each fault. It returns none if no fault has tested a
+// recovery.
 func (r *run) longestOutages() (list []report.Outage) {
 	isTested := false
 	for i, fault := range r.faults {

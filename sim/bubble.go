@@ -43,8 +43,8 @@ func (d *Watchdog) Saw(p Progress) {
 // Stop ends the watchdog.
 func (d *Watchdog) Stop() { d.timer.Stop() }
 
-// dumpGoroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of
-// thousands.
+// dumpGoroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds
+// of thousands.
 func dumpGoroutines() []byte {
 	var b bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&b, 1) // writing to memory does not fail

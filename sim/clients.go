@@ -162,7 +162,7 @@ func (c *sessionClient) register(ctx context.Context, n *world.Node) bool {
 		if _, err := c.send(ctx, n, c.world.SignRegistration(c.region, c.agents[c.number])); err != nil {
 			return false
 		}
-		c.registered = true // by this proof, or by an earlier one whose answer was lost
+		c.registered = true // by this proof, or by an earlier one whose response was lost
 	}
 
 	data := map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}

@@ -323,7 +323,7 @@ func (c *crowd) checkPropagation(b *testing.B) {
 	}
 }
 
-// profile writes processor profiles while the crowd starts, idles and receives certificates, until done is closed. It
+// profile writes CPU profiles while the crowd starts, idles and receives certificates, until done is closed. It
 // runs outside the bubble, in real time.
 func (c *crowd) profile(prefix string, done <-chan struct{}) {
 	tick := time.NewTicker(20 * time.Millisecond)

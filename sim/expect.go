@@ -97,8 +97,8 @@ func (r *run) checkExpectations() {
 	})
 }
 
-// startClients starts clients in the first regions. With [Plan.hasCalmTurns], it starts them only in the first region, and
-// stops them when that region's turn ends.
+// startClients starts clients in the first regions. With [Plan.hasCalmTurns], it starts them only in the first region,
+// and stops them when that region's turn ends.
 func (r *run) startClients(ctx context.Context) (stop func()) {
 	regions := min(3, r.plan.workingRegionCount())
 	duration := r.plan.Work.Duration

@@ -92,7 +92,8 @@ func (f *Fault) regionCount(all int) int {
 // IsByzantine reports whether the fault makes regions lie.
 func (f *Fault) isByzantine() bool { return kinds()[f.Name()].did != "" }
 
-// isToleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
+// isToleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the
+// fault.
 func (f *Fault) isToleratedBy(cfg world.Config) bool {
 	if f.isByzantine() {
 		liars := max(len(f.cfg.Named), f.regionCount(cfg.Regions))

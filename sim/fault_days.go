@@ -47,7 +47,8 @@ func (p Plan) prunes() bool {
 	return slices.ContainsFunc(p.Faults, func(f Planned) bool { return f.Fault.passesDays() })
 }
 
-// agingLedger is a ledger that a fault wants to see pruned. Only whole tiles are, which the workload alone would rarely fill.
+// agingLedger is a ledger that a fault wants to see pruned. Only whole tiles are, which the workload alone would rarely
+// fill.
 type agingLedger struct {
 	region  string
 	tileEnd int64 // the first one beyond the entries that the ledger had when the fault began; 0 until that is known
@@ -142,7 +143,8 @@ func (w *testbed) advanceDays(ctx context.Context) error {
 	return nil
 }
 
-// fillTile appends a proof, which makes the day count, and more while the tile is not full. Other faults may prevent that.
+// fillTile appends a proof, which makes the day count, and more while the tile is not full. Other faults may prevent
+// that.
 func (a *agingLedger) fillTile(ctx context.Context, w *testbed) {
 	leader := w.Leader(a.region)
 	if leader == nil {

@@ -72,8 +72,8 @@ func crashAndWipe(n *world.Node) error {
 	return n.Wipe()
 }
 
-// changeMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
-// it.
+// changeMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the
+// negative of it.
 func changeMachines(change func(m *world.Machine, d time.Duration)) func(*Fault, *testbed) error {
 	return func(f *Fault, _ *testbed) error {
 		d := cmp.Or(f.cfg.Delay, 1)

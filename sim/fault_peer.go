@@ -47,7 +47,8 @@ func peerFaults() map[string]kind {
 			drops:    everything,
 			rpcs:     graftRPCs,
 		}),
-		"censorship": attackers("attackers that drop certificates", attackMethod{interval: time.Second, drops: certificates}),
+		"censorship": attackers("attackers that drop certificates",
+			attackMethod{interval: time.Second, drops: certificates}),
 		"ihave-flood": attackers("advertisements of messages that do not exist", attackMethod{
 			interval: 50 * time.Millisecond,
 			rpcs:     ihaveRPCs,

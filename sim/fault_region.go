@@ -51,8 +51,13 @@ func regionFaults() map[string]kind {
 			trace: leavesEvidence,
 			begin: byzantineFault(voteAll),
 		},
-		"vote-late": {what: "late cosignatures", did: "voted late", delay: 5 * time.Second, begin: byzantineFault(voteLate)},
-		"replay":    {what: "replays of old messages", did: "replayed old messages", begin: byzantineFaultPerRegion(replayStatements)},
+		"vote-late": {
+			what: "late cosignatures", did: "voted late", delay: 5 * time.Second, begin: byzantineFault(voteLate),
+		},
+		"replay": {
+			what: "replays of old messages", did: "replayed old messages",
+			begin: byzantineFaultPerRegion(replayStatements),
+		},
 		"collude": {
 			what:      "collusion to certify two conflicting ledgers",
 			did:       "colluded to attest two histories",
@@ -106,7 +111,7 @@ func (w *testbed) awaitLeader(region string) (n *world.Node, err error) {
 	return n, err
 }
 
-// lastSeal returns the newest seal of a region. It waits for the first one, which is late after a long election.
+// lastSeal returns the latest seal of a region. It waits for the first one, which is late after a long election.
 func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
 	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a checkpoint",
 		func() (bool, error) {
@@ -124,8 +129,8 @@ func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
 	return seal, err
 }
 
-// sendToHonestRegions sends messages to every region that does not lie. It returns at once, so that the workload goes on
-// during the lie. The end of the fault waits for the messages.
+// sendToHonestRegions sends messages to every region that does not lie. It returns at once, so that the workload goes
+// on during the lie. The end of the fault waits for the messages.
 func (l *byzantineRegion) sendToHonestRegions(messages ...[]byte) {
 	from := l.runningHost()
 	for _, region := range l.world.Regions() {

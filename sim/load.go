@@ -45,7 +45,7 @@ type LoadRun struct {
 	AttestedMS report.Quantiles `json:"attested_ms"` // from a proof to its certificate
 	// NetworkBytes is the mean that a voter received from other voters until everything was certified.
 	NetworkBytes float64 `json:"network_bytes"`
-	// CPUSeconds and DiskBytes are measured afterward, by executing all ledgers again in real stores that do not pack.
+	// CPUSeconds and DiskBytes are measured afterward, by replaying all ledgers in real stores that do not pack.
 	CPUSeconds float64 `json:"cpu_seconds"`
 	DiskBytes  int64   `json:"disk_bytes"`
 	Processor  string  `json:"processor"`

@@ -105,7 +105,7 @@ func (k *work) endEpoch(ctx context.Context, at time.Duration) {
 		return
 	}
 
-	// The leap makes the timestamps of requests in flight stale. Those that take longer count as unanswered.
+	// The leap makes the timestamps of requests in flight stale. Those that take longer count as timeouts.
 	_ = k.world.Within(ctx, tradingPauseMax, "the receipts of this epoch", func() (bool, error) {
 		return k.isIdle(), nil
 	})

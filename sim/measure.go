@@ -191,9 +191,9 @@ func (m *measurements) countHonestCertificates(from, until float64) (count int) 
 	return count
 }
 
-// laggingNodes returns the honest nodes that were never down, and lack the latest certificate of a region. Restarted nodes
-// receive the next one. A Byzantine region may have stopped in the middle of publishing, so its certificates do not
-// count.
+// laggingNodes returns the honest nodes that were never down, and lack the latest certificate of a region. Restarted
+// nodes receive the next one. A Byzantine region may have stopped in the middle of publishing, so its certificates do
+// not count.
 func (m *measurements) laggingNodes() []*world.Node {
 	m.mu.Lock()
 	defer m.mu.Unlock()

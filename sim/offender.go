@@ -89,7 +89,10 @@ func actionGates() []gate {
 			name: "ethics", code: pci.RejectFateViolation, reason: "fate-rule-denies", score: fate.ReasonRuleDenies,
 			fail: withField("input", shellCall("rm -rf /").input),
 		},
-		{name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed, fail: (*offender).signSkippedWork},
+		{
+			name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed,
+			fail: (*offender).signSkippedWork,
+		},
 		{
 			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
 			fail: withField("resource", map[string]any{"type": "gpu", "quantity": 1}),
@@ -112,7 +115,10 @@ func runawayGates() []gate {
 			name: "breaker", code: pci.RejectFateViolation, reason: "approval-needed",
 			score: fate.ReasonBreakerOpen, abuse: (*runaway).signAllowedCall,
 		},
-		{name: "budget", code: pci.RejectBudgetExceeded, reason: outcome.ReasonBudgetExceeded, abuse: (*runaway).signRepeatedRead},
+		{
+			name: "budget", code: pci.RejectBudgetExceeded, reason: outcome.ReasonBudgetExceeded,
+			abuse: (*runaway).signRepeatedRead,
+		},
 	}
 }
 
@@ -135,8 +141,8 @@ func failedScores(decision *fate.Decision) string {
 	return strings.Join(reasons, " ")
 }
 
-// refusingGate returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
-// [gates] explains, it returns the code and the reasons.
+// refusingGate returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none
+// of [gates] explains, it returns the code and the reasons.
 func refusingGate(o *submit.Result) string {
 	code := o.Receipt.Code
 	reason := ""

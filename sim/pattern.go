@@ -155,8 +155,8 @@ type patternWatch struct {
 	added  int32 // the node's count of patterns when it was last asked
 }
 
-// isListed reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it asks
-// only if the node may have news.
+// isListed reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it
+// asks only if the node may have news.
 func (w *patternWatch) isListed(name string) bool {
 	added := w.node.Patterns.Load()
 	if added == w.added && !w.remote {

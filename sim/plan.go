@@ -44,7 +44,7 @@ type Plan struct {
 	// the world.
 	Locations []string
 
-	// Blueprint makes the report judge the blueprint's targets, as far as the run tests them.
+	// Blueprint makes the report evaluate the blueprint's targets, as far as the run tests them.
 	Blueprint bool
 
 	// Settle is the time from the start until the workload begins, for nodes to connect. Default: 6 s.

@@ -74,7 +74,7 @@ func (r *run) buildReport() *report.Report {
 	commit, attested := r.addProofsToTimeline(false, func(m *report.Moment) *report.Stages { return &m.Stages })
 	r.addProofsToTimeline(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
 
-	// The remaining figures cover only the certificates of honest regions.
+	// The remaining metrics cover only the certificates of honest regions.
 	maps.DeleteFunc(measured.spread, func(region string, _ map[int64]*arrivals) bool {
 		return r.world.IsByzantine(region)
 	})
@@ -172,9 +172,12 @@ func (r *run) measureFailover() report.Timing {
 	}
 }
 
-// addProofsToTimeline enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
-// long each took until it was committed, and until it was attested. No proof is left out for being too slow.
-func (r *run) addProofsToTimeline(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
+// addProofsToTimeline enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It
+// returns how long each took until it was committed, and until it was attested. No proof is left out for being too
+// slow.
+func (r *run) addProofsToTimeline(
+	liars bool, stages func(*report.Moment) *report.Stages,
+) (commit, attested []time.Duration) {
 	after := func(t time.Time) *report.Stages { // the first moment from t on, or else the last one
 		at := t.Sub(r.measure.began).Seconds()
 		return stages(&r.moments[sort.Search(len(r.moments)-1, func(i int) bool { return r.moments[i].At >= at })])
@@ -285,7 +288,8 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 	}
 }
 
-// medianCertificateSpread returns how a typical certificate spread: the median one, by the time that it took to its last node.
+// medianCertificateSpread returns how a typical certificate spread: the median one, by the time that it took to its
+// last node.
 func (m *measurements) medianCertificateSpread(places *world.Placement) *report.Example {
 	type candidate struct {
 		region string
@@ -509,8 +513,8 @@ func (m *measurements) regionReports(places *world.Placement) (list []report.Reg
 	}
 }
 
-// measureCheckpoints returns how long each checkpoint of an honest region waited for a certificate that covers it. During
-// a stall, most checkpoints never get one of their own.
+// measureCheckpoints returns how long each checkpoint of an honest region waited for a certificate that covers it.
+// During a stall, most checkpoints never get one of their own.
 func (m *measurements) measureCheckpoints(region string) (took []time.Duration) {
 	if m.world.IsByzantine(region) {
 		return nil
@@ -606,7 +610,8 @@ func planSettings(plan Plan) (list []report.Setting) {
 	return list
 }
 
-// listSimplifications says in what a run is easier than a federation in production, or than the largest one that the simulator runs.
+// listSimplifications says in what a run is easier than a federation in production, or than the largest one that the
+// simulator runs.
 func listSimplifications(p Plan) (list []string) {
 	if !p.Config.NoMemo {
 		list = append(list, "Identical work is shared between nodes: one verifies a signature or executes an entry, "+

@@ -141,7 +141,8 @@ func (r *runaway) signAllowedCall() *proof {
 	return r.signAttack(shellCall(allowedChange).data(attackSession))
 }
 
-// signOpaquePayment withholds the arguments of a payment. The click satisfies both the rule on payments and the breaker.
+// signOpaquePayment withholds the arguments of a payment. The click satisfies both the rule on payments and the
+// breaker.
 func (r *runaway) signOpaquePayment() *proof {
 	return r.signAttack(map[string]any{
 		"session":  attackSession,

@@ -65,7 +65,7 @@ func (u runCost) addTo(r *report.Report) {
 	r.Phases = u.phases
 }
 
-// processCPUTime returns the processor time that this process has used, or 0 if the system does not report it.
+// processCPUTime returns the CPU time that this process has used, or 0 if the system does not report it.
 func processCPUTime() time.Duration {
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {

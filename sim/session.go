@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
-// nextSession returns a session that can take its next step. It begins a new one if all others wait for an answer.
+// nextSession returns a session that can take its next step. It begins a new one if all others wait for a response.
 func (c *agentGroup) nextSession() *job {
 	if j := c.sessions.pop(); j != nil {
 		return j

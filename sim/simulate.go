@@ -487,8 +487,8 @@ func (r *run) recordEvent(what string) {
 	r.world.Auditor.Note("%s", what)
 }
 
-// sampleTimeline adds a point to the report's timeline. Its proofs are counted at the end, when all Byzantine regions are
-// known.
+// sampleTimeline adds a point to the report's timeline. Its proofs are counted at the end, when all Byzantine regions
+// are known.
 func (r *run) sampleTimeline() {
 	up := r.world.countRunning()
 	proofs := r.work.sum(r.work.agentGroups)

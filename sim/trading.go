@@ -67,7 +67,8 @@ func (t *trading) next() (trade *proof) {
 
 	// An owner can always renew the license for its cpus.
 	owner := order[0]
-	return t.signMarketAction(t.agents[owner], action.MarketReassess, map[string]any{"license": owner, "price_micro": cpuPrice})
+	return t.signMarketAction(t.agents[owner], action.MarketReassess,
+		map[string]any{"license": owner, "price_micro": cpuPrice})
 }
 
 func (t *trading) onAccepted(*fsm.Receipt) bool {

@@ -246,7 +246,9 @@ func (t *tree) simulate(ctx context.Context) error {
 func (t *tree) buildReport() *report.Report { return cmp.Or(t.summed, t.run.buildReport()) }
 
 func (t *tree) runPhases(ctx context.Context) error {
-	if err := t.forEachBranch(PhaseBootstrap, t.live, func(b *branch) error { return t.bootstrap(ctx, b) }); err != nil {
+	if err := t.forEachBranch(PhaseBootstrap, t.live, func(b *branch) error {
+		return t.bootstrap(ctx, b)
+	}); err != nil {
 		return err
 	}
 

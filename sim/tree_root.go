@@ -48,8 +48,8 @@ type hop struct {
 	index, size int64
 }
 
-// awaitRootAnchors lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each
-// region.
+// awaitRootAnchors lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of
+// each region.
 func (t *tree) awaitRootAnchors(ctx context.Context) error {
 	root := t.all[0].world.Auditor
 	reaches := root.Add(InvariantRoot)
@@ -100,14 +100,17 @@ func (t *tree) await(ctx context.Context, p *invariant.Tally, what string, holds
 	return nil
 }
 
-// describeLaggards names the first regions that have certified more than they have anchored, with what their leaders say.
+// describeLaggards names the first regions that have certified more than they have anchored, with what their leaders
+// say.
 func (t *tree) describeLaggards() (text string) {
 	for _, b := range t.live[1:] {
 		for _, region := range b.world.Regions() {
 			certified := b.world.Auditor.Certified(region)
 			leader := b.world.Leader(region)
 			const textBytesMax = 1000
-			isAnchored := slices.ContainsFunc(b.anchors[region], func(a anchorEntry) bool { return a.size == certified })
+			isAnchored := slices.ContainsFunc(b.anchors[region], func(a anchorEntry) bool {
+				return a.size == certified
+			})
 			if leader != nil && len(text) < textBytesMax && !isAnchored {
 				status, _ := leader.Running().Status() // it has the parent's part even after an error
 				text += fmt.Sprintf("; %s/%s has not anchored its %d entries: %q",
@@ -178,8 +181,8 @@ func (b *branch) proofs() map[string][]timedProof {
 	return all
 }
 
-// pathFromRoot returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if there is
-// no such chain yet.
+// pathFromRoot returns the first anchors that lead to an entry, from the root down, and the entry. It returns nil if
+// there is no such chain yet.
 func (b *branch) pathFromRoot(region string, index int64) []hop {
 	if b.parent == nil {
 		if size := b.world.Auditor.Certified(region); size > index {

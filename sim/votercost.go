@@ -47,7 +47,7 @@ func (w *testbed) readSealRanges(region string, from, to int64) (parts []sealRan
 	return parts, err
 }
 
-// executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the processor time that the
+// executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the CPU time that the
 // whole process used meanwhile, and the size of the stores afterward. It must not be called in virtual time.
 func executeOnDisk(
 	dir string, doc *federation.Document, ledgers map[string][]sealRange,

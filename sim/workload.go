@@ -200,8 +200,8 @@ func (k *work) send(ctx context.Context, to *node.Node, proofs []*proof) ([]subm
 	return to.Submit(ctx, submissions(proofs))
 }
 
-// requestCapacity returns how many proofs a request may have now. A chain ends before the next trade is due, and with its region's
-// turn.
+// requestCapacity returns how many proofs a request may have now. A chain ends before the next trade is due, and with
+// its region's turn.
 func (k *work) requestCapacity(at time.Duration) int {
 	left := min(k.plan.turnDuration()-at%k.plan.turnDuration(), k.plan.Work.Duration-at)
 	untilTrade := k.tradeEvery() - 1 - k.sent%k.tradeEvery()
@@ -247,7 +247,7 @@ func (k *work) nextJob(group *agentGroup) *job {
 	return group.nextSession()
 }
 
-// recordResult counts an answer, and lets the auditor check it.
+// recordResult counts a result, and lets the auditor check it.
 func (k *work) recordResult(t *tally, from *world.Node, sent *proof, submitted time.Time, o *submit.Result) {
 	by := refusingGate(o)
 	switch {
@@ -280,8 +280,8 @@ func (k *work) recordResult(t *tally, from *world.Node, sent *proof, submitted t
 	})
 }
 
-// isLateDueToFault reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have
-// changed.
+// isLateDueToFault reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks
+// have changed.
 func (k *work) isLateDueToFault(p *proof, o *submit.Result) bool {
 	code := o.Receipt.Code
 	aboutTimestamp := code == pci.RejectTimestampStale || code == pci.RejectTimestampFuture
@@ -319,7 +319,7 @@ func (k *work) agentGroupsOf(liars bool) []*agentGroup {
 // counts returns the proofs of the honest regions so far.
 func (k *work) counts() report.Proofs { return k.sum(k.agentGroupsOf(false)) }
 
-// sum adds up the proofs of some regions. A proof is attested if the newest certificate of its region covers its entry.
+// sum adds up the proofs of some regions. A proof is attested if the latest certificate of its region covers its entry.
 func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -344,7 +344,7 @@ func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 	return p
 }
 
-// addTo adds the workload's figures to a report. All submissions must have ended.
+// addTo adds the workload's metrics to a report. All submissions must have ended.
 func (k *work) addTo(rep *report.Report) {
 	rep.Proofs = k.counts()
 	rep.ByzantineProofs = k.sum(k.agentGroupsOf(true))

@@ -63,7 +63,7 @@ func (p Parent) Validate() error {
 	return err
 }
 
-// newClients returns a client for each URL. One client for all would stay with a node that answers wrongly.
+// newClients returns a client for each URL. One client for all would stay with a node that responds incorrectly.
 func (p Parent) newClients() (all []*client.Client, err error) {
 	switch {
 	case len(p.URLs) > URLsMax:
@@ -121,7 +121,7 @@ type Relay struct {
 	cancel  context.CancelFunc
 	status  atomic.Pointer[Status] // nil until a node without URLs has learned it
 
-	writing chan struct{} // held while the standing is fetched or changed
+	writing chan struct{} // held while the anchor status is fetched or changed
 	fetched time.Time     // under writing
 
 	// The task owns the rest.
@@ -133,7 +133,7 @@ type Relay struct {
 	logged   string // the kind of failure that the log has
 }
 
-// Start starts a relay. Without a parent, it only answers the other nodes of the region.
+// Start starts a relay. Without a parent, it only responds to the other nodes of the region.
 func Start(cfg Config) (*Relay, error) {
 	clients, err := cfg.Parent.newClients()
 	if err != nil {

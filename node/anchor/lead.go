@@ -24,7 +24,7 @@ import (
 
 const (
 	// connLasts is how long the leader relies on what the parent has said. An idle region thus learns of its removal,
-	// and gets a chain under the root's newest document.
+	// and gets a chain under the root's latest document.
 	connLasts  = time.Minute
 	tokenLasts = 5 * time.Minute // also allows for clocks that differ
 
@@ -155,7 +155,9 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 			conn.document, doc.Version)
 	}
 
-	continuesAnchor := func(v *fsm.View) error { return checkExtendsLastAnchor(v, doc.Origin(conn.Region), &link.Anchor) }
+	continuesAnchor := func(v *fsm.View) error {
+		return checkExtendsLastAnchor(v, doc.Origin(conn.Region), &link.Anchor)
+	}
 	if err := fsm.WithView(r.cfg.State, continuesAnchor); err != nil {
 		return err
 	}
@@ -164,8 +166,8 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 	return r.storeChain(link.Chain)
 }
 
-// checkExtendsLastAnchor returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
-// otherwise.
+// checkExtendsLastAnchor returns an error unless the ledger continues the parent's last anchor. The parent would refuse
+// every anchor otherwise.
 func checkExtendsLastAnchor(v *fsm.View, origin string, last *wire.Anchor) error {
 	const anew = "an operator of the parent must register this federation under a new name " +
 		"with `bizra federation child add` on a node of the parent; then set --parent-name"
@@ -271,7 +273,7 @@ func (r *Relay) sendDocuments(ctx context.Context, after int64) error {
 					"must send them")
 		}
 
-		// The list has the newest first, so its last document names the one that the parent has.
+		// The list has the latest first, so its last document names the one that the parent has.
 		next, err := federation.Parse(list[len(list)-1].Document)
 		if err == nil {
 			known, err = v.Documents().Text(next.Previous)
@@ -304,13 +306,13 @@ func (r *Relay) sendDocuments(ctx context.Context, after int64) error {
 	return nil
 }
 
-// submitAnchor submits the newest certificate, if the parent does not have it.
+// submitAnchor submits the latest certificate, if the parent does not have it.
 func (r *Relay) submitAnchor(ctx context.Context) error {
 	c := r.conn
 	var data map[string]any
 	var next wire.Anchor
 
-	// The view is closed before the request, because the parent may answer slowly.
+	// The view is closed before the request, because the parent may respond slowly.
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		seal, note, err := v.LatestCertificate()
 		if err != nil || seal == nil || seal.Size <= c.last.Size || seal.Document != c.document {

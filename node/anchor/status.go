@@ -67,7 +67,7 @@ func (r *Relay) ParentStatus() *wire.ParentStatus {
 	return r.status.Load().Parent
 }
 
-// updateStatus replaces the standing by a changed copy. The relay must have URLs.
+// updateStatus replaces the anchor status by a changed copy. The relay must have URLs.
 func (r *Relay) updateStatus(change func(*Status)) {
 	r.writing <- struct{}{}
 	defer func() { <-r.writing }()
@@ -119,8 +119,8 @@ func (r *Relay) acceptChain(status *Status, data []byte) error {
 	return nil
 }
 
-// Status returns the leader's standing, or the last one that this node got. It fails only on a read replica that has
-// never got one.
+// Status returns the leader's anchor status, or the last one that this node got. It fails only on a read replica that
+// has never got one.
 func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	from, voter := r.cfg.Upstream()
 	leading := r.cfg.Leading()
@@ -138,7 +138,7 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	return nil, cmp.Or(err, errors.New("no voter has responded"))
 }
 
-// refreshStatus fetches the standing, unless that has just happened.
+// refreshStatus fetches the anchor status, unless that has just happened.
 func (r *Relay) refreshStatus(ctx context.Context, from peer.ID) error {
 	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -166,8 +166,8 @@ func (r *Relay) refreshStatus(ctx context.Context, from peer.ID) error {
 	return err
 }
 
-// mergeResponse returns the standing after another node's answer. The chain, its path and its size change only if the chain
-// passes the check.
+// mergeResponse returns the anchor status after another node's response. The chain, its path and its size change only
+// if the chain passes the check.
 func (r *Relay) mergeResponse(was *Status, res *response) (*Status, error) {
 	next := *was
 	switch {
@@ -203,13 +203,13 @@ type response struct {
 	Lineage []int64            `cbor:"3,keyasint,omitempty"`
 }
 
-// serve answers the other nodes of the region.
+// serve responds to the other nodes of the region.
 func (r *Relay) serve() *p2p.Server {
 	limits := p2p.Limits{RequestBytesMax: 128, PerPeerMax: 2, PerPeerPerSecond: 4}
 	return p2p.Serve(r.cfg.Host, r.cfg.Access, p2p.ProtocolAnchors, limits, r.handleStatusRequest)
 }
 
-// handleStatusRequest returns the standing in the parent, with the chain unless the other node has it already.
+// handleStatusRequest returns the anchor status, with the chain unless the other node has it already.
 func (r *Relay) handleStatusRequest(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 	if req.Version != version {
 		return nil, &p2p.RemoteError{

@@ -55,14 +55,14 @@ func FuzzLines(f *testing.F) {
 
 		resultLines := bytes.Split(bytes.TrimSuffix(w.Body.Bytes(), []byte{'\n'}), []byte{'\n'})
 		if len(resultLines) != len(lines) {
-			t.Fatalf("%d answers for %d lines", len(resultLines), len(lines))
+			t.Fatalf("%d responses for %d lines", len(resultLines), len(lines))
 		}
 
 		sent := 0
 		for i, line := range lines {
 			line = bytes.Trim(line, " \t\r")
 			if !json.Valid(resultLines[i]) {
-				t.Fatalf("answer %d is no JSON: %q", i, resultLines[i])
+				t.Fatalf("response %d is no JSON: %q", i, resultLines[i])
 			}
 			if len(line) == 0 || len(line) > attachment.SubmissionBytesMax {
 				continue

@@ -364,7 +364,7 @@ func roundTripRaw(t *testing.T, c net.Conn, text string) (*http.Response, []byte
 	go func() { _, _ = io.WriteString(c, text) }()
 	res, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
-		t.Fatalf("read the answer: %v", err)
+		t.Fatalf("read the response: %v", err)
 	}
 
 	body, err := io.ReadAll(res.Body)

@@ -440,7 +440,7 @@ func FuzzMemoryQuery(f *testing.F) {
 		m := newMemoryFixture(t)
 		m.store("alice", "person", marker, "")
 		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recallMemories(m.newServer(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "409", "413"}, got) {
-			t.Errorf("the answer is %q", got)
+			t.Errorf("the response is %q", got)
 		}
 	})
 }
@@ -473,7 +473,7 @@ func TestMemories_LaggingIndexHidesRemoved(t *testing.T) {
 		}
 		w := alice.send(s, http.MethodPost, "/v1/memories/search", `{}`, "Content-Type", wire.MediaJSON)
 		if w.Header().Get(wire.HeaderIndexBehind) != "4" || !strings.Contains(w.Body.String(), `"entries":4,`) {
-			t.Errorf("the answer is %v, %s; want 4 missing entries", w.Header(), w.Body)
+			t.Errorf("the response is %v, %s; want 4 missing entries", w.Header(), w.Body)
 		}
 
 		close(resume)

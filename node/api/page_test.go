@@ -34,13 +34,13 @@ func TestWebUI_ExplainsMissingRole(t *testing.T) {
 	}
 
 	if w := doRequest(s, http.MethodPost, "/approvals/k7f2", ""); w.Code != http.StatusMethodNotAllowed {
-		t.Errorf("a decision is answered %d by a node, which has no commands", w.Code)
+		t.Errorf("a decision returns %d on a node, which has no commands", w.Code)
 	}
 	if w := doRequest(s, http.MethodPost, "/memory", "text=deploy"); w.Code != http.StatusForbidden {
-		t.Errorf("a stranger's search of the memories is answered %d, want 403", w.Code)
+		t.Errorf("a stranger's search of the memories returns %d, want 403", w.Code)
 	}
 	if w := doRequest(s, http.MethodGet, "/nothing", ""); w.Code != http.StatusNotFound || w.Header().Get("Content-Type") != wire.MediaProblem {
-		t.Errorf("an unknown path is answered %d, %s", w.Code, w.Header().Get("Content-Type"))
+		t.Errorf("an unknown path returns %d, %s", w.Code, w.Header().Get("Content-Type"))
 	}
 }
 
@@ -114,6 +114,6 @@ func TestWebUI_StatusIgnoresFirstVisitorsRole(t *testing.T) {
 	s, _ := newServer(t, &fakeBackend{}, cfg)
 	doRequest(s, "GET", "/static/a/b", "")
 	if w := doRequest(s, "GET", "/network", "", operator...); strings.Contains(w.Body.String(), "is not responding") {
-		t.Error("after a request without a token, Network tells an operator that the region does not answer")
+		t.Error("after a request without a token, Network tells an operator that the region does not respond")
 	}
 }

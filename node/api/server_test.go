@@ -103,7 +103,7 @@ func TestServer_DisconnectsSlowReader(t *testing.T) {
 		time.AfterFunc(61*time.Second, func() { _ = c.SetReadDeadline(time.Now()) })
 		<-time.After(61 * time.Second)
 		if b, err := io.ReadAll(c); err != nil && !errors.Is(err, io.EOF) || len(b) > 0 {
-			t.Errorf("after %v the answer still waited: %q, %v", time.Since(began), b, err)
+			t.Errorf("after %v the response still waited: %q, %v", time.Since(began), b, err)
 		}
 	})
 }
@@ -271,7 +271,7 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 		}
 
 		if took := time.Since(began); took > 0 || completed != 2*crowd/100 {
-			t.Errorf("%d answers took %v", completed, took)
+			t.Errorf("%d responses took %v", completed, took)
 		}
 
 		const limit = 1024 // of Config, unless it says otherwise
@@ -337,7 +337,7 @@ func TestServer_TimesOutBackend(t *testing.T) {
 		res, body := roundTripRaw(t, mustDial(t, l), "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
 		expectProblem(t, res, body, 503)
 		if took := time.Since(began); took != 15*time.Second {
-			t.Errorf("answered after %v", took)
+			t.Errorf("responded after %v", took)
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestShutdown_WaitsForActiveRequests(t *testing.T) {
 				}
 			} else {
 				if err == nil {
-					t.Errorf("a request beyond the patience was answered: %v", res.Status)
+					t.Errorf("a request beyond the patience got a response: %v", res.Status)
 				}
 				if err := <-stopped; !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("shut down: %v, want the deadline", err)
@@ -460,7 +460,7 @@ func TestReadiness_AsVoterRequiresVote(t *testing.T) {
 	for votes, want := range map[bool]int{true: http.StatusOK, false: http.StatusServiceUnavailable} {
 		s, _ := newServer(t, &fakeBackend{}, api.Config{Votes: func() bool { return votes }})
 		if got := doRequest(s, "GET", "/readyz?as=voter", "").Code; got != want {
-			t.Errorf("with a vote: %v; /readyz?as=voter answers %d, want %d", votes, got, want)
+			t.Errorf("with a vote: %v; /readyz?as=voter returns %d, want %d", votes, got, want)
 		}
 	}
 }

@@ -148,7 +148,7 @@ func TestSharedLimit_UnfinishedRequestsBlockNoProof(t *testing.T) {
 		"uploads through a local proxy": {"127.0.0.1", rawPost("/v1/proofs", strings.Repeat(" ", 9<<10), 200<<10)},
 		"uploads that were refused":     {"127.0.0.1", rawPost("/v1/proofs", strings.Repeat(" ", 65<<10), 9<<10)},
 		"bodies that no handler reads":  {"127.0.0.1", rawPost("/healthz", "", 1)},
-		"answers that are not read":     {"192.0.2.1", rawGet("/openapi.json")},
+		"responses that are not read":   {"192.0.2.1", rawGet("/openapi.json")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := api.Config{ConnectionsMax: connections, BodiesBytesMax: 1}

@@ -116,7 +116,7 @@ func TestSubmit_BackendErrors(t *testing.T) {
 					t.Errorf("%s: Retry-After %q, %q; want %q, %q", media, got, p.Detail, c.retryAfter, c.says)
 				}
 				if strings.Contains(w.Body.String(), "secret") {
-					t.Errorf("%s: the answer tells a stranger what only the log may: %s", media, w.Body)
+					t.Errorf("%s: the response tells a stranger what only the log may: %s", media, w.Body)
 				}
 			}
 		})

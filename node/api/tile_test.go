@@ -243,7 +243,7 @@ func TestTiles_LimitResponseMemory(t *testing.T) {
 
 	for i := range 8 { // the others hang, so requests without room are refused
 		if status := <-statuses; status != http.StatusTooManyRequests {
-			t.Errorf("answer %d: %d", i, status)
+			t.Errorf("response %d: %d", i, status)
 		}
 	}
 

@@ -23,7 +23,7 @@ type certificateFile struct {
 	mu      sync.Mutex
 	current *tls.Certificate
 	content []byte // of both files, when current was loaded; their times of modification may never change
-	problem string // last reported reason why the newest files are not used
+	problem string // last reported reason why the latest files are not used
 }
 
 func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -63,7 +63,7 @@ func TestConfig_RejectsInvalidOptions(t *testing.T) {
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "secret")
 	check.NoError(t, os.WriteFile(secret, []byte(strings.Repeat("A", 44)), 0o600))
-	paths := strings.NewReplacer("MISSING", filepath.Join(dir, "missing"), "SECRET", secret, "FOLDER", dir)
+	paths := strings.NewReplacer("MISSING", filepath.Join(dir, "missing"), "SECRET", secret, "DIR", dir)
 
 	const provider = "--oidc-issuer https://id.example --oidc-client bizra "
 	for line, want := range map[string]string{
@@ -77,13 +77,13 @@ func TestConfig_RejectsInvalidOptions(t *testing.T) {
 		"--oidc-issuer id.example":                                      "--oidc-issuer, --oidc-client, --oidc-role:",
 		provider + "--oidc-role reader":                                 "must be ROLE=CLAIM=VALUE",
 		provider + "--oidc-secret MISSING":                              "--oidc-secret:",
-		"--tls-cert FOLDER --tls-key SECRET":                            "is not a file",
+		"--tls-cert DIR --tls-key SECRET":                               "is not a file",
 		"--approval-webhook *=MISSING --approval-webhook-secret SECRET": "--approval-webhook: ",
 
 		"--approval-webhook *=https://chat.example --approval-webhook-secret MISSING": "--approval-webhook-secret:",
 	} {
 		o := NewOptions()
-		check.NoError(t, o.Flags().Parse(strings.Fields(paths.Replace("--data-dir FOLDER "+line))))
+		check.NoError(t, o.Flags().Parse(strings.Fields(paths.Replace("--data-dir DIR "+line))))
 		if _, err := o.Config(); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s gives %v, want %q", line, err, want)
 		}

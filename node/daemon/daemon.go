@@ -147,7 +147,8 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 	}
 
 	for _, text := range given {
-		// A line has none of these characters. If it has lost its beginning, no error about an address may repeat it.
+		// An invitation code has none of these characters. If it has lost its beginning, no error about an address may
+		// repeat it.
 		if strings.ContainsAny(text, "/:.") && !connect.IsInvitation(text) && !isFile(text) {
 			cfg.Join = append(cfg.Join, text)
 			continue
@@ -199,7 +200,8 @@ func (o *Options) joinConfig(cfg *node.Config) setup.JoinConfig {
 	return asked
 }
 
-// notifyAwaitingOperator tells the user that the node waits for an operator. `bizra invite` may be asking that operator already.
+// notifyAwaitingOperator tells the user that the node waits for an operator. `bizra invite` may be asking that operator
+// already.
 func (o *Options) notifyAwaitingOperator(fingerprint string, invited bool) {
 	if invited {
 		o.Note("Waiting to be accepted as %s.", fingerprint)

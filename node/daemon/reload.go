@@ -25,8 +25,8 @@ func (d *Daemon) Reload() {
 	d.given.Note("bizra: reloaded the configuration")
 }
 
-// reloadOptions reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
-// node then keeps only the rules that are still written down.
+// reloadOptions reads the configuration again. A mistake in it must not keep access that the operator has taken back,
+// so the node then keeps only the rules that are still written down.
 func (d *Daemon) reloadOptions() error {
 	now, err := d.given.Resolve()
 	if err == nil {
@@ -79,8 +79,8 @@ func (d *Daemon) setRules(o *Options, keep func(value string) bool) {
 	d.control.SetRules(rules)
 }
 
-// stillConfiguredFunc returns a function that reports whether a value is on the command line, in the environment, or in the
-// configuration file outside a comment. It searches the text, because the file may not be valid YAML.
+// stillConfiguredFunc returns a function that reports whether a value is on the command line, in the environment, or in
+// the configuration file outside a comment. It searches the text, because the file may not be valid YAML.
 func (d *Daemon) stillConfiguredFunc() func(value string) bool {
 	var file []byte
 	if path := d.given.file; path != "" {

@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// prepareApproval makes a step a request, or gives it its approval. waits is true if its request has no answer yet. The
-// agent then goes on with other work, and looks again in its next session.
+// prepareApproval makes a step a request, or gives it its approval. waits is true if its request has not been decided
+// yet. The agent then goes on with other work, and looks again in its next session.
 func (w *worker) prepareApproval(ctx context.Context, planned *step) (waits bool, err error) {
 	work := planned.Action
 

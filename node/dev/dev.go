@@ -115,7 +115,7 @@ func create(dir, name string, regions, voters int) error {
 
 // Config configures a [Federation].
 type Config struct {
-	Dir      string // has the homes of the voters and the keys of the operators, as `bizra federation new` writes them
+	Dir      string // has the voters' data directories and the operators' keys, as from `bizra federation new`
 	Document *federation.Document
 	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is
 	// "", the nodes listen where they did before, or else on the first free ports from 8420 on.
@@ -298,8 +298,8 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 	}
 }
 
-// registerAgent returns the agent whose key is in a file of the federation's directory. At the first call, it creates the
-// key, and the region's operator registers the agent and grants credits to its owner.
+// registerAgent returns the agent whose key is in a file of the federation's directory. At the first call, it creates
+// the key, and the region's operator registers the agent and grants credits to its owner.
 func (f *Federation) registerAgent(
 	ctx context.Context, region, id, owner, file string, teams ...string,
 ) (client.Sender, error) {

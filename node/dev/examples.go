@@ -37,7 +37,7 @@ type step struct {
 	buyFrom  string // owner to buy that license from
 	buyOut   bool   // try to buy the whole of that owner's first license
 
-	refused pci.Code // that the region is expected to answer
+	refused pci.Code // that the region is expected to return
 }
 
 // Units of the example agents' licenses.

@@ -57,7 +57,7 @@ func readPorts(path, http string) (*portPlan, error) {
 		}
 	}
 
-	text, err := os.ReadFile(path) //nolint:gosec // in the folder that the user named
+	text, err := os.ReadFile(path) //nolint:gosec // in the directory that the user named
 	if err == nil {
 		err = json.Unmarshal(text, &p.kept)
 	}

@@ -14,7 +14,7 @@ import (
 const supportTeam = "support"
 
 // exampleRules is the own layer of a region with example agents. It selects only their team, so the user's agents
-// are judged by the constitution alone.
+// are evaluated under the constitution alone.
 const exampleRules = `
 rules:
   - name: support-tools

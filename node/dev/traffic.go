@@ -70,7 +70,7 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration, say fu
 }
 
 // RunExamples runs example agents until the context ends or one of them cannot work: all in the first region by name,
-// and one in each other. dir is the federation's folder. An agent pauses for about the given time after each step.
+// and one in each other. dir is the federation's directory. An agent pauses for about the given time after each step.
 func RunExamples(ctx context.Context, dir string, regions map[string]*client.Client, pause time.Duration) error {
 	f := &Federation{Config: Config{Dir: dir}, clients: regions}
 	agents, ctx := errgroup.WithContext(ctx)
@@ -263,7 +263,8 @@ func (w *worker) fork(ctx context.Context, branch string) error {
 	return w.send(ctx, branch, "branch", map[string]any{"name": branch})
 }
 
-// reportBranchSuccess reports the success of a branch's running call, because neither a branch nor a merge can carry a result.
+// reportBranchSuccess reports the success of a branch's running call, because neither a branch nor a merge can carry a
+// result.
 func (w *worker) reportBranchSuccess(ctx context.Context, branch string) error {
 	if w.results[branch] != session.ResultDone {
 		return nil
@@ -311,7 +312,7 @@ func (planned step) payload(id string, took time.Duration) (*client.Payload, err
 		return nil, err
 	}
 
-	// A model's answer is recorded as a gateway would record it.
+	// A model's response is recorded as a gateway would record it.
 	if planned.model != "" {
 		meta["inference"] = map[string]any{
 			"api":           "chat",
@@ -379,7 +380,7 @@ func (w *worker) submit(ctx context.Context, next step, p *client.Payload) error
 	return r.Err()
 }
 
-// trade buys another owner's newest license, or declares a price. An owner aims to hold two or three licenses.
+// trade buys another owner's latest license, or declares a price. An owner tries to hold two or three licenses.
 func (w *worker) trade(ctx context.Context, s step) error {
 	h, err := w.client.Holder(ctx, cmp.Or(s.buyFrom, w.owner))
 	if errors.Is(err, wire.ErrNotFound) { // that owner has no agent in this region

@@ -14,9 +14,9 @@ type linkState string
 
 const (
 	linkOpen       linkState = "link-open"
-	linkNoWayBack  linkState = "no-way-back"  // the voter answers, but cannot open a connection to the node
-	linkNoWayThere linkState = "no-way-there" // the voter answers, but the node cannot open a connection to it
-	linkSlow       linkState = "link-slow"    // the voter accepts a connection, but does not answer in time
+	linkNoWayBack  linkState = "no-way-back"  // the voter responds, but cannot open a connection to the node
+	linkNoWayThere linkState = "no-way-there" // the voter responds, but the node cannot open a connection to it
+	linkSlow       linkState = "link-slow"    // the voter accepts a connection, but does not respond in time
 	linkDenied     linkState = wire.ProbeDenied
 	linkClosed     linkState = wire.ProbePortClosed
 	linkStranger   linkState = wire.ProbeWrongPeer
@@ -52,10 +52,10 @@ func classifyLink(s *wire.Status, v *wire.VoterReachability) linkState {
 	}
 }
 
-// works reports whether requests and answers pass.
+// works reports whether requests and responses pass.
 func (l linkState) works() bool { return l == linkOpen || l == linkNoWayBack || l == linkNoWayThere }
 
-// checkConnections judges the links to the voters by what the node needs them for.
+// checkConnections evaluates the links to the voters by what the node needs them for.
 func (c *checker) checkConnections(found *facts) {
 	own := found.status
 	if own.Removed {

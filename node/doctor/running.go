@@ -24,7 +24,7 @@ const (
 
 var errSeveralNodes = errors.New("responses are coming from different nodes, possibly through a load balancer")
 
-// facts is what a running node has answered.
+// facts is what a running node has reported.
 type facts struct {
 	status *wire.Status
 	voters []wire.VoterReachability

@@ -165,7 +165,7 @@ func withMirror(r wire.RegionStatus) func(*facts) {
 	return func(f *facts) { f.status.Regions = []wire.RegionStatus{r} }
 }
 
-// alternatingTransport answers as a-1, but gives the status of a-2 for a number of times.
+// alternatingTransport responds as a-1, but gives the status of a-2 for a number of times.
 type alternatingTransport struct{ otherNodeResponses int }
 
 func (n *alternatingTransport) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -21,7 +21,7 @@ const outdatedAdvice = "The backup is older than your federation document: use a
 	"This undoes the later changes, so run `bizra login --node MULTIADDR` for each login afterward"
 
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
-// documents and the newest certificate.
+// documents and the latest certificate.
 func RestoreOrSalvage(
 	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
 ) (Restored, error) {

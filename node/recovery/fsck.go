@@ -20,7 +20,7 @@ import (
 // FsckReport is the result of [Fsck].
 type FsckReport struct {
 	DataDir string
-	Dir     string // the folder that was checked
+	Dir     string // the directory that was checked
 	Applied uint64 // last Raft index; 0 on a read replica
 	// Document is the data directory's federation document, or nil if it has none yet.
 	Document *federation.Document
@@ -29,7 +29,7 @@ type FsckReport struct {
 	MissingInputs audit.MissingInputs // zero on a read replica, which stores none
 }
 
-// Fsck executes every entry of a data directory again, and compares the root, the state and all sessions with those on
+// Fsck replays every entry of a data directory, and compares the root, the state and all sessions with those on
 // the disk. The node must not be running. Fsck does not change the data directory; it writes to a temporary directory
 // below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived]. On a voter, it also
 // checks Raft's log, term and vote, and all attachments.

@@ -161,7 +161,7 @@ func (r *Recovery) newRequest() (*federation.Readmission, error) {
 	return request, nil
 }
 
-// keptEntries returns the entries that the region promises not to change. Those after them stay in its ledger too.
+// keptEntries returns the entries that the region guarantees not to change. Those after them stay in its ledger too.
 func (r *Recovery) keptEntries(recovery documents.Recovery) (federation.LedgerPrefix, error) {
 	return fsm.Query(r.machine, func(v *fsm.View) (keeps federation.LedgerPrefix, err error) {
 		certified, _, err := v.LatestCertificate()
@@ -236,8 +236,8 @@ func (r *Recovery) prepareAttachments(entries int64) error {
 	})
 }
 
-// installWorkingCopy checks the working copy, and makes it the node's state. applied is the index of its last command. next is the
-// document that it has adopted, or nil.
+// installWorkingCopy checks the working copy, and makes it the node's state. applied is the index of its last command.
+// next is the document that it has adopted, or nil.
 func (r *Recovery) installWorkingCopy(ctx context.Context, applied uint64, next *federation.Document) error {
 	err := r.machine.Close()
 	r.machine = nil
@@ -300,8 +300,8 @@ func (r *Recovery) finish(request *federation.Readmission) error {
 	return errors.Join(os.RemoveAll(snapshot.PathOf(followed)), os.RemoveAll(followed))
 }
 
-// appendRecoveryEntry appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
-// root, so begin signs it again if the state machine appends due entries first.
+// appendRecoveryEntry appends the recovery entry, and returns the index of its command. The entry contains the ledger's
+// size and root, so begin signs it again if the state machine appends due entries first.
 func (r *Recovery) appendRecoveryEntry(next *federation.Document) (applied uint64, err error) {
 	survivor := federation.Key(r.dataDir.NodeKey.Public())
 	var last fsm.Receipt

@@ -127,7 +127,9 @@ func (f *fetch) close() (err error) {
 	return err
 }
 
-func (f *fetch) fetchFromRegions(ctx context.Context, trusted *federation.Document) (result mirrorfetch.Result, err error) {
+func (f *fetch) fetchFromRegions(
+	ctx context.Context, trusted *federation.Document,
+) (result mirrorfetch.Result, err error) {
 	key, err := f.requestKey()
 	if err != nil {
 		return result, err

@@ -46,8 +46,8 @@ type NodeReport struct {
 	running bool // it is a voter that runs
 }
 
-// queryNodesIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A voter
-// that joined after the backup may still run. The error matches [ErrMajorityAlive] if enough do.
+// queryNodesIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A
+// voter that joined after the backup may still run. The error matches [ErrMajorityAlive] if enough do.
 func (r *Recovery) queryNodesIfVotersChanged(ctx context.Context) error {
 	standing, err := r.readSurvivorState()
 	if err != nil {

@@ -39,7 +39,7 @@ type Restored struct {
 	First int64 // the first entry that the data directory has; earlier ones are only in the backup
 }
 
-// Restore makes a backup the state of a new read replica. It starts from the newest snapshot, if there is one, and
+// Restore makes a backup the state of a new read replica. It starts from the latest snapshot, if there is one, and
 // executes the entries after it. The read replica can then follow its region, or the region can continue with it
 // ([Open]). If Restore is interrupted, the next call continues.
 //
@@ -105,7 +105,8 @@ func Restore(
 	return report, durable.SyncDirs(dir)
 }
 
-// substituteBackupDocument replaces own in a list of documents by the backup's, if the mirrors of other regions can lead to own.
+// substituteBackupDocument replaces own in a list of documents by the backup's, if the mirrors of other regions can
+// lead to own.
 func (b *Backup) substituteBackupDocument(
 	ctx context.Context, trusted []*federation.Document, own *federation.Document,
 ) ([]*federation.Document, error) {

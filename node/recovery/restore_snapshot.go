@@ -51,7 +51,7 @@ func (im *importer) importIfNeeded(ctx context.Context) error {
 	return withStore(osEnv{}, im.dir, fromBase)
 }
 
-// importLatest imports the newest snapshot that is valid, if there is one.
+// importLatest imports the latest snapshot that is valid, if there is one.
 func (im *importer) importLatest(ctx context.Context) error {
 	list, err := im.Dir.Snapshots().List()
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 
 const otherSurvivorAdvice = "recover the region on another node, or from a backup into an empty directory"
 
-// survivorState is what the working copy says about the region and the survivor. Any fetched entry can change it, so read it
-// where it is used, and do not keep it.
+// survivorState is what the working copy says about the region and the survivor. Any fetched entry can change it, so
+// read it where it is used, and do not keep it.
 type survivorState struct {
 	voters    []registry.Voter
 	self      *registry.Voter // nil unless the survivor is one of them

@@ -175,7 +175,8 @@ func (a *Aside) Purge(ctx context.Context, region string) (wire.SetAside, error)
 	return deleted, err
 }
 
-// withStores lets one caller at a time open and delete stores. It first finishes a deletion that a crash has interrupted.
+// withStores lets one caller at a time open and delete stores. It first finishes a deletion that a crash has
+// interrupted.
 func (a *Aside) withStores(ctx context.Context, work func(stores []asideStore) error) error {
 	select {
 	case a.inUse <- struct{}{}:

@@ -133,7 +133,7 @@ func (j *journal) observe(region string, v *fsm.View) (storedRange, error) {
 	return held, nil
 }
 
-// record adds an arrival, and forgets all expired ones but the newest.
+// record adds an arrival, and forgets all expired ones but the latest.
 func (j *journal) record(region string, now arrival) {
 	arrivals := j.Ledgers[region]
 	last := len(arrivals) - 1

@@ -21,7 +21,7 @@ const (
 	stepEntries = 256 * ledger.TileWidth
 	// stepTimeMax is when a step counts as hung, as on a dead network mount.
 	stepTimeMax = time.Hour
-	// snapshotDaysMax is the age of the newest snapshot that is no fault: today's may wait for its certificate.
+	// snapshotDaysMax is the age of the latest snapshot that is no fault: today's may wait for its certificate.
 	snapshotDaysMax = 1
 	lateDaysMax     = 365 // counting stops here
 )
@@ -109,7 +109,8 @@ func (p *Pruner) Run(ctx context.Context, votes bool, ledgers []Ledger) {
 		if i == 0 {
 			all = one
 		} else if isLatest {
-			all.recordBlocker(one.WaitsFor, one.LateDays, fmt.Errorf("%s (mirror of region %s)", one.Reason, ledgers[i].Region))
+			all.recordBlocker(one.WaitsFor, one.LateDays,
+				fmt.Errorf("%s (mirror of region %s)", one.Reason, ledgers[i].Region))
 		}
 	}
 

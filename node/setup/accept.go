@@ -151,7 +151,7 @@ func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*fede
 	}
 }
 
-// hasCertificate reports whether a quorum of a document's regions has signed this region's newest certificate.
+// hasCertificate reports whether a quorum of a document's regions has signed this region's latest certificate.
 func (a *RegionAcceptor) hasCertificate(ctx context.Context, doc *federation.Document) (bool, error) {
 	status, err := a.Operator.Client.Status(ctx)
 	if err != nil {
@@ -168,8 +168,11 @@ func (a *RegionAcceptor) hasCertificate(ctx context.Context, doc *federation.Doc
 	}), nil
 }
 
-// proposeIfReady proposes the region if it answers, unless the operator's own region has approved that document already.
-func (a *RegionAcceptor) proposeIfReady(ctx context.Context, was *federation.Document, own string, who *joiningRegion) error {
+// proposeIfReady proposes the region if it responds, unless the operator's own region has approved that document
+// already.
+func (a *RegionAcceptor) proposeIfReady(
+	ctx context.Context, was *federation.Document, own string, who *joiningRegion,
+) error {
 	region := who.region
 	if region.Name == own {
 		return fmt.Errorf("%s requests the same name as your own region: revoke the request", who.request)
@@ -180,7 +183,7 @@ func (a *RegionAcceptor) proposeIfReady(ctx context.Context, was *federation.Doc
 		return fmt.Errorf("%s cannot be added: %w", region.Name, err)
 	}
 
-	// Each operator's newest approval counts, so a second one would undo what the operator has approved meanwhile.
+	// Each operator's latest approval counts, so a second one would undo what the operator has approved meanwhile.
 	digest := fmt.Sprintf("%x", next.Digest())
 	if digest == who.proposed {
 		return nil
@@ -219,7 +222,7 @@ func (a *RegionAcceptor) proposeIfReady(ctx context.Context, was *federation.Doc
 	return nil
 }
 
-// isReady reports whether the region's server answers. It fails if the request no longer waits with the same keys.
+// isReady reports whether the region's server responds. It fails if the request no longer waits with the same keys.
 func (a *RegionAcceptor) isReady(ctx context.Context, who *joiningRegion) (bool, error) {
 	region := who.region
 	request, err := a.Operator.Client.Grant(ctx, who.request)

@@ -40,7 +40,7 @@ func (n Name) String() string { return strings.TrimPrefix(n.Federation+"/"+n.Reg
 // faultRefused means that the server does not use the caller's keys, so the caller can delete them.
 const faultRefused = "refused"
 
-// request is what a login sends to a waiting server. Without consents, it only checks the line.
+// request is what a login sends to a waiting server. Without consents, it only checks the invitation code.
 type request struct {
 	Secret       [32]byte                        `cbor:"1,keyasint"`
 	Consents     map[grant.Purpose]grant.Consent `cbor:"2,keyasint,omitempty"` // operator, recovery and login keys

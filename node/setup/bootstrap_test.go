@@ -85,7 +85,7 @@ func TestBootstrap_ResumesAfterEachFailedWrite(t *testing.T) {
 				first, owner := w.newMachine("acme/eu", nil).start(), w.newAdmin()
 				code := first.awaitLoginCode()
 
-				// A folder in the place of its temporary file makes the write fail.
+				// A directory in the place of its temporary file makes the write fail.
 				temporary := filepath.Join(first.Dir, file+".new")
 				w.must(os.MkdirAll(filepath.Join(temporary, "obstacle"), 0o700))
 				w.wantError("the login", owner.login(code), "did not finish setup")
@@ -192,7 +192,7 @@ func TestBootstrap_InvalidRequestsDoNotConsumeLoginCode(t *testing.T) {
 			req.Secret = code.Secret
 			spoil(&req)
 			if call(&req) == nil {
-				t.Errorf("a request with %s was answered, want an error", name)
+				t.Errorf("a request with %s got a response, want an error", name)
 			}
 		}
 
@@ -203,7 +203,7 @@ func TestBootstrap_InvalidRequestsDoNotConsumeLoginCode(t *testing.T) {
 			}
 		}
 		if served < requestsMax/2 || served > 2*requestsMax {
-			t.Errorf("the server has answered %d guesses at once, want about %d", served, requestsMax)
+			t.Errorf("the server has responded to %d guesses at once, want about %d", served, requestsMax)
 		}
 
 		<-time.After(time.Second)
@@ -211,7 +211,7 @@ func TestBootstrap_InvalidRequestsDoNotConsumeLoginCode(t *testing.T) {
 	})
 }
 
-// FuzzRequest: no request without the secret gets an answer.
+// FuzzRequest: no request without the secret gets a response.
 func FuzzRequest(f *testing.F) {
 	valid := validRequest(f, federation.Key{1})
 	seed, _ := p2p.Marshal(&valid)
@@ -224,7 +224,7 @@ func FuzzRequest(f *testing.F) {
 
 		srv := &server{record: bootstrapRecord{Secret: newSeed(), Expires: time.Now().Add(time.Hour)}}
 		if _, err := srv.handle(t.Context(), p2p.PeerID(req.Consents[grant.LoginKey].Key), &req); err == nil {
-			t.Error("a request without the secret was answered")
+			t.Error("a request without the secret got a response")
 		}
 
 		// With the secret, the rest of it must not cause a panic.

@@ -31,10 +31,10 @@ import (
 // Files of a context while its region is being bootstrapped.
 const (
 	fileSent = "bootstrap-sent.json"
-	fileLine = "line" // an adoption can take days, and the operator may have lost the line by then
+	fileLine = "line" // an adoption can take days, and the operator may have lost the invitation code by then
 )
 
-const patience = time.Minute // for a server that has answered before
+const patience = time.Minute // for a server that has responded before
 
 // Errors of [Bootstrapper.Login]; test with errors.Is.
 var (
@@ -49,7 +49,8 @@ type Bootstrapper struct {
 	Begin      func(login.Request) (*login.Context, error) // [login.Store.Begin], with the user's choices
 	Passphrase func() ([]byte, error)                      // of an existing operator key
 	NewHost    func(p2p.Config) (host.Host, error)
-	// OnWait is called once the federation has recorded the region's request. resume is a file with the line.
+	// OnWait is called once the federation has recorded the region's request. resume is a file with the invitation
+	// code.
 	OnWait func(fingerprint, resume string)
 	// SaveKeys is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
 	SaveKeys func(*login.Context) error
@@ -58,7 +59,8 @@ type Bootstrapper struct {
 	serverKey federation.Key
 }
 
-// storedRequest is what a login has sent, or is about to send. With it, a retry needs neither passphrase nor recovery key.
+// storedRequest is what a login has sent, or is about to send. With it, a retry needs neither passphrase nor recovery
+// key.
 type storedRequest struct {
 	Request request `json:"request"`
 	Joins   bool    `json:"joins"` // the region joins a federation
@@ -124,7 +126,7 @@ func exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// origin stands for the invitation of a context. It names the server, because its line changes every hour.
+// origin stands for the invitation of a context. It names the server, because its invitation code changes every hour.
 func (f *Bootstrapper) origin() string { return "bootstrap " + f.server.ID.String() }
 
 // findUnfinishedContext returns the context that an earlier login to this server has begun, or nil.
@@ -155,7 +157,7 @@ func (f *Bootstrapper) findUnfinishedContext() (own *login.Context, err error) {
 	return own, err
 }
 
-// prepare checks the line, and only then makes the keys and stores what it will send. own may be nil.
+// prepare checks the invitation code, and only then makes the keys and stores what it will send. own may be nil.
 func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.Context, error) {
 	invited, err := f.checkInvitationCode(ctx)
 	if err != nil {
@@ -193,7 +195,8 @@ func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.
 	return own, durable.Replace(own.Path(fileSent), text)
 }
 
-// checkInvitationCode asks the server whether the line works, and returns the key of the server's invitation.
+// checkInvitationCode asks the server whether the invitation code works, and returns the key of the server's
+// invitation.
 func (f *Bootstrapper) checkInvitationCode(ctx context.Context) (invited federation.Key, err error) {
 	h, err := f.NewHost(p2p.Config{Key: pci.NewKeyFromSeed(newSeed())})
 	if err != nil {
@@ -255,9 +258,11 @@ func (f *Bootstrapper) newRequest(own *login.Context, invited federation.Key) (*
 	return req, errors.Join(durable.RemoveIfExists(path), recovery.Save(path))
 }
 
-// sendRequest returns the answer of a waiting server, or the document of one that runs its region. The secret goes only to the
-// holder of the line's node key.
-func (f *Bootstrapper) sendRequest(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
+// sendRequest returns the response of a waiting server, or the document of one that runs its region. The secret goes
+// only to the holder of the invitation code's node key.
+func (f *Bootstrapper) sendRequest(
+	ctx context.Context, h host.Host, req request,
+) (response, *federation.Document, error) {
 	var reply response
 	if err := p2p.Connect(network.WithForceDirectDial(ctx, "no backoff"), h, f.server); err != nil {
 		return reply, nil, err

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// This test needs real hosts: in memory, nobody can answer at another's address.
+// This test needs real hosts: in memory, nobody can respond at another's address.
 func TestBootstrapper_SendsNoSecretToImpostor(t *testing.T) {
 	check.E2E(t)
 

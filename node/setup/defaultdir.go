@@ -91,7 +91,7 @@ func RunningDataDir(root string) string {
 	dataDirs, _ := os.ReadDir(root) // there is none until a node has joined
 	for _, dataDir := range dataDirs {
 		dir := filepath.Join(root, dataDir.Name())
-		if used, _ := datadir.InUse(dir); used { // no node runs in a folder that cannot be opened
+		if used, _ := datadir.InUse(dir); used { // no node runs in a directory that cannot be opened
 			return dir
 		}
 	}

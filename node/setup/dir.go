@@ -36,7 +36,7 @@ func DirName(dir string) string {
 // fillNewDir creates a directory, or takes an empty one, and calls fill. If that fails, it removes what was created.
 func fillNewDir(dir string, fill func() error) error {
 	parent := filepath.Dir(filepath.Clean(dir))
-	if err := durable.MkdirAll(parent, 0o755); err != nil { // the umask decides; the folder itself is private
+	if err := durable.MkdirAll(parent, 0o755); err != nil { // the umask decides; the directory itself is private
 		return fmt.Errorf("create parent directory of %s: %w", dir, err)
 	}
 

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// Folders of the keys that [Federation.Write] keeps apart from the data directories.
+// Directories of the keys that [Federation.Write] keeps apart from the data directories.
 const (
 	DirOperators = "operators"
 	DirRecovery  = "recovery"

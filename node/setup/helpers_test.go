@@ -221,7 +221,7 @@ func (a *admin) currentLogin() (*login.Context, *federation.Document) {
 	return own, doc
 }
 
-// connectAsOperator connects with the login key, and waits until the region answers.
+// connectAsOperator connects with the login key, and waits until the region responds.
 func (a *admin) connectAsOperator() *operate.Operator {
 	a.w.t.Helper()
 	own, _ := a.currentLogin()

@@ -29,8 +29,8 @@ const (
 type JoinConfig struct {
 	// Invitation is an invitation for a read replica or a voter. Without one, the node asks to be a read replica.
 	Invitation *connect.Invitation
-	Addresses  []string  // with /p2p/ID; those of the line, if there is one
-	Pin        *[32]byte // digest that the document must have without a line; may be nil
+	Addresses  []string  // with /p2p/ID; those of the invitation code, if there is one
+	Pin        *[32]byte // digest that the document must have without an invitation code; may be nil
 
 	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
 	Listen, Announce []string
@@ -83,7 +83,7 @@ type applicant struct {
 
 func (a *applicant) hasDataDir() bool { return a.dataDir.Identity.Role != "" }
 
-// invitationKey returns the public key of the line.
+// invitationKey returns the public key of the invitation.
 func (a *applicant) invitationKey() string {
 	return federation.Key(a.Invitation.Key().Public()).String()
 }
@@ -200,8 +200,8 @@ func (a *applicant) useInvitation(ctx context.Context) error {
 	return a.dataDir.SaveReadReplica(who, cmp.Or(a.dataDir.Document, admission.Finder.SignedDocument()))
 }
 
-// redeem uses the line. A first attempt soon ends if nobody answers, because a person may have pasted a wrong line. A
-// node that was restarted while it waited goes on waiting.
+// redeem uses the invitation code. A first attempt soon ends if nobody responds, because a person may have pasted a
+// wrong one. A node that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	who := grant.Invitee{Key: a.dataDir.NodeKey}
 	if a.Invitation.Role == grant.Voter {
@@ -233,7 +233,8 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 }
 
-// reportableAddresses returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing else.
+// reportableAddresses returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing
+// else.
 //
 // The name localhost stays, because only --announce adds it, as for a container's port that is published on its host.
 func reportableAddresses(own []string) []string {

@@ -31,7 +31,7 @@ func TestJoin_RejectsDirectoryWithOtherFiles(t *testing.T) {
 		}
 		err := Join(t.Context(), dir, JoinConfig{})
 		if files, _ := os.ReadDir(dir); !errors.Is(err, datadir.ErrNotDataDir) || len(files) != 1 {
-			t.Errorf("a folder with %s: %v, and it now has %v", name, err, files)
+			t.Errorf("a directory with %s: %v, and it now has %v", name, err, files)
 		}
 	}
 }

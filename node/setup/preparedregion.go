@@ -21,9 +21,9 @@ import (
 const tunnelPatience = 15 * time.Second
 
 // FirstKeys are the keys of a region's first operator, if a program bootstraps the region for a person. They follow
-// from one secret, so that one line can hand them over. See [IsPrepared].
+// from one secret, so that one invitation code can hand them over. See [IsPrepared].
 //
-// The recovery key is not among them, so it can still remove the operator if that line leaks.
+// The recovery key is not among them, so it can still remove the operator if that invitation code leaks.
 type FirstKeys struct {
 	Operator, Login *pci.PrivateKey
 }
@@ -39,8 +39,8 @@ func DeriveFirstKeys(secret [32]byte) FirstKeys {
 	return FirstKeys{Operator: derive(grant.OperatorKey), Login: derive(grant.LoginKey)}
 }
 
-// IsPrepared reports whether a bootstrap line is for a region that exists already. Its secret then yields the
-// [FirstKeys], and so is as sensitive as the operator key.
+// IsPrepared reports whether a bootstrap invitation code is for a region that exists already. Its secret then yields
+// the [FirstKeys], and so is as sensitive as the operator key.
 func IsPrepared(line *connect.Invitation) bool { return line.Bootstrap && line.Document != [32]byte{} }
 
 // takeOver is [Bootstrapper.Login] for a prepared region. It stores the keys, and sends none of them.

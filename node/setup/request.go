@@ -17,7 +17,7 @@ import (
 
 const (
 	retryMax      = 15 * time.Second
-	refusalLinger = 3 * pollInterval // a refused server still answers, so that its login learns why
+	refusalLinger = 3 * pollInterval // a refused server still responds, so that its login learns why
 )
 
 // faultWithdrawn means that the federation has ended a request that it had recorded.
@@ -25,7 +25,7 @@ const faultWithdrawn = "withdrawn"
 
 var errOtherKeys = errors.New("the federation adopted this server with different keys than the server sent")
 
-// checkInvitation ends a server's first start if the inviting region does not answer. A login would otherwise bind its
+// checkInvitation ends a server's first start if the inviting region does not respond. A login would otherwise bind its
 // keys to an invitation that leads nowhere.
 func (s *server) checkInvitation(ctx context.Context) error {
 	isFirstStart := s.record.Expires.IsZero()
@@ -49,7 +49,8 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 		case doc != nil:
 			return doc, nil
 		case errors.Is(err, errOtherKeys):
-			return nil, s.reportRefusal(ctx, &connect.RefusedError{Message: err.Error() + "; it must remove the region."})
+			return nil, s.reportRefusal(ctx,
+				&connect.RefusedError{Message: err.Error() + "; it must remove the region."})
 		case refused != nil:
 			return nil, s.reportRefusal(ctx, refused)
 		case err == nil:

@@ -49,12 +49,12 @@ type BootstrapConfig struct {
 	Log        *slog.Logger
 }
 
-// BootstrapNotice says what a server waits for. It has either a line or a fingerprint.
+// BootstrapNotice says what a server waits for. It has either an invitation code or a fingerprint.
 type BootstrapNotice struct {
 	Name
 
 	Invitation  string    `json:"line,omitempty"` // for `bizra login`; secret
-	File        string    `json:"file,omitempty"` // has the line too
+	File        string    `json:"file,omitempty"` // has the invitation code too
 	Expires     time.Time `json:"expires,omitzero"`
 	Addresses   []string  `json:"addresses,omitempty"`
 	Fingerprint string    `json:"fingerprint,omitempty"` // of the request that the federation must adopt
@@ -64,7 +64,7 @@ type BootstrapNotice struct {
 type bootstrapRecord struct {
 	Name       Name           `json:"name"`
 	Invitation federation.Key `json:"invitation"` // zero for a new federation
-	Secret     [32]byte       `json:"secret"`     // of the line
+	Secret     [32]byte       `json:"secret"`     // of the invitation code
 	Expires    time.Time      `json:"expires"`
 	Claim      *claim         `json:"claim,omitempty"`
 	Requested  bool           `json:"requested,omitempty"` // the federation has recorded the request
@@ -275,7 +275,7 @@ func (s *server) addresses() []string {
 	return reportableAddresses(all)
 }
 
-// awaitLogin offers one line after another, until a login has claimed the server.
+// awaitLogin offers one invitation code after another, until a login has claimed the server.
 func (s *server) awaitLogin(ctx context.Context) (*claim, error) {
 	for {
 		now, err := s.renewIfExpired()
@@ -298,7 +298,7 @@ func (s *server) awaitLogin(ctx context.Context) (*claim, error) {
 	}
 }
 
-// renewIfExpired returns the record, with a new secret if the line has expired unused.
+// renewIfExpired returns the record, with a new secret if the invitation code has expired unused.
 func (s *server) renewIfExpired() (bootstrapRecord, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -355,7 +355,7 @@ func refuse(format string, args ...any) error {
 	return &p2p.RemoteError{Code: faultRefused, Detail: fmt.Sprintf(format, args...)}
 }
 
-// handle answers a login.
+// handle responds to a login.
 func (s *server) handle(_ context.Context, from peer.ID, req *request) (*response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -374,7 +374,8 @@ func (s *server) handle(_ context.Context, from peer.ID, req *request) (*respons
 		}
 	}
 
-	// From now on the login key is the credential, so the first login can continue after its line has expired.
+	// From now on the login key is the credential, so the first login can continue after its invitation code has
+	// expired.
 	first := s.record.Claim
 	if from != p2p.PeerID(first.Consents[grant.LoginKey].Key) {
 		return nil, refuse(usedAdvice)

@@ -29,7 +29,7 @@ type agentRow struct {
 	State      string // "" if it may work
 	Reputation float64
 	Closes     string // when its open circuit breaker closes; "" if it is closed
-	Last       string // time of its newest entry; "" if none is known
+	Last       string // time of its latest entry; "" if none is known
 	LastEntry  int64
 	Numbered   bool // it numbers its records, so a missing one shows
 	Gaps       []string

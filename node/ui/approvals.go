@@ -231,7 +231,9 @@ func titleOf(call *operate.PendingCall) string {
 // newApprovalCard prepares a waiting call for the person who decides it.
 func newApprovalCard(req *request, waiting *operate.PendingCall) approvalCard {
 	asked := waiting.Asked.Time()
-	question := approvalCard{PendingCall: waiting, Since: req.formatTime(asked.Format(time.RFC3339)), Title: titleOf(waiting)}
+	question := approvalCard{
+		PendingCall: waiting, Since: req.formatTime(asked.Format(time.RFC3339)), Title: titleOf(waiting),
+	}
 	question.Repeat = describe.EqualCalls(waiting.Equal, req.now)
 	input := slices.Clone(waiting.Input)
 
@@ -298,7 +300,8 @@ type passphraseLimiter struct {
 	wrong []time.Time
 }
 
-// allow reports whether another passphrase may be tried. It counts the attempt as wrong until [passphraseLimiter.recordSuccess] is called.
+// allow reports whether another passphrase may be tried. It counts the attempt as wrong until
+// [passphraseLimiter.recordSuccess] is called.
 func (t *passphraseLimiter) allow() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -211,24 +211,24 @@ func TestApprovalsPage_ApprovesAndDenies(t *testing.T) {
 		"an old browser": {"Sec-Fetch-Site": nil, "Origin": {"http://evil.example"}},
 	} {
 		if _, res := s.decide("k7f2", "once", correctPassphrase, header); res.StatusCode != http.StatusForbidden {
-			t.Errorf("a request from %s is answered %s, want 403", name, res.Status)
+			t.Errorf("a request from %s returns %s, want 403", name, res.Status)
 		}
 	}
 
 	if text, res := s.decide("k7f2", "once", "wrong", nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Incorrect passphrase.") || strings.Contains(text, `value="wrong"`) {
-		t.Errorf("a wrong passphrase is answered %s:\n%s", res.Status, text)
+		t.Errorf("a wrong passphrase returns %s:\n%s", res.Status, text)
 	}
 	if _, res := s.decide("k7f2", "once", correctPassphrase, nil); res.StatusCode != http.StatusSeeOther {
-		t.Errorf("the right passphrase is answered %s", res.Status)
+		t.Errorf("the right passphrase returns %s", res.Status)
 	}
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "1 call is pending") {
 		t.Errorf("the approval is not shown:\n%s", text)
 	}
 	if _, res := s.decide("m3xk", "deny", correctPassphrase, nil); res.StatusCode != http.StatusSeeOther {
-		t.Errorf("a denial is answered %s", res.Status)
+		t.Errorf("a denial returns %s", res.Status)
 	}
 	if text, res := s.decide("m3xk", "for", correctPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "No pending approvals") {
-		t.Errorf("approving a call that was denied is answered %s:\n%s", res.Status, text)
+		t.Errorf("approving a call that was denied returns %s:\n%s", res.Status, text)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestApprovalsPage_LimitsPassphraseAttempts(t *testing.T) {
 		s.decide("k7f2", "once", "guess", nil)
 	}
 	if text, res := s.decide("k7f2", "once", correctPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Too many incorrect passphrases") {
-		t.Errorf("after five guesses the next one is answered %s", res.Status)
+		t.Errorf("after five guesses the next one returns %s", res.Status)
 	}
 }
 

@@ -212,7 +212,8 @@ func (s *callTotals) summarize(f *filter, period string) *summary {
 	return say
 }
 
-// punctuate adds the punctuation of a list: "a, b, and c." more is the number of further parts that the sentence leaves out.
+// punctuate adds the punctuation of a list: "a, b, and c." more is the number of further parts that the sentence leaves
+// out.
 func (s *summary) punctuate(more int) {
 	n := len(s.Parts)
 	for i := range n {

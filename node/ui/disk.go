@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// DiskFigures returns the figures about this node's disk.
+// DiskFigures returns the metrics about this node's disk.
 func (p *networkPage) DiskFigures() []metric {
 	if p.Status == nil || p.Disk == nil {
 		return nil

@@ -27,8 +27,8 @@ func docsFuncs() template.FuncMap {
 	}
 }
 
-// docsHandler returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing about
-// the region, and it is written only once.
+// docsHandler returns the handler of /docs, which shows openapi.json. Anybody may read it, so its header says nothing
+// about the region, and it is written only once.
 func (h *Handler) docsHandler() http.HandlerFunc {
 	write := sync.OnceValues(func() ([]byte, error) {
 		f := &frame{Page: "docs", Title: "HTTP API", Version: h.version}

@@ -89,7 +89,7 @@ func (p *networkPage) Ring() (discs []disc) {
 	return discs
 }
 
-// Signed reports whether a region has signed the newest certificate of r.
+// Signed reports whether a region has signed the latest certificate of r.
 func (r *regionRow) Signed(by string) bool {
 	return r.Attested > 0 && (by == r.Region || slices.Contains(r.Cosigners, by))
 }

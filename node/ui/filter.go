@@ -91,8 +91,8 @@ func (f *filter) isSelective() bool {
 	return false
 }
 
-// expandShorthand moves filters such as agent:infra from the search text to the filters. The other words match every word
-// that begins with them.
+// expandShorthand moves filters such as agent:infra from the search text to the filters. The other words match every
+// word that begins with them.
 func (f *filter) expandShorthand(names []string) {
 	var rest []string
 	for _, word := range strings.Fields(f.values.Get("text")) {
@@ -226,8 +226,8 @@ func (f *filter) facet(path, name, title string, choices ...choice) facet {
 	return m
 }
 
-// scopeFacet returns the filter that switches the log between calls and all entries. Each has its own path, because agents
-// may list the entries, and only readers the calls.
+// scopeFacet returns the filter that switches the log between calls and all entries. Each has its own path, because
+// agents may list the entries, and only readers the calls.
 func (f *filter) scopeFacet(path string) facet {
 	shared := filter{values: url.Values{}}
 	for _, name := range []string{"since", "until"} {

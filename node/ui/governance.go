@@ -25,7 +25,7 @@ const (
 )
 
 type governancePage struct {
-	Thresholds *constitution.Thresholds // nil if the region does not answer
+	Thresholds *constitution.Thresholds // nil if the region does not respond
 	Layers     []*layerView
 	All        *tally
 	Agents     []*tally
@@ -195,7 +195,7 @@ func (p *governancePage) countCalls(req *request, rules, agents tallies) error {
 
 	first := today.Add(-(2*daysOfWeek - 1) * oneDay)
 	counts, err := req.calls.Counts(req.Context(), first, today.Add(oneDay-1), oneDay)
-	if err != nil { // with thousands of agents, one answer cannot hold the counts of all days
+	if err != nil { // with thousands of agents, one response cannot hold the counts of all days
 		for from := first; !from.After(today); from = from.Add(oneDay) {
 			part, err := req.calls.Counts(req.Context(), from, from.Add(oneDay-1), oneDay)
 			if err != nil {

@@ -113,7 +113,7 @@ func TestGovernancePage_CountsEachCallOnce(t *testing.T) {
 	}
 }
 
-// overflowingCalls has more counts in two days than fit in one answer.
+// overflowingCalls has more counts in two days than fit in one response.
 type overflowingCalls struct{ *callindex.Index }
 
 func (b overflowingCalls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {

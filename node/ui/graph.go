@@ -35,7 +35,8 @@ func (g *graph) Width() float64 { return graphLeft + float64(max(g.Lanes, 2)) - 
 func (g *graph) X(p point) float64 { return (graphLeft + float64(p.Lane)) * 100 / g.Width() }
 func (g *graph) Y(p point) float64 { return (0.5 + float64(p.Row)) * 100 / float64(g.Rows) }
 
-// addStep puts a step into the next row. The line from each parent stays in the parent's lane, and bends in the last row.
+// addStep puts a step into the next row. The line from each parent stays in the parent's lane, and bends in the last
+// row.
 func (g *graph) addStep(lane int, class string, parents ...point) point {
 	p := point{lane, g.Rows, class}
 	for _, from := range parents {

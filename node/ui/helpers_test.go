@@ -135,7 +135,7 @@ func newRegionSite(t *testing.T, change ...func(*federation.Document)) (*site, *
 	}), n, c
 }
 
-// newSiteWithResponses serves the pages of a node whose answers to some paths are replaced.
+// newSiteWithResponses serves the pages of a node whose responses to some paths are replaced.
 func newSiteWithResponses(t *testing.T, node string, responses map[string]any) *site {
 	t.Helper()
 	target, err := url.Parse(node)
@@ -193,7 +193,7 @@ func (s *site) get(path string, status int) string {
 	return text
 }
 
-// post sends a form from a page of this site, or of another one, and returns the page that answers.
+// post sends a form from a page of this site, or of another one, and returns the resulting page.
 func (s *site) post(path, from, search string, status int) string {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+path, strings.NewReader(url.Values{"text": {search}}.Encode()))
@@ -217,7 +217,7 @@ func rowsOf(text string) (ids, classes []string) {
 	return ids, classes
 }
 
-// hostileText is a malicious name of an agent, a folder or a command.
+// hostileText is a malicious name of an agent, a directory or a command.
 const hostileText = "<script>alert(1)</script>\x1b[8m\u202e\" onclick=\"x"
 
 // withoutTags returns the words of a page.

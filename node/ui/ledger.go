@@ -177,7 +177,7 @@ func (c *certificate) Names() string {
 	return ": " + strings.Join(c.Signers, ", ")
 }
 
-// certificateOf returns the first certificate that covers an entry, or nil if the node has none or does not answer.
+// certificateOf returns the first certificate that covers an entry, or nil if the node has none or does not respond.
 func (h *Handler) certificateOf(q *request, entry int64) *certificate {
 	page, err := h.cfg.Region.Certificates(q.Context(), entry, 1)
 	if err != nil || len(page.Certificates) == 0 {

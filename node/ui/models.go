@@ -28,8 +28,8 @@ type modelsPage struct {
 	Spending      *wire.Spending // nil if the user may not read it
 	Paged         bool           // Spending is not the first page
 	Local         bool           // this machine has a gateway
-	Closed        bool           // the user may not read the answers
-	Fault, Broken string         // why the answers, and why this machine's backends are not known
+	Closed        bool           // the user may not read the responses
+	Fault, Broken string         // why the responses, and why this machine's backends are not known
 }
 
 type tier struct {
@@ -38,14 +38,14 @@ type tier struct {
 	Rows        []backendRow
 }
 
-// backendRow is a model of a backend, or a backend that has not answered yet.
+// backendRow is a model of a backend, or a backend that has not responded yet.
 type backendRow struct {
 	wire.ModelUse
 	Here *Backend // nil unless this machine's gateway knows it
 }
 
-// showModels shows the use of models by tier, their audits, and what owners have spent. It leaves out the parts that the
-// user may not read.
+// showModels shows the use of models by tier, their audits, and what owners have spent. It leaves out the parts that
+// the user may not read.
 func (h *Handler) showModels(req *request) (_ *content, err error) {
 	page := &modelsPage{
 		request: req,
@@ -104,7 +104,7 @@ func isAccessDenied(err error) bool {
 	return ok && (refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden)
 }
 
-// addRows adds the tier's models that have answered, and then its other backends.
+// addRows adds the tier's models that have responded, and then its other backends.
 func (t *tier) addRows(used []wire.ModelUse, here []Backend) {
 	for i := range used {
 		if used[i].Tier == t.Name {
@@ -146,7 +146,7 @@ func (*modelsPage) Dollars(micro int64) string {
 	return fmt.Sprintf("$%s.%02d", formatNumber(cents/100), cents%100)
 }
 
-// Millis formats the time of an answer.
+// Millis formats the time of a response.
 func (*modelsPage) Millis(n int64) string { return formatShortDuration(n) }
 
 // Today returns what an owner has spent in the current day of UTC.

@@ -20,7 +20,7 @@ import (
 )
 
 type networkPage struct {
-	*wire.Status      // nil if the node does not answer
+	*wire.Status      // nil if the node does not respond
 	Findings          []wire.Finding
 	Quorum, Spare     int // regions that a certificate needs, and that may still fail
 	SpareKnown        bool
@@ -287,9 +287,10 @@ func (p *networkPage) addMetrics(network *wire.Network) {
 		peak = max(peak, s.Rate)
 	}
 
-	size := add("Ledger size ("+p.Region+")", formatNumber(p.Ledger.Size), "entries", func(s *wire.Sample) (float64, bool) {
-		return float64(s.Entries), true
-	})
+	size := add("Ledger size ("+p.Region+")", formatNumber(p.Ledger.Size), "entries",
+		func(s *wire.Sample) (float64, bool) {
+			return float64(s.Entries), true
+		})
 	if len(size.Points) > 0 {
 		size.Min = size.Points[0].Y
 	}
@@ -322,7 +323,8 @@ func (h *Handler) serveEvidence(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(e) //nolint:errchkjson // an error means that the browser has disconnected
 }
 
-// regionView is the status of the region, as a node reports it. If the node does not answer, it contains only an error.
+// regionView is the status of the region, as a node reports it. If the node does not respond, it contains only an
+// error.
 type regionView struct {
 	*wire.Status
 	err error
@@ -331,7 +333,7 @@ type regionView struct {
 
 const (
 	statusValidFor = time.Second     // many open tabs cause only one request
-	statusTimeout  = 4 * time.Second // after this, the page says that the node does not answer
+	statusTimeout  = 4 * time.Second // after this, the page says that the node does not respond
 )
 
 // statusCache gets the status of the region, at most once a second.

@@ -3,8 +3,8 @@
 // It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
 // page works without JavaScript and has its own URL. JavaScript is used only to avoid page reloads and show new calls.
 //
-// All text from agents is untrusted. The templates escape it, and [revealHiddenCharacters] replaces characters that would hide or
-// reorder text.
+// All text from agents is untrusted. The templates escape it, and [revealHiddenCharacters] replaces characters that
+// would hide or reorder text.
 package ui
 
 import (
@@ -74,7 +74,7 @@ type Config struct {
 	LogFlags string
 	// Document is the path of the federation document on the user's machine, if known.
 	Document string
-	// Unreachable tells the user what to do if the node does not answer.
+	// Unreachable tells the user what to do if the node does not respond.
 	Unreachable string
 	// SignedIn reports whether the browser has a cookie that POST /logout removes. It may be nil.
 	SignedIn func(r *http.Request) bool
@@ -166,8 +166,8 @@ func New(cfg Config) (*Handler, error) {
 	return handler, nil
 }
 
-// parseTemplates parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
-// an error is a bug.
+// parseTemplates parses the templates. Each page has its own template and all shared ones. The files are part of the
+// program, so an error is a bug.
 func (h *Handler) parseTemplates() {
 	sum := sha256.New()
 	sum.Write([]byte(theme.CSS()))
@@ -393,7 +393,8 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 
 const unknownRefreshSeconds = "3"
 
-// unknownContent returns the page of a node that does not know the answer yet. The browser reloads it until the node does.
+// unknownContent returns the page of a node that cannot provide the content yet. The browser reloads it until the node
+// can.
 func unknownContent(lead, text string) *content {
 	page := &failedPage{Lead: lead, Text: text}
 	return &content{page: "failed", title: "Not available yet", status: http.StatusServiceUnavailable, data: page}

@@ -201,7 +201,8 @@ func (p *panel) addEntryFacts(entry *wire.Entry, sessionLink string) {
 		addFact(&p.Facts, "follows", "the call in entry "+ended, "/ledger/"+ended)
 	}
 	if trade := receipt.Market; trade != nil {
-		addFact(&p.Facts, "paid", formatNumber(trade.Paid)+" micro-credits, and "+formatNumber(trade.Tax)+" in tax", "/market")
+		addFact(&p.Facts, "paid", formatNumber(trade.Paid)+" micro-credits, and "+formatNumber(trade.Tax)+" in tax",
+			"/market")
 	}
 
 	addFact(&p.Details, describe.FactSession, entry.Session, sessionLink)

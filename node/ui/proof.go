@@ -39,7 +39,8 @@ func (h *Handler) proofOf(q *request, entry *wire.Entry, path, of, id string) *p
 	}
 
 	p.Link = path + "/" + id + "/proof"
-	p.Command = splitCommand("bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
+	p.Command = splitCommand(
+		"bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
 	if h.cfg.Document == "" {
 		p.Fetch = strings.TrimSpace("bizra federation show --json " + q.logFlags)
 	}

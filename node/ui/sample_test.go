@@ -80,7 +80,7 @@ func ordinaryCalls() []sampleCall {
 	}
 }
 
-// latestCalls returns the newest calls, the oldest first.
+// latestCalls returns the latest calls, the oldest first.
 func latestCalls() []sampleCall {
 	production := effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: true, Labels: "production"}
 	all := production

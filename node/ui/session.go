@@ -67,7 +67,10 @@ type sessionRow struct {
 }
 
 func (q *request) sessionRow(s *wire.ActiveSession) sessionRow {
-	return sessionRow{s, q.formatTime(s.Opened.String()), q.formatTime(s.Active.String()), formatDuration(int64(s.Active - s.Opened))}
+	return sessionRow{
+		s, q.formatTime(s.Opened.String()), q.formatTime(s.Active.String()),
+		formatDuration(int64(s.Active - s.Opened)),
+	}
 }
 
 func formatDuration(n int64) string { return format.Duration(time.Duration(n) * time.Millisecond) }

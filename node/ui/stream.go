@@ -40,7 +40,7 @@ func (h *Handler) streamPage(w http.ResponseWriter, r *http.Request, v view) {
 		text, status := h.render(r, v)
 		next = min(max(pollInterval, restTimes*time.Since(began)), wire.HeartbeatInterval)
 
-		// An open page must also learn that its node no longer knows the answer.
+		// An open page must also learn that its node can no longer provide the content.
 		isShown := status == http.StatusOK || status == http.StatusServiceUnavailable
 		switch {
 		case isShown && !bytes.Equal(text, sent):

@@ -40,8 +40,8 @@ func splitProse(text string) (pieces []piece) {
 	return pieces
 }
 
-// splitCommand splits a command for display and marks part in it. It replaces many empty lines with a note, because they
-// could hide the rest.
+// splitCommand splits a command for display and marks part in it. It replaces many empty lines with a note, because
+// they could hide the rest.
 func splitCommand(command, part string) (pieces []piece) {
 	if before, after, found := strings.Cut(command, part); found && part != "" {
 		return append(append(splitCommand(before, ""), piece{Text: part, Mark: true}), splitCommand(after, "")...)
@@ -64,8 +64,9 @@ const (
 	deleteCharacter = 0x7f
 )
 
-// revealHiddenCharacters replaces characters that a browser would not show, or that change the order of other characters, with
-// symbols. It examines the whole page, so that no text is missed. The templates contain no such characters.
+// revealHiddenCharacters replaces characters that a browser would not show, or that change the order of other
+// characters, with symbols. It examines the whole page, so that no text is missed. The templates contain no such
+// characters.
 func revealHiddenCharacters(page []byte) []byte {
 	shown := make([]byte, 0, len(page))
 	for len(page) > 0 {

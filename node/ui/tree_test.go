@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// largeTreeResponse answers for a region that has a parent and 283 children, in two pages. The last children have
+// largeTreeResponse responds for a region that has a parent and 283 children, in two pages. The last children have
 // problems.
 func largeTreeResponse(r *http.Request) any {
 	at := outcome.Time(time.Now().Add(-3 * time.Hour).UnixMilli())
@@ -39,7 +39,7 @@ func largeTreeResponse(r *http.Request) any {
 		Path:     []string{"world/a", "acme-2", "acme/eu"},
 		Anchor:   &wire.Anchor{Size: 90, Index: 7, Time: at},
 		RootSize: 80,
-		Error:    "the parent does not answer",
+		Error:    "the parent does not respond",
 	}}
 
 	for i := range 283 {
@@ -73,7 +73,7 @@ func TestNetworkPage_ShowsParentAndChildren(t *testing.T) {
 	text := newUnhealthySite(t, 6, 1).get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{
-		"the-parent": "world/a The parent does not answer acme-2 90 of 100 80 parent entry 7 3 h",
+		"the-parent": "world/a The parent does not respond acme-2 90 of 100 80 parent entry 7 3 h",
 		"child-c282": "c282 Region us was denied: It has <forked>. version 1 2 2,005 entry 1,200 3 h",
 		"child-c281": "c281 federation shop No anchor yet. Start its voters with --parent . version 1 0 0",
 		"child-c001": "c001 version 1 2 2,005 entry 1,200 3 h", // it has repeated an anchor

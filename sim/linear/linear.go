@@ -24,7 +24,7 @@ type Input struct {
 	Expect string // "" opens the session
 }
 
-// Output is the answer.
+// Output is the result of an operation.
 type Output struct {
 	Won  bool   // whether the step was accepted
 	Head string // read or created

@@ -2,7 +2,7 @@ package measure
 
 import "github.com/bizra/bizra/sim/report"
 
-// Run is a run with limits for its figures.
+// Run is a run with limits for its metrics.
 type Run struct {
 	Name   string
 	Flags  string // of bizra-sim

@@ -8,7 +8,7 @@ import (
 )
 
 // useHugePages asks Linux for pages of 2 MiB for the next bytes of Go's heap. Thousands of nodes take turns, so with
-// small pages most accesses miss the processor's cache of addresses.
+// small pages most accesses miss the TLB.
 //
 // Go has no setting for this. So the function allocates blocks, which it never touches, and frees them again. The
 // advice stays with their addresses.

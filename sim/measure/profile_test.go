@@ -26,8 +26,8 @@ func TestProfiles(t *testing.T) {
 		}
 	}
 
-	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "folder")}
+	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "directory")}
 	if lost.Saw(sim.PhaseBootstrap) == nil {
-		t.Error("no error for a folder that does not exist")
+		t.Error("no error for a directory that does not exist")
 	}
 }

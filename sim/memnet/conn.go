@@ -87,7 +87,8 @@ func (c *conn) notify(call func(network.Notifiee)) {
 	}
 }
 
-// openStream opens a stream for the first protocol that the other end serves. The handler there starts one latency later.
+// openStream opens a stream for the first protocol that the other end serves. The handler there starts one latency
+// later.
 func (c *conn) openStream(protos []protocol.ID) (network.Stream, error) {
 	// libp2p opens a stream without waiting for the other end, so that succeeds even if nobody is there.
 	if c.far.host.poweredOff.Load() {

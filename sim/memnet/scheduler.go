@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// Arrival times are rounded up to tick, counted from the start of the network. In virtual time, processors work in
+	// Arrival times are rounded up to tick, counted from the start of the network. In virtual time, CPUs work in
 	// parallel only on events of the same instant. If every message had its own instant, a large simulation would
 	// hardly run in parallel.
 	tick = time.Millisecond

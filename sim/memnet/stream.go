@@ -186,8 +186,8 @@ func (p *pipe) onWakeUp() {
 	p.changed.Broadcast()
 }
 
-// readArrived reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next
-// write. The caller holds mu.
+// readArrived reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the
+// next write. The caller holds mu.
 func (p *pipe) readArrived(b []byte) (n int, at time.Time, err error) {
 	now := time.Now()
 	if p.readErr != nil {

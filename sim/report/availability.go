@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// A proof is served if its answers come within these times.
+// A proof is served if its responses come within these times.
 const (
 	receiptTimeout     = 5 * time.Second
 	CertificateTimeout = 30 * time.Second
@@ -52,13 +52,13 @@ func (a *Availability) Count(q Request) {
 	}
 }
 
-// evaluateTargets judges availability and recovery in a run with that many faults. a may be nil.
+// evaluateTargets evaluates availability and recovery in a run with that many faults. a may be nil.
 func (a *Availability) evaluateTargets(faults int) []Target {
 	a = cmp.Or(a, &Availability{})
 	return []Target{a.availabilityTarget(faults), a.recoveryTarget()}
 }
 
-// availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
+// availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9%.
 func (a *Availability) availabilityTarget(faults int) Target {
 	t := Target{Name: "99.9% availability", Verdict: NotTested}
 	if a.Due == 0 || a.Seconds < (24*time.Hour).Seconds() {
@@ -80,7 +80,7 @@ func (a *Availability) availabilityTarget(faults int) Target {
 	return t
 }
 
-// recoveryTarget judges the whole of the longest outage, including the time in which its fault lasted.
+// recoveryTarget evaluates the whole of the longest outage, including the time in which its fault lasted.
 func (a *Availability) recoveryTarget() Target {
 	const name = "Recovery within 5 minutes"
 	if len(a.Outages) == 0 {

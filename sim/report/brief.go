@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Brief writes the answer of a run: a summary, the faults, the main timings, and the verdicts on the blueprint's
+// Brief writes the conclusion of a run: a summary, the faults, the main timings, and the verdicts on the blueprint's
 // targets. It is 80 columns wide. If the run went wrong, the last events come before it.
 func (r *Report) Brief(w io.Writer) error {
 	t := &table{}
@@ -85,7 +85,7 @@ func (t *table) writeScope(r *Report) {
 	}
 }
 
-// faultsShown limits the faults in the answer.
+// faultsShown limits the faults in the conclusion.
 const faultsShown = 20
 
 func (t *table) writeFaults(r *Report) {
@@ -114,7 +114,8 @@ func (t *table) writeTiming(timing Timing, span string) {
 	case timing.Count == 1:
 		t.startSection(timing.Name, "%s: %s ms", span, formatMillis(took.Max))
 	case timing.Count > 1:
-		t.startSection(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, formatMillis(took.P50), formatMillis(took.P99), formatMillis(took.Max))
+		t.startSection(timing.Name, "%s: p50 %s ms, p99 %s ms, max %s ms", span, formatMillis(took.P50),
+			formatMillis(took.P99), formatMillis(took.Max))
 	}
 }
 

@@ -27,7 +27,7 @@ func TestBrief_StatesWhatLatenciesOmit(t *testing.T) {
 		"400 proofs per second for 5s", Model,
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(brief.String()), " "), want) {
-			t.Errorf("the answer lacks %q:\n%s", want, &brief)
+			t.Errorf("the conclusion lacks %q:\n%s", want, &brief)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// CSV writes the figures of one or more runs, one per line: seed, measure, subject and value.
+// CSV writes the metrics of one or more runs, one per line: seed, measure, subject and value.
 func CSV(w io.Writer, runs ...*Report) error {
 	rows := [][]string{{"seed", "measure", "of", "value"}}
 	for _, r := range runs {
@@ -114,7 +114,7 @@ func (r *Report) addFaultMetrics(add func(measure, of string, value float64)) {
 	}
 }
 
-// addWorkloadMetrics adds the figures of the workload.
+// addWorkloadMetrics adds the metrics of the workload.
 func (r *Report) addWorkloadMetrics(add func(measure, of string, value float64)) {
 	proofs := func(of string, p Proofs) {
 		add(of, "submitted", float64(p.Submitted))

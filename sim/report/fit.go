@@ -5,7 +5,7 @@ import "math"
 // Fit is a least-squares line.
 type Fit struct {
 	Intercept, Slope float64
-	Band             float64 // half-width of the slope's 95 % confidence band; 0 with fewer than three points
+	Band             float64 // half-width of the slope's 95% confidence band; 0 with fewer than three points
 }
 
 // FitLine computes an ordinary least-squares line. The confidence band uses Student's t-distribution with n−2 degrees
@@ -48,11 +48,11 @@ func FitLine(xs, ys []float64) (f Fit) {
 	return f
 }
 
-// student95 returns the two-sided 95 % quantile of Student's t-distribution.
+// student95 returns the two-sided 95% quantile of Student's t-distribution.
 func student95(degrees int) float64 {
 	quantiles := []float64{12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228}
 	if degrees <= len(quantiles) {
 		return quantiles[degrees-1]
 	}
-	return 1.96 + 2.5/float64(degrees) // accurate to 1 % here
+	return 1.96 + 2.5/float64(degrees) // accurate to 1% here
 }

@@ -56,14 +56,14 @@ type Report struct {
 	LimitMS       float64   `json:"propagation_limit_ms"` // lowest possible 99th percentile, along the fastest paths
 	Ratio         float64   `json:"propagation_excess"`   // 99th percentile of PropagationMS / LimitMS
 
-	// Tree is set if the run had many federations. Counts are then their sums, and figures about the spread of
+	// Tree is set if the run had many federations. Counts are then their sums, and metrics about the spread of
 	// certificates are 0.
 	Tree *Tree `json:"tree,omitempty"`
 
 	Example *Example `json:"example"` // nil without certificates, and for a single region
 
 	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in
-	// ByzantineProofs and in no other figure, except for [Moment.Byzantine].
+	// ByzantineProofs and in no other metric, except for [Moment.Byzantine].
 	Lies            []Lie  `json:"lies"`
 	ByzantineProofs Proofs `json:"byzantine_proofs,omitzero"`
 
@@ -195,8 +195,8 @@ type Proofs struct {
 	Attested  int `json:"attested"`          // committed, and signed by a quorum of several regions
 	Denied    int `json:"denied"`            // by a gate
 	Declined  int `json:"declined"`          // trades that the market had to deny, such as those of hoarders
-	Failed    int `json:"failed"`            // no answer in time; the agent then submits it again
-	Ignored   int `json:"ignored,omitempty"` // answered by a region that had begun to lie
+	Failed    int `json:"failed"`            // no response in time; the agent then submits it again
+	Ignored   int `json:"ignored,omitempty"` // responses from a region that had begun to lie
 	Bad       int `json:"bad"`               // made to fail one gate
 
 	// Of the committed proofs.

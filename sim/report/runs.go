@@ -21,7 +21,7 @@ type Runs struct {
 	Spread []Varied  `json:"spread"`
 }
 
-// Varied is the range of a figure over all runs.
+// Varied is the range of a metric over all runs.
 type Varied struct {
 	Name   string  `json:"name"`
 	Least  float64 `json:"least"`
@@ -90,7 +90,7 @@ func (r *Report) timing(name string) Timing {
 	return Timing{}
 }
 
-// Table writes the range of each figure, and in how many runs each target was met.
+// Table writes the range of each metric, and in how many runs each target was met.
 func (a *Runs) Table(w io.Writer) error {
 	p := message.NewPrinter(language.English)
 	var b bytes.Buffer
@@ -116,7 +116,7 @@ func (a *Runs) Table(w io.Writer) error {
 	return err
 }
 
-// Benchmark compares a figure with its bound.
+// Benchmark compares a metric with its bound.
 type Benchmark struct {
 	Of       string  `json:"of"` // name of the run
 	Name     string  `json:"name"`

@@ -16,7 +16,7 @@ type Scale struct {
 	Assumptions Assumptions  `json:"assumptions"`
 	Levels      []ScaleLevel `json:"levels"` // from the leaves up
 	Runs        []Compared   `json:"runs"`
-	Note        string       `json:"note"`      // what the figures include
+	Note        string       `json:"note"`      // what the metrics include
 	DiskNote    string       `json:"disk_note"` // the same for stores and archives, and their totals
 	// Curve has the levels for growing numbers of devices.
 	Curve [][]ScaleLevel `json:"-"`

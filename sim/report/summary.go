@@ -23,7 +23,8 @@ func (r *Report) Summary() string {
 	case len(r.Broken) > 0:
 		return sprintf("The invariant “%s” was violated in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
-		return sprintf("The run was interrupted when %s had committed %s.", world, formatCount(r.Proofs.Committed, "proof"))
+		return sprintf("The run was interrupted when %s had committed %s.", world,
+			formatCount(r.Proofs.Committed, "proof"))
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
@@ -49,7 +50,7 @@ func (r *Report) Summary() string {
 	p := r.Proofs
 	kind := "valid"
 	if p.Failed > 0 {
-		kind = "committed" // some valid ones got no answer
+		kind = "committed" // some valid ones got no response
 	}
 	did := []string{sprintf("attested %s %s proofs", formatShare(p.Attested, p.Committed), kind)}
 	if r.Regions == 1 {
@@ -69,7 +70,8 @@ func (r *Report) Summary() string {
 	return strings.TrimSpace(before + world + " " + format.List(did) + ". " + explanation)
 }
 
-// describeExceededBound explains the result of a run in which too few regions were honest. For other runs it returns "".
+// describeExceededBound explains the result of a run in which too few regions were honest. For other runs it returns
+// "".
 func (r *Report) describeExceededBound() string {
 	if r.Honest() >= r.Quorum {
 		return ""
@@ -174,7 +176,10 @@ type Step struct {
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
-		{sprintf("%.3f s: Byzantine behavior", l.At), format.Capitalize(formatRegions(l.Regions)) + " " + l.Did + ".", true},
+		{
+			sprintf("%.3f s: Byzantine behavior", l.At),
+			format.Capitalize(formatRegions(l.Regions)) + " " + l.Did + ".", true,
+		},
 		{"Not detected", "No honest region raised an alarm.", false},
 		{
 			"Not convicted",
@@ -214,8 +219,8 @@ const (
 type Target struct {
 	Name     string `json:"name"`
 	Verdict  string `json:"verdict"`
-	Measured string `json:"measured"` // a figure with its unit
-	Of       string `json:"of"`       // what the figure says
+	Measured string `json:"measured"` // a value with its unit
+	Of       string `json:"of"`       // what the value measures
 	Note     string `json:"note"`     // the limit, or a detail
 	// For the gauge, from 0 to 1.
 	Value, Goal, Limit float64 `json:"-"`
@@ -231,11 +236,11 @@ func (r *Report) Targets() []Target {
 	return slices.DeleteFunc(r.evaluateTargets(), func(t Target) bool { return t.Verdict == NotTested })
 }
 
-// evaluateTargets judges the run by all targets. A run that ended early can miss a target, but cannot meet one.
+// evaluateTargets evaluates the run against all targets. A run that ended early can miss a target, but cannot meet one.
 func (r *Report) evaluateTargets() []Target {
 	all := []Target{r.nodesTarget(), r.consensusTarget(), r.gossipTarget(), r.giniTarget()}
 	all = append(all, r.Availability.evaluateTargets(len(r.Faults))...)
-	if r.Tree != nil { // consensus and gossip are figures of one federation
+	if r.Tree != nil { // consensus and gossip are metrics of one federation
 		all = []Target{r.nodesTarget(), r.giniTarget()}
 	}
 
@@ -316,7 +321,7 @@ func (r *Report) describeDistance() string {
 		formatMillis(r.LimitMS), gossipTargetMS, r.Spread.formatInTimeShare())
 }
 
-// formatInTimeShare returns InTime as a share of InReach. It rounds down, so that 100 % means all.
+// formatInTimeShare returns InTime as a share of InReach. It rounds down, so that 100% means all.
 func (s Spread) formatInTimeShare() string {
 	permille := 1000 * s.InTime / max(1, s.InReach)
 	return sprintf("%v%%", float64(permille)/10)

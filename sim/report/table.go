@@ -102,10 +102,11 @@ func (t *table) writeLies(r *Report) {
 func (t *table) writeHeader(r *Report) {
 	t.startSection("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
 	t.startSection("machine", "%d\u00a0× %s, %s, %s %s/%s",
-		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), formatBytes(r.Machine.Memory), r.Machine.Go,
-		r.Machine.OS, r.Machine.Arch)
+		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), formatBytes(r.Machine.Memory),
+		r.Machine.Go, r.Machine.OS, r.Machine.Arch)
 	t.startSection("nodes", "%d (%d running GossipSub routers) in %s; %s, %s",
-		r.Nodes, r.Routers, formatCount(r.Regions, "region"), formatCount(r.Voters, "voter"), formatCount(r.ReadReplicas, "read replica"))
+		r.Nodes, r.Routers, formatCount(r.Regions, "region"), formatCount(r.Voters, "voter"),
+		formatCount(r.ReadReplicas, "read replica"))
 	t.startSection("regions", "%d of %d active concurrently (%s); %d active at some point",
 		r.Working.AtOnce, r.Regions, formatPercent(r.Working.Share), r.Working.Regions)
 }
@@ -161,7 +162,8 @@ func (t *table) writeTimings(r *Report) {
 			ratio = fmt.Sprintf("%.2f", x.Took.P99/x.Limit.P99)
 		}
 		t.linef(row, x.Name, sprintf("%d", x.Count),
-			formatMillis(x.Took.P50), formatMillis(x.Took.P90), formatMillis(x.Took.P99), formatMillis(x.Took.Max), limit, ratio)
+			formatMillis(x.Took.P50), formatMillis(x.Took.P90), formatMillis(x.Took.P99), formatMillis(x.Took.Max),
+			limit, ratio)
 	}
 
 	for _, x := range r.Timings {

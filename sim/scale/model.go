@@ -112,8 +112,8 @@ func (m *model) certificateBytes(regions int) float64 {
 	return m.certificate.Intercept + m.certificate.Slope*float64(federation.Quorum(regions))
 }
 
-// voterLoad returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of its
-// entries.
+// voterLoad returns the costs of a voter. Noise can make an intercept negative, but a cost is never less than that of
+// its entries.
 func (m *model) voterLoad(childRegions int, rate float64) report.Costs {
 	at := func(i int) float64 { f := m.voter[childRegions][i]; return max(0, f.Intercept) + f.Slope*rate }
 	return report.Costs{Cores: at(0), Mbits: at(1), DiskGB: at(2)}
@@ -125,7 +125,8 @@ type Ledger struct {
 	Entries float64 `json:"entries"`
 }
 
-// proofCosts returns the costs of a proof in the first ledger. Each further level waits half an interval for the next anchor.
+// proofCosts returns the costs of a proof in the first ledger. Each further level waits half an interval for the next
+// anchor.
 func (m *model) proofCosts(up []Ledger) (bundleKB, seconds float64) {
 	bytes := m.step
 	for i, l := range up {

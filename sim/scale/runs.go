@@ -30,7 +30,7 @@ type Runs struct {
 	Trees  []TreeRun     `json:"trees"`
 }
 
-// TreeRun has the figures of one depth in a run of a whole tree: the largest bundle, and the median time.
+// TreeRun has the metrics of one depth in a run of a whole tree: the largest bundle, and the median time.
 type TreeRun struct {
 	Nodes       int      `json:"nodes"`
 	Path        []Ledger `json:"path"`

@@ -23,7 +23,8 @@ const (
 	yearDays = 365
 )
 
-// estimateStorage returns StoreGB and ArchiveGB of a level. Anchors are mostly signatures and hashes, so they count unpacked.
+// estimateStorage returns StoreGB and ArchiveGB of a level. Anchors are mostly signatures and hashes, so they count
+// unpacked.
 func estimateStorage(l *report.ScaleLevel, isLeaf bool, keepDays int64) (storeGB, archiveGB float64) {
 	billionsADay := l.Rate * daySeconds / 1e9
 	dayGB := l.DiskGB
@@ -53,7 +54,8 @@ func diskNote(levels []report.ScaleLevel) string {
 		"An agent's entry takes %d bytes in a store and %d in an archive; anchors are counted unpacked. "+
 		"Hashes are kept for %d times history_days, which is %d or the retention period if shorter. "+
 		"Attachments, the call index and leaf certificates are not included.",
-		formatGigabytes(storesGB), formatGigabytes(archivesGB), packedCallBytes, archivedCallBytes, hashPeriods, historyDaysDefault)
+		formatGigabytes(storesGB), formatGigabytes(archivesGB), packedCallBytes, archivedCallBytes, hashPeriods,
+		historyDaysDefault)
 }
 
 func formatGigabytes(gb float64) string {

@@ -205,8 +205,8 @@ func (c *checker) checkOneLedger(key signing, sorted []invariant.Prefix) {
 	}
 }
 
-// checkReadmissions checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
-// everything that is signed after it. An honest region must have accepted the loss of the other certified entries.
+// checkReadmissions checks each readmission: what it keeps must lie on one ledger with the certificates before it, and
+// with everything that is signed after it. An honest region must have accepted the loss of the other certified entries.
 func (c *checker) checkReadmissions(signed map[signing][]invariant.Prefix) {
 	w := c.run.world
 	liar := c.run.setup.liars[0]
@@ -243,7 +243,8 @@ func (c *checker) checkLoss(version int64, kept invariant.Prefix, certified []in
 
 	c.run.markReached("a readmission dropped certified entries")
 	if size := certified[len(certified)-1].Size; size > c.acceptedLoss[version] {
-		c.reportViolation(InvariantLoss, "version %d keeps %d of %d certified entries, and honest operators gave up only %d",
+		c.reportViolation(InvariantLoss,
+			"version %d keeps %d of %d certified entries, and honest operators gave up only %d",
 			version, kept.Size, size, c.acceptedLoss[version])
 	}
 }
@@ -298,14 +299,17 @@ func (c *checker) checkRetention(key mirrorKey) {
 	isOnDisk := c.run.pollUntil(time.Second, func() bool {
 		for _, st := range key.holder.DurableStates() {
 			if st != nil {
-				missing = slices.DeleteFunc(missing, func(h mirroredRange) bool { return h.isIn(ledger.View{Reader: st}) })
+				missing = slices.DeleteFunc(missing, func(h mirroredRange) bool {
+					return h.isIn(ledger.View{Reader: st})
+				})
 			}
 		}
 		return len(missing) == 0
 	})
 	if !isOnDisk {
 		lost := missing[0]
-		c.reportViolation(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
+		c.reportViolation(InvariantRetention,
+			"%s has deleted some of the certified entries %d to %d of %s after %d days",
 			key.holder.Name(), lost.first, lost.end.Size-1, key.region, bed.Days.Load()-lost.day)
 	}
 }
@@ -354,8 +358,8 @@ func (c *checker) recordCrash(n *world.Node) {
 	maps.DeleteFunc(c.received, func(key mirrorKey, _ map[invariant.Prefix]bool) bool { return key.holder == n })
 }
 
-// checkLiveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
-// go on with whatever they did last. Their own ledgers may never be certified again.
+// checkLiveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The
+// liars go on with whatever they did last. Their own ledgers may never be certified again.
 func (c *checker) checkLiveness() {
 	run := c.run
 	written := map[string]int64{}

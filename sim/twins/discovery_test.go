@@ -79,7 +79,7 @@ func (r *runner) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err er
 	document := voter.Running().Document()
 	access := p2p.NewAccess(p2p.AccessConfig{
 		Region: voter.Region,
-		Client: func(peer.ID) bool { return true }, // it answers everybody
+		Client: func(peer.ID) bool { return true }, // it responds to everybody
 		Logger: r.world.Config.Logger,
 	})
 	if err := access.SetDocument(document); err != nil {

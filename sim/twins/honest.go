@@ -104,7 +104,8 @@ func (r *runner) adoptDocument(next *federation.Document) error {
 	return errScheduleEnds
 }
 
-// proposeForLiar proposes a document that a liar asks for. The honest operators approve it, but their regions may refuse it.
+// proposeForLiar proposes a document that a liar asks for. The honest operators approve it, but their regions may
+// refuse it.
 func (r *runner) proposeForLiar(next *federation.Document, success string) error {
 	// No command would let an operator approve an invalid document.
 	if valid := next.Check() == nil && r.world.Fed.Document.CheckSuccessor(next) == nil; !valid {

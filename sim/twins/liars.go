@@ -118,7 +118,8 @@ func (r *runner) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)) 
 	r.world.Auditor.RecordRoots(t.Voters)
 }
 
-// ageUntilPruned runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
+// ageUntilPruned runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects
+// them.
 func (r *runner) ageUntilPruned(step scheduleStep) error {
 	aged := r.copyOf(step)
 	setClocks := func(daysAhead int) {

@@ -106,7 +106,8 @@ func (r *runner) forgeRequests(sender *world.Node, forged federation.Readmission
 
 	isForged := func(next *federation.Document) bool { return next.Readmitted().LogKey == forged.LogKey }
 	if slices.ContainsFunc(r.requestedDocuments(), isForged) {
-		r.checks.reportViolation(InvariantRequests, "an honest voter shows a readmission that was signed with other keys")
+		r.checks.reportViolation(InvariantRequests,
+			"an honest voter shows a readmission that was signed with other keys")
 	}
 	return nil
 }

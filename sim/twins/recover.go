@@ -264,7 +264,7 @@ func (r *runner) approveRecovery(region, origin string, key *pci.PrivateKey) (ap
 	return r.submitAsOperator(leader, operation{action.AccessGrant, data})
 }
 
-// serveFalseMirrors makes the liars' voters answer from changing ledgers, until stop is called: the true mirror, the
+// serveFalseMirrors makes the liars' voters respond from changing ledgers, until stop is called: the true mirror, the
 // mirror of a copy, and the copy's own ledger. So they offer true certificates, and then send other entries.
 func (r *runner) serveFalseMirrors(origin string, copied *world.Twin) (stop func()) {
 	var servers []*p2p.Server

@@ -32,7 +32,8 @@ func (r *runner) rushCertificates(step scheduleStep) error {
 	return nil
 }
 
-// awaitCertificates submits proofs to an honest region, and requests a certificate for each on another one of its nodes.
+// awaitCertificates submits proofs to an honest region, and requests a certificate for each on another one of its
+// nodes.
 func (r *runner) awaitCertificates(step scheduleStep) error {
 	if !slices.Contains(r.honestRegions(), step.name) {
 		return nil

@@ -32,15 +32,15 @@ func writeArchive(t *testing.T, r *testregion.Region) Dir {
 	t.Helper()
 	dir := Dir(t.TempDir())
 	seal := r.Seal()
-	check.NoError(t, writeFileDurably(dir.path(checkpointName), r.Certify(seal)))
-	check.NoError(t, writeFileDurably(dir.DocumentPath(r.Document()), r.Document().Canonical()))
+	check.NoError(t, replaceFile(dir.path(checkpointName), r.Certify(seal)))
+	check.NoError(t, replaceFile(dir.DocumentPath(r.Document()), r.Document().Canonical()))
 	check.NoError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
 
 	log := r.View().Ledger()
 	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
 		hashes, err := log.Tile(tile)
 		check.NoError(t, err)
-		check.NoError(t, writeFileDurably(dir.tilePath(tile), hashes))
+		check.NoError(t, replaceFile(dir.tilePath(tile), hashes))
 		if tile.L > 0 {
 			continue
 		}
@@ -52,7 +52,7 @@ func writeArchive(t *testing.T, r *testregion.Region) Dir {
 		w := gzip.NewWriter(&packed)
 		_, err = w.Write(entries)
 		check.NoError(t, errors.Join(err, w.Close()))
-		check.NoError(t, writeFileDurably(dir.tilePath(tile), packed.Bytes()))
+		check.NoError(t, replaceFile(dir.tilePath(tile), packed.Bytes()))
 	}
 	return dir
 }
@@ -88,7 +88,7 @@ func TestCovers_RejectsForgedCertificate(t *testing.T) {
 	genuine := check.Must(dir.Checkpoint(t.Context()))
 
 	for want, note := range map[int64][]byte{ledger.TileWidth: genuine, 0: fsmtest.ForgeNote(genuine)} {
-		check.NoError(t, writeFileDurably(dir.path(checkpointName), note))
+		check.NoError(t, replaceFile(dir.path(checkpointName), note))
 		if reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != want || (err == nil) != (want > 0) {
 			t.Errorf("the archive covers %d entries (%v), want %d", reached, err, want)
 		}
@@ -114,8 +114,8 @@ func TestCovers_RequiresReferencedDocuments(t *testing.T) {
 		"a damaged first document": {[]byte("{}"), proposed.Document.Canonical(), 0},
 		"a damaged proposal":       {first.Canonical(), []byte("{}"), 0},
 	} {
-		check.NoError(t, writeFileDurably(dir.DocumentPath(first), c.first))
-		check.NoError(t, writeFileDurably(dir.DocumentPath(proposed.Document), c.proposed))
+		check.NoError(t, replaceFile(dir.DocumentPath(first), c.first))
+		check.NoError(t, replaceFile(dir.DocumentPath(proposed.Document), c.proposed))
 		if reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
 			t.Errorf("an archive with %s covers %d entries (%v), want %d", name, reached, err, c.want)
 		}
@@ -126,7 +126,7 @@ func TestCovers_RequiresReferencedDocuments(t *testing.T) {
 func TestCovers_ExcludesEntriesBeforeArchiveStart(t *testing.T) {
 	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
 	dir := writeArchive(t, r)
-	check.NoError(t, writeFileDurably(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
+	check.NoError(t, replaceFile(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
 
 	reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
 	if reached != 0 || !strings.Contains(fmt.Sprint(err), "is missing entries 0 to 255") {

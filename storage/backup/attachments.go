@@ -203,7 +203,7 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 	case r.report.NoAttachments && !r.readsAll && readErr == nil:
 		return nil // the file names an earlier entry, which this run has not checked
 	case missing.SinceRecovery() > 0:
-		return writeFileDurably(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
+		return replaceFile(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
 	default:
 		return durable.RemoveIfExists(r.Dir.path(incompleteName))
 	}
@@ -280,7 +280,7 @@ func (r *run) countAttachments() error {
 	if err != nil {
 		return err
 	}
-	return writeFileDurably(r.Dir.path(countsName), append(text, '\n'))
+	return replaceFile(r.Dir.path(countsName), append(text, '\n'))
 }
 
 func (d Dir) attachmentCounts() (map[string]int64, error) {
@@ -315,8 +315,8 @@ func (r *run) readEntry(index int64) (*entry.Entry, error) {
 	return audit.ParseEntry(entries[index%torchwood.TileWidth])
 }
 
-// listErasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
-// reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
+// listErasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory,
+// it reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
 func (r *run) listErasures(ctx context.Context, from int64) ([]entry.Erasure, error) {
 	for back := int64(0); ; back = 2*back + torchwood.TileWidth {
 		start := max(from-back, r.start.First)

@@ -179,8 +179,8 @@ func (d Dir) DocumentPath(doc *federation.Document) string {
 
 func documentFile(digest [32]byte) string { return fmt.Sprintf("%x%s", digest, jsonExtension) }
 
-// writeFileDurably replaces a file durably, and makes its directory.
-func writeFileDurably(path string, data []byte) error {
+// replaceFile replaces a file durably, and makes its directory.
+func replaceFile(path string, data []byte) error {
 	if err := durable.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
@@ -335,7 +335,7 @@ func (d Dir) addCertificate(c wire.Certificate) error {
 	if err != nil {
 		return err
 	}
-	return writeFileDurably(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
+	return replaceFile(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
 }
 
 // Bundle returns the bundle of a proof under the latest certificate. id is the index of its entry, the digest of its

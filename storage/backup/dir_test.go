@@ -19,7 +19,7 @@ func TestBundle_RejectsForgedCertificate(t *testing.T) {
 	dir := writeArchive(t, r)
 	check.Must(dir.Bundle(t.Context(), "1"))
 
-	check.NoError(t, writeFileDurably(dir.path(checkpointName), fsmtest.ForgeNote(check.Must(dir.Checkpoint(t.Context())))))
+	check.NoError(t, replaceFile(dir.path(checkpointName), fsmtest.ForgeNote(check.Must(dir.Checkpoint(t.Context())))))
 	if bundle, err := dir.Bundle(t.Context(), "1"); bundle != nil || !errors.Is(err, certificate.ErrCertificate) {
 		t.Errorf("got a bundle of %d bytes and %v, want none and an invalid certificate", len(bundle), err)
 	}
@@ -39,8 +39,8 @@ func TestCertificates_ContinueOnNewPage(t *testing.T) {
 		full.Certificates = append(full.Certificates, wire.Certificate{Size: size + 1})
 	}
 	latest := wire.Certificate{Size: wire.CertificatesMax + 1, Note: "latest"}
-	check.NoError(t, writeFileDurably(dir.path(certificatesName, certificateFile(0)), check.Must(json.Marshal(full))),
-		dir.addCertificate(latest), writeFileDurably(dir.path(checkpointName), []byte(latest.Note)))
+	check.NoError(t, replaceFile(dir.path(certificatesName, certificateFile(0)), check.Must(json.Marshal(full))),
+		dir.addCertificate(latest), replaceFile(dir.path(checkpointName), []byte(latest.Note)))
 
 	if got := check.Must(dir.Certificates(t.Context(), wire.CertificatesMax, 10)).Certificates; len(got) != 1 || got[0] != latest {
 		t.Errorf("got %v, want only %v", got, latest)

@@ -15,9 +15,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// verifyCertificate verifies the node's certificate, starting from both the caller's document and the backup's document. It
-// writes nothing.
-func (r *run) verifyCertificate(ctx context.Context, claimed *checkpoint.Checkpoint) (verified certificate.Verified, err error) {
+// verifyCertificate verifies the node's certificate, starting from both the caller's document and the backup's
+// document. It writes nothing.
+func (r *run) verifyCertificate(
+	ctx context.Context, claimed *checkpoint.Checkpoint,
+) (verified certificate.Verified, err error) {
 	anchors, err := r.trustedDocuments(claimed)
 	if err != nil {
 		return verified, err
@@ -88,8 +90,8 @@ func (d *documentCopier) text(digest [32]byte) ([]byte, error) {
 	return text, err
 }
 
-// copyNamedDocument reads a certified entry, and fetches the document or the report that it names. Without that, nobody can execute
-// the entry again. Parsing is slow, so take skips entries whose text cannot name a document.
+// copyNamedDocument reads a certified entry, and fetches the document or the report that it names. Without that, nobody
+// can execute the entry again. Parsing is slow, so take skips entries whose text cannot name a document.
 func (d *documentCopier) copyNamedDocument(index int64, data []byte) error {
 	if !mayNameDocument(index, data) {
 		return nil
@@ -112,7 +114,7 @@ func (d *documentCopier) copyNamedDocument(index int64, data []byte) error {
 		d.activated[digest] = text
 		return nil
 	}
-	return writeFileDurably(d.source.dir.path(namedName, documentFile(digest)), text)
+	return replaceFile(d.source.dir.path(namedName, documentFile(digest)), text)
 }
 
 func mayNameDocument(index int64, data []byte) bool {

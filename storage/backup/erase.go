@@ -112,5 +112,5 @@ func (d Dir) addLaterErasures(added []entry.Erasure) error {
 	if err != nil {
 		return err
 	}
-	return writeFileDurably(d.path(erasuresName), append(text, '\n'))
+	return replaceFile(d.path(erasuresName), append(text, '\n'))
 }

@@ -168,7 +168,7 @@ func TestRun_ResumesAfterEachUnwritableFile(t *testing.T) {
 		for path, isDir := range listPaths(t, s.backUp(t, Dir(t.TempDir()))) {
 			dir := Dir(t.TempDir())
 			if path != lockName {
-				check.NoError(t, writeFileDurably(dir.path(lockName), nil)) // as an unfinished run leaves it
+				check.NoError(t, replaceFile(dir.path(lockName), nil)) // as an unfinished run leaves it
 			}
 			obstruct(t, dir.path(path), isDir)
 			if _, err := Run(t.Context(), Config{Source: s, Dir: dir}); err == nil || errors.Is(err, ErrBusy) {

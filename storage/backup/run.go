@@ -266,8 +266,8 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 	return r.verifyCertificate(ctx, claimed)
 }
 
-// fetchFederation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
-// what the node has.
+// fetchFederation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run
+// takes what the node has.
 func (r *run) fetchFederation(ctx context.Context) (*wire.Federation, error) {
 	if r.Stale == nil {
 		return r.Source.Federation(ctx)
@@ -440,7 +440,7 @@ func (r *run) writeCheckpoint() error {
 	r.report.First = r.start.First
 	r.report.LogTime = r.now.TimeMillis
 	for digest, text := range r.documents.activated {
-		if err := writeFileDurably(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
+		if err := replaceFile(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
 			return err
 		}
 	}
@@ -456,7 +456,7 @@ func (r *run) writeCheckpoint() error {
 	if err := r.Dir.addCertificate(wire.Certificate{Size: r.now.Size, Note: string(r.served)}); err != nil {
 		return err
 	}
-	if err := writeFileDurably(r.Dir.path(checkpointName), r.served); err != nil {
+	if err := replaceFile(r.Dir.path(checkpointName), r.served); err != nil {
 		return err
 	}
 	return r.Dir.removeStalePartialTiles(r.now.Size)

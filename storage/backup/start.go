@@ -221,8 +221,8 @@ func (r *run) findStart(ctx context.Context) (err error) {
 	return err
 }
 
-// copyEarlierTiles copies the tiles before an entry, from the latest on, until the node lacks one. It returns the first entry
-// of the last one that it has copied.
+// copyEarlierTiles copies the tiles before an entry, from the latest on, until the node lacks one. It returns the first
+// entry of the last one that it has copied.
 func (r *run) copyEarlierTiles(ctx context.Context, first int64, copyTile func(number int64) error) (int64, error) {
 	for end := first; first > 0; first -= torchwood.TileWidth {
 		err := errors.Join(context.Cause(ctx), copyTile(first/torchwood.TileWidth-1))
@@ -250,7 +250,7 @@ func (r *run) saveStart() error {
 	if err != nil {
 		return err
 	}
-	return writeFileDurably(r.Dir.path(startName), append(text, '\n'))
+	return replaceFile(r.Dir.path(startName), append(text, '\n'))
 }
 
 // copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on. It never
@@ -383,8 +383,8 @@ func (r *run) verifyBase(file io.Reader) error {
 	return r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root})
 }
 
-// copyDocumentsSince copies the federation documents from a version to the certified one, and returns the first of them.
-// Each has the digest of its predecessor.
+// copyDocumentsSince copies the federation documents from a version to the certified one, and returns the first of
+// them. Each has the digest of its predecessor.
 func (r *run) copyDocumentsSince(version int64) (*federation.Document, error) {
 	for digest := r.now.DocumentDigest; ; {
 		text, err := r.documents.text(digest)
@@ -397,7 +397,8 @@ func (r *run) copyDocumentsSince(version int64) (*federation.Document, error) {
 		}
 
 		r.documents.activated[digest] = text
-		if err := writeFileDurably(r.Dir.path(documentsName, documentFile(digest)), text); err != nil || doc.Version <= version {
+		if err := replaceFile(r.Dir.path(documentsName, documentFile(digest)), text); err != nil ||
+			doc.Version <= version {
 			return doc, err
 		}
 		digest = doc.Previous

@@ -106,7 +106,7 @@ func (d Dir) putTile(t tlog.Tile, data []byte) error {
 		if t.L < 0 {
 			data = Compress(data)
 		}
-		if err := writeFileDurably(d.tilePath(t), data); err != nil {
+		if err := replaceFile(d.tilePath(t), data); err != nil {
 			return err
 		}
 	}

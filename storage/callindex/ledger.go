@@ -248,8 +248,8 @@ func (w *Writer) addBatch(view *fsm.View, batch []*entry.Entry, next int64) erro
 	return nil
 }
 
-// nextEntryToIndex returns the first entry that the ledger has and the index lacks. If the index belongs to another ledger, next
-// clears it.
+// nextEntryToIndex returns the first entry that the ledger has and the index lacks. If the index belongs to another
+// ledger, next clears it.
 func (w *Writer) nextEntryToIndex(v *fsm.View, size int64) (int64, error) {
 	first, err := v.Ledger().First()
 	if err != nil {

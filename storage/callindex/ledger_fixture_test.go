@@ -201,7 +201,7 @@ func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines
 	all := strings.Join(lines, "\n")
 	for _, field := range []string{`"rollbacks"`, `"wasted"`, `"tokens"`, `"llama"`} {
 		if !strings.Contains(all, field) {
-			t.Errorf("no answer has %s", field)
+			t.Errorf("no result has %s", field)
 		}
 	}
 	return lines

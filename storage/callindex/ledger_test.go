@@ -73,7 +73,7 @@ func TestIndex_AssignsResultsToCalls(t *testing.T) {
 			merged := s.submit(action.SessionMerge, side, object{"heads": []any{side, s.call(root)}})
 			s.submit(action.SessionRollback, s.call(merged), object{"ancestor": root, "reason": "retry"})
 		}, []string{"allowed  0", "allowed  0", "allowed  0"}, 3, 0},
-		{"the closing step has a model's answer", func(s sessionScript) {
+		{"the closing step has a model's response", func(s sessionScript) {
 			s.step(s.call("", "tool", effect.ModelTool, "meta", modelResponse), "terminated", "previous", "failed", "meta", modelResponse)
 		}, []string{"allowed failed 9 small"}, 0, 0},
 		{"a tool cannot pass for a model", func(s sessionScript) {

@@ -45,7 +45,8 @@ func (w *Writer) find(condition string, args ...any) *Row {
 	w.flushCalls()
 
 	var r Row
-	if !w.queryValue(w.index.packer.scannerFor(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
+	if !w.queryValue(w.index.packer.scannerFor(&r),
+		`SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
 		return nil
 	}
 	return &r

@@ -65,7 +65,7 @@ func (w *Writer) addModel(entry *parsedEntry) {
 	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelResponsesMax)
 }
 
-// modelUses finds a percentile as the least time that at least this share of the answers with a time do not exceed.
+// modelUses finds a percentile as the least time that at least this share of the responses with a time do not exceed.
 const modelUses = `SELECT tier, backend, model, weights,
 	max(entry), count(*), sum(failed), count(*) - count(cost), sum(tokens), ifnull(sum(cost), 0),
 		min(first_token) FILTER (WHERE first_share >= 0.5),

@@ -92,7 +92,7 @@ func TestPruneBefore_MatchesRebuiltIndex(t *testing.T) {
 	want := queryResults(rebuilt)
 	for name, x := range map[string]*Index{"pruned": pruned, "overtaken": overtaken} {
 		if got := queryResults(x); !reflect.DeepEqual(got, want) {
-			t.Errorf("the %s index answers\n%v, want\n%v", name, got, want)
+			t.Errorf("the %s index returns\n%v, want\n%v", name, got, want)
 		}
 	}
 }

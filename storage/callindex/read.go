@@ -103,8 +103,8 @@ const anyApprover = ":later"
 // toolKey is equal for all names that [effect.ToolMatches] takes for the same tool.
 func toolKey(tool string) string { return strings.ToLower(effect.VisibleName(tool)) }
 
-// fullTextQuery returns the full-text query for the candidates of a search, or "" if all calls are candidates. They include
-// every call that [calls.Matches] selects.
+// fullTextQuery returns the full-text query for the candidates of a search, or "" if all calls are candidates. They
+// include every call that [calls.Matches] selects.
 func fullTextQuery(query *wire.CallQuery) string {
 	var terms []string
 	add := func(kind byte, value string) {
@@ -219,8 +219,8 @@ func (s *storedRow) complete() (*Row, error) {
 	return &s.row, nil
 }
 
-// queryRows returns the rows that a query selects, without their attachments. The query begins after the columns, and names
-// the table c.
+// queryRows returns the rows that a query selects, without their attachments. The query begins after the columns, and
+// names the table c.
 func (x *Index) queryRows(ctx context.Context, query string, args ...any) ([]*Row, error) {
 	stored, err := queryAll(ctx, x, selectRows+query, args, x.rowColumns)
 	if err != nil {
@@ -458,8 +458,8 @@ func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Du
 // stepTime is SQL for the time at which the step of a slot begins. A slot has 300 seconds.
 const stepTime = `strftime('%Y-%m-%dT%H:%M:%fZ', 300 * (slot - (slot - ?1) % ?3), 'unixepoch')`
 
-// queryTimeBuckets runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step,
-// and a limit.
+// queryTimeBuckets runs a query whose arguments are the first slot, the slot after the last, the number of slots in a
+// step, and a limit.
 func queryTimeBuckets[T any](
 	ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any,
 ) ([]T, error) {

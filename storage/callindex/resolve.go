@@ -141,8 +141,8 @@ func (x *Index) earlierRun(ctx context.Context, notRun *Row) (*Row, error) {
 	return latestThatRan(runs), nil
 }
 
-// findByApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that id.
-// If a call ran, it leaves out those that only asked, because any agent can ask under any id.
+// findByApprovalID returns the latest call for each approval id with a prefix, and for each agent that has used that
+// id. If a call ran, it leaves out those that only asked, because any agent can ask under any id.
 func (x *Index) findByApprovalID(ctx context.Context, digits string) (found []*Row, err error) {
 	// All hexadecimal digits sort before g.
 	const query = `FROM calls c WHERE ran IN (
@@ -193,8 +193,8 @@ func (x *Index) equalCalls(
 	return equal, nil
 }
 
-// findRuns returns the calls that were cleared to run under an id, the latest first. Another agent could use the same id,
-// so it also takes an agent and its [Row.Instances].
+// findRuns returns the calls that were cleared to run under an id, the latest first. Another agent could use the same
+// id, so it also takes an agent and its [Row.Instances].
 func (x *Index) findRuns(ctx context.Context, id, agentID, instances string) ([]*Row, error) {
 	const query = `FROM calls c WHERE request = ?1 AND verdict = 'allowed' AND (agent = ?2 OR replicas = ?3)
 		ORDER BY number DESC LIMIT ?4`

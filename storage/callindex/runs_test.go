@@ -13,7 +13,7 @@ func expectSameResults(t *testing.T, when string, got, want []string) {
 	t.Helper()
 	for i := range want {
 		if got[i] != want[i] {
-			t.Fatalf("%s, the index answers\n%s, want\n%s", when, got[i], want[i])
+			t.Fatalf("%s, the index returns\n%s, want\n%s", when, got[i], want[i])
 		}
 	}
 }

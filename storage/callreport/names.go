@@ -19,7 +19,7 @@ import (
 )
 
 // UnknownNameError is a filter for a name that is in neither the ledger nor its constitutions. An empty list would
-// certify the answer to a misspelled question.
+// certify the result of a misspelled query.
 type UnknownNameError struct {
 	Filter  string // tool, agent or rule
 	Name    string

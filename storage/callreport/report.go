@@ -237,8 +237,8 @@ func (l *listing) matchSession(row *calls.Row, read calls.ReadFunc) (inSession b
 	return inSession, err
 }
 
-// matchAttachments reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It counts a call
-// that does not pass them.
+// matchAttachments reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It
+// counts a call that does not pass them.
 func (l *listing) matchAttachments(row *calls.Row, read calls.ReadFunc) (isListed bool, err error) {
 	if err := row.ReadAttachments(read); err != nil {
 		return false, err

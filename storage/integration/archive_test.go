@@ -185,7 +185,7 @@ func (r *archiveRig) requestAllRoutes() {
 	}
 }
 
-// TestPrunedNode_ReportsPrunedEntriesAsGone: every answer says what is gone, and no reader takes that for damage.
+// TestPrunedNode_ReportsPrunedEntriesAsGone: every response says what is gone, and no reader takes that for damage.
 func TestPrunedNode_ReportsPrunedEntriesAsGone(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
@@ -229,7 +229,7 @@ func TestPrunedNode_ReportsPrunedEntriesAsGone(t *testing.T) {
 	}
 }
 
-// TestArchive_GatesPruningAndServesPrunedEntries: a node prunes only what its archive has, and then answers from there.
+// TestArchive_GatesPruningAndServesPrunedEntries: a node prunes only what its archive has, and then serves it from there.
 func TestArchive_GatesPruningAndServesPrunedEntries(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()

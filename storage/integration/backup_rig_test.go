@@ -197,7 +197,7 @@ func (r *backupRig) wantBackupError(cfg backup.Config, want error, says string) 
 	}
 }
 
-// auditedSize executes the backup again and returns how many entries it has.
+// auditedSize replays the backup and returns how many entries it has.
 func (r *backupRig) auditedSize() int64 {
 	r.t.Helper()
 	report, err := audit.Run(r.t.Context(), audit.Config{

@@ -180,7 +180,7 @@ func describeIndexSize(b *testing.B, n *nodetest.Node, entries int64) string {
 		all/entries, own/entries)
 }
 
-// BenchmarkFollow measures the processor time that a node spends on adding an allowed call from its ledger to its
+// BenchmarkFollow measures the CPU time that a node spends on adding an allowed call from its ledger to its
 // index.
 func BenchmarkFollow(b *testing.B) {
 	const calls = 2000

@@ -211,7 +211,7 @@ func TestCallIndex_IgnoresClaimedPerson(t *testing.T) {
 
 	waitForCalls(t, c, []string{"denied home-or-system"})
 	if a, err := c.Calls("").List(t.Context(), wire.CallQuery{}); err != nil || a.Calls[0].Person != "eve" {
-		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
+		t.Errorf("the call is %+v (%v), want that eve is responsible for it", a, err)
 	}
 }
 
@@ -236,7 +236,7 @@ func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.No
 	return n, c
 }
 
-// waitForCalls waits until the index has calls with these decisions, rules and results, the newest first.
+// waitForCalls waits until the index has calls with these decisions, rules and results, the latest first.
 func waitForCalls(t *testing.T, c *client.Client, want []string) {
 	t.Helper()
 	var got []string

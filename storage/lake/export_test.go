@@ -250,7 +250,7 @@ func TestFollow_RetriesOnlyTransientErrors(t *testing.T) {
 	}
 }
 
-// calls adds a registration, a session, a refused call and answers of models. The last two answers are hostile.
+// calls adds a registration, a session, a refused call and responses of models. The last two responses are hostile.
 func (s *source) calls() *source {
 	a, at := s.Session("ada", "work")
 	step := func(to string, more ...any) {
@@ -345,7 +345,7 @@ func TestColumns(t *testing.T) {
 	refused := check.Must(entry.Parse([]byte(rows[6]["entry"].(string))))
 	refused.Outcome.Code = 10
 	if r := rowOf(refused, ""); r["cost"] != nil || r["model"] != "small" {
-		t.Errorf("a denied answer has the model %v and the cost %v, want a model without a cost",
+		t.Errorf("a denied response has the model %v and the cost %v, want a model without a cost",
 			r["model"], r["cost"])
 	}
 }

@@ -70,7 +70,7 @@ type conversation struct {
 	}
 }
 
-// readLoCoMo reads locomo10.json, or a folder with a file for each conversation.
+// readLoCoMo reads locomo10.json, or a directory with a file for each conversation.
 func readLoCoMo(f *fixture, path string) (all []conversation) {
 	decode := func(path string, v any) {
 		b, err := os.ReadFile(path)
@@ -126,7 +126,7 @@ func (c conversation) store(f *fixture) (turns []string) {
 	return turns
 }
 
-// failOnLog fails a benchmark when the index logs, because then words answered alone.
+// failOnLog fails a benchmark when the index logs, because then only the word search ran.
 type failOnLog struct{ testing.TB }
 
 func (f failOnLog) Write(line []byte) (int, error) { f.Errorf("%s", line); return len(line), nil }
@@ -190,7 +190,7 @@ func BenchmarkRecall(b *testing.B) {
 						}
 					}
 
-					if len(evidence) == 0 || q.Category == 5 { // 5 has no answer
+					if len(evidence) == 0 || q.Category == 5 { // 5 has no correct result
 						continue
 					}
 

@@ -20,7 +20,8 @@ type boundIndex struct {
 	generation string
 }
 
-// searchWhileLagging answers with what the index has now, and says what it lacks. It does not wait for the follower's turn.
+// searchWhileLagging responds with what the index has now, and says what it lacks. It does not wait for the follower's
+// turn.
 func (f *Follower) searchWhileLagging(
 	ctx context.Context, allowed func(key string) bool, query wire.MemoryQuery,
 ) (list wire.MemoryList, err error) {

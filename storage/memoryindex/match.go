@@ -47,9 +47,11 @@ type matcher struct {
 	total     float64   // weight of all of them
 }
 
-// scoreByWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
-// scopes. A row's coverage is the share of the terms that it has, from 0 to 1, where rare terms count more.
-func (x *Index) scoreByWords(ctx context.Context, visible view, terms []string) (scores, coverage []float64, err error) {
+// scoreByWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics
+// from all scopes. A row's coverage is the share of the terms that it has, from 0 to 1, where rare terms count more.
+func (x *Index) scoreByWords(
+	ctx context.Context, visible view, terms []string,
+) (scores, coverage []float64, err error) {
 	match := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
 	match.covered = make([]float64, len(visible.rows))
 	for _, r := range visible.rows {

@@ -22,7 +22,8 @@ func scopeKey(scope, owner string) string {
 	return scope + " " + owner
 }
 
-// scopeFilter returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read all.
+// scopeFilter returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read
+// all.
 func scopeFilter(a *registry.Agent, scopes []string) func(key string) bool {
 	return func(key string) bool {
 		scope, _, _ := strings.Cut(key, " ")
@@ -34,7 +35,7 @@ func scopeFilter(a *registry.Agent, scopes []string) func(key string) bool {
 }
 
 // Search searches for an agent, or for a reader if it is nil, once the index has size entries. If that takes too
-// long, it answers with what the index has, and sets Behind.
+// long, it responds with what the index has, and sets Behind.
 func (f *Follower) Search(
 	ctx context.Context, size int64, a *registry.Agent, q wire.MemoryQuery,
 ) (wire.MemoryList, error) {
@@ -100,7 +101,10 @@ func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefi
 	if err != nil || hidden(m) {
 		return nil, cmp.Or(err, ErrNotFound)
 	}
-	return &wire.MemoryHistory{Memory: toWireMemories(m)[0], History: toWireMemories(slices.DeleteFunc(history, hidden)...)}, nil
+	return &wire.MemoryHistory{
+		Memory:  toWireMemories(m)[0],
+		History: toWireMemories(slices.DeleteFunc(history, hidden)...),
+	}, nil
 }
 
 func toWireMemories(all ...Memory) []wire.Memory {

@@ -16,7 +16,7 @@ const (
 	markLookup   = "= " // by an identifier or a name
 )
 
-// A quiz is some notes, and questions that one of them answers.
+// A quiz is some notes, and questions to which one of them is the correct result.
 type quiz struct {
 	notes    []Memory
 	relevant map[string]string // the note's text, by question

@@ -198,8 +198,8 @@ func (v view) topK(scores []float64, k int) (top []int) {
 	return top
 }
 
-// normalize maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as
-// matches.
+// normalize maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still
+// count as matches.
 func (v view) normalize(scores []float64, weight float64) {
 	top := v.topK(scores, candidates)
 	last := 0.0
@@ -253,7 +253,9 @@ func (x *Index) rank(ctx context.Context, v view, query string, vector []byte) (
 // word with unrelated memories more often than with its own. Words count only if a memory has most of the query, as in
 // a search for a name or an ID. Partial matches and neighbors, which help to find a turn of a conversation, decide only
 // the later results.
-func (x *Index) chooseTopResults(ctx context.Context, v view, query string, cosines, coverage []float64) ([]int, error) {
+func (x *Index) chooseTopResults(
+	ctx context.Context, v view, query string, cosines, coverage []float64,
+) ([]int, error) {
 	scores := make([]float64, len(coverage))
 	for i, share := range coverage {
 		scores[i] = coverageWeight * max(0, share-coverageMin)

@@ -83,8 +83,8 @@ func escapeSymbol(r rune) rune {
 
 func hasLetter(word string) bool { return strings.ContainsFunc(word, unicode.IsLetter) }
 
-// boostExactSpellings raises the best candidates that spell words as the query does. Having them all doubles a score. Having a
-// few counts little, because the words of a question often have other endings in its answer.
+// boostExactSpellings raises the best candidates that spell words as the query does. Having them all doubles a score.
+// Having a few counts little, because the words of a query often have other endings in the text that it should find.
 func (x *Index) boostExactSpellings(ctx context.Context, visible view, scores []float64, query string) error {
 	wanted := slices.DeleteFunc(splitSpellings(query), isStopWord)
 	wanted = wanted[:min(len(wanted), termsMax)]

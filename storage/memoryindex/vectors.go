@@ -318,7 +318,8 @@ func (x *Index) scoreByVector(ctx context.Context, v view, query []byte) ([]floa
 	return scores, x.query(ctx, `SELECT place, vector FROM vectors WHERE place IN (SELECT value FROM json_each(?))`,
 		[]any{string(list)}, []any{&place, &vector}, func() error {
 			if i, ok := at[place]; ok && len(vector) == len(query) {
-				scores[i] = max(scores[i], dotProduct(query, vector)/math.Sqrt(max(1, dotProduct(query, query)*dotProduct(vector, vector))))
+				scores[i] = max(scores[i],
+					dotProduct(query, vector)/math.Sqrt(max(1, dotProduct(query, query)*dotProduct(vector, vector))))
 			}
 			return nil
 		})

@@ -109,7 +109,7 @@ func TestVectors_MatchByMeaningAcrossRestarts(t *testing.T) {
 		}
 		f.expectFirst("car", "long")
 
-		// Another model with equal dimensions answers queries, but has made no vector yet.
+		// Another model with equal dimensions embeds queries, but has made no vector yet.
 		m.delay.Store(int64(queryTimeout / 2))
 		f.reopen(m.options("b"))
 		f.expectResults("bikes", "bike")

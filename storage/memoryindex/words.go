@@ -62,7 +62,8 @@ func classOf(r rune) int {
 	return spaced
 }
 
-// foldRune drops accents and Arabic vowel marks from decomposed text, and unifies the Arabic letters that writers exchange.
+// foldRune drops accents and Arabic vowel marks from decomposed text, and unifies the Arabic letters that writers
+// exchange.
 func foldRune(r rune) rune {
 	switch {
 	case r >= 0x300 && r <= 0x36f, r >= 0x64b && r <= 0x65f, r == 0x670, r == 0x640:

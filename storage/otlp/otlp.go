@@ -163,8 +163,8 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 	return more, e.index.MarkSent(ctx, calls)
 }
 
-// dropRefusedCall removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the
-// problem may be the receiver, and the call must wait.
+// dropRefusedCall removes a call from the list if the receiver refuses it but accepts another one. If it refuses both,
+// the problem may be the receiver, and the call must wait.
 func (e *Exporter) dropRefusedCall(ctx context.Context, refused callindex.Unsent, reason error) error {
 	others, err := e.index.ListUnsent(ctx, true, e.interval, 1)
 	if err != nil {

@@ -36,7 +36,7 @@ type fakeReceiver struct {
 
 	mu       sync.Mutex
 	respond  func(records []*logs.LogRecord) (status int, refused int64) // nil: accept everything
-	header   http.Header                                                 // of answers
+	header   http.Header                                                 // of responses
 	requests int
 	accepted []*logs.LogRecord
 }

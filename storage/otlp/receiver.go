@@ -178,7 +178,7 @@ func (e *Exporter) send(ctx context.Context, calls []callindex.Unsent) error {
 func (e *Exporter) countAccepted(records int, response []byte) {
 	var a collector.ExportLogsServiceResponse
 	if err := proto.Unmarshal(response, &a); err != nil {
-		a.Reset() // some receivers answer with plain text
+		a.Reset() // some receivers respond with plain text
 	}
 	refused := min(max(a.GetPartialSuccess().GetRejectedLogRecords(), 0), int64(records))
 	e.refused.Add(float64(refused))

@@ -68,7 +68,7 @@ func TestTraceExporter_RetriesIfBusyAndDropsIfRejected(t *testing.T) {
 	}
 }
 
-// handlerTransport answers requests without a connection, so that virtual time can pass.
+// handlerTransport serves requests without a connection, so that virtual time can pass.
 type handlerTransport http.HandlerFunc
 
 func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -78,7 +78,7 @@ func NewAdmissionServer(cfg AdmissionConfig) *AdmissionServer {
 	}
 }
 
-// refusal is a final answer. After other errors, the caller may ask again.
+// refusal is a final decision. After other errors, the caller may ask again.
 type refusal struct{ reason, sentence string }
 
 func (r *refusal) Error() string { return r.sentence }
@@ -187,7 +187,7 @@ func (s *AdmissionServer) callKey(id peer.ID) ([]byte, error) {
 	return sum[:], nil
 }
 
-// decide submits what an application needs, and returns the caller's standing after that.
+// decide submits what an application needs, and returns the caller's access status after that.
 func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) (status p2p.AccessStatus, err error) {
 	caller, err := p2p.NodeKey(from.ID)
 	if err != nil {
@@ -243,7 +243,7 @@ func (s *AdmissionServer) decideUninvited(
 	return p2p.AccessStatus{Role: grant.ReadReplica, State: grant.Pending, Reason: grant.ReasonPending}, nil
 }
 
-// submitAndReadStatus submits a proof, and returns the caller's standing after it.
+// submitAndReadStatus submits a proof, and returns the caller's access status after it.
 func (s *AdmissionServer) submitAndReadStatus(
 	ctx context.Context, caller federation.Key, proof *pci.Envelope,
 ) (status p2p.AccessStatus, err error) {
@@ -261,8 +261,8 @@ func (s *AdmissionServer) accessStatusReader(key federation.Key, into *p2p.Acces
 	}
 }
 
-// checkState calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
-// the region's current state confirms it.
+// checkState calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only
+// if the region's current state confirms it.
 func (s *AdmissionServer) checkState(ctx context.Context, fn func(*fsm.View) error) error {
 	if s.cfg.Node.Read(fn) == nil {
 		return nil

@@ -165,7 +165,7 @@ func TestAdmission_RateLimitsLeaderReadsForUnknownKeys(t *testing.T) {
 				}
 			}
 			if served != want {
-				t.Errorf("%d strangers were answered in a second, want %d", served, want)
+				t.Errorf("%d strangers got a response in a second, want %d", served, want)
 			}
 		}
 		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))

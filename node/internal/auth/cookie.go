@@ -13,14 +13,14 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Purposes of sealed texts. A text is not valid for another purpose.
+// Purposes of encrypted cookie values. A value is not valid for another purpose.
 const (
 	purposeSession = "bizra session v1" // a user who has signed in at the provider
 	purposeToken   = "bizra token v1"   //nolint:gosec // not a credential, but the purpose of one
 	purposeLogin   = "bizra login v1"   // a login that waits for the provider
 )
 
-// lifetimeOf returns the longest time for which a sealed text is valid.
+// lifetimeOf returns the longest time for which an encrypted cookie value is valid.
 func lifetimeOf(purpose string) time.Duration {
 	if purpose == purposeToken {
 		return tokenRemember
@@ -28,10 +28,10 @@ func lifetimeOf(purpose string) time.Duration {
 	return personRemember
 }
 
-// cookieCipher creates texts that a browser can store, but neither read nor change.
+// cookieCipher encrypts and authenticates values that a browser can store, but neither read nor change.
 type cookieCipher struct{ key []byte }
 
-// cookieCipher returns the provider's sealer. Without a provider, cookies are valid only in this process.
+// cookieCipher returns the provider's cipher. Without a provider, cookies are valid only in this process.
 func (c *SSO) cookieCipher() cookieCipher {
 	if c.provider != nil {
 		return c.provider.cookies

@@ -17,7 +17,7 @@ func TestCookieCipher(t *testing.T) {
 
 		var id Identity
 		if err := s.decrypt(purposeSession, text, &id); err != nil || id != ada {
-			t.Errorf("open a sealed session: got %+v, %v, want the identity that was sealed", id, err)
+			t.Errorf("decrypt a session: got %+v, %v, want the identity that was encrypted", id, err)
 		}
 
 		other := cookieCipher{[]byte("other")}
@@ -32,7 +32,7 @@ func TestCookieCipher(t *testing.T) {
 	})
 }
 
-// FuzzSealed checks that only sealed texts can be opened.
+// FuzzCookieCipher checks that only values which the cipher has encrypted can be decrypted.
 func FuzzCookieCipher(f *testing.F) {
 	s := cookieCipher{[]byte("k")}
 	forLogin, _ := s.encrypt(purposeLogin, struct{}{}, time.Minute)

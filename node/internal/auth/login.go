@@ -60,7 +60,9 @@ func NewLoginHandler(c *SSO, tokens func(secret string) (Identity, error)) (http
 
 	l := &LoginHandler{control: c, tokens: tokens, page: t}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.renderLoginPage(w, r, http.StatusOK, "") })
+	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) {
+		l.renderLoginPage(w, r, http.StatusOK, "")
+	})
 	mux.HandleFunc("POST "+LoginPath, l.loginWithToken)
 	if c.provider != nil {
 		mux.HandleFunc("GET "+providerPath, l.redirectToProvider)
@@ -110,9 +112,11 @@ func (l *LoginHandler) loginWithToken(w http.ResponseWriter, r *http.Request) {
 	l.startSession(w, r, purposeToken, token, r.PostFormValue("next"))
 }
 
-// startSession stores a credential in the browser and continues. The credential is sealed, because a browser also sends its
-// cookies to servers on other ports of this host.
-func (l *LoginHandler) startSession(w http.ResponseWriter, r *http.Request, purpose string, credential any, next string) {
+// startSession stores a credential in the browser and continues. The credential is encrypted, because a browser also
+// sends its cookies to servers on other ports of this host.
+func (l *LoginHandler) startSession(
+	w http.ResponseWriter, r *http.Request, purpose string, credential any, next string,
+) {
 	valid := lifetimeOf(purpose)
 	text, err := l.control.cookieCipher().encrypt(purpose, credential, valid)
 	if err != nil {
@@ -233,15 +237,15 @@ func (l *LoginHandler) handleCallback(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if id.Role == 0 {
-		l.renderLoginPage(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.",
-			id.Name))
+		l.renderLoginPage(w, r, http.StatusForbidden,
+			fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.", id.Name))
 		return
 	}
 	l.startSession(w, r, purposeSession, id, next)
 }
 
-// exchangeCode trades the code in the provider's callback for a session, and returns the page where the login began. The
-// error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
+// exchangeCode trades the code in the provider's callback for a session, and returns the page where the login began.
+// The error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
 func (l *LoginHandler) exchangeCode(r *http.Request) (id session, next string, err error) {
 	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {

@@ -37,7 +37,7 @@ const (
 	keysBurst     = 5
 )
 
-// ErrProvider indicates that the OpenID provider does not answer.
+// ErrProvider indicates that the OpenID provider does not respond.
 var ErrProvider = errors.New("the OpenID provider is not responding")
 
 // Provider configures an OpenID Connect provider.
@@ -188,7 +188,9 @@ func (p *provider) identify(ctx context.Context, token string) (Identity, error)
 }
 
 // verify checks a token of the provider and returns its claims. The error matches [ErrUnknown] or [ErrProvider].
-func (d *providerMetadata) verify(ctx context.Context, token string) (t *oidc.IDToken, claims map[string]any, err error) {
+func (d *providerMetadata) verify(
+	ctx context.Context, token string,
+) (t *oidc.IDToken, claims map[string]any, err error) {
 	t, err = d.verifier.Verify(ctx, token)
 	if err == nil {
 		err = t.Claims(&claims)
@@ -255,8 +257,8 @@ type session struct {
 	Rules []Rule
 }
 
-// verifiableClaims lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one
-// (OpenID Connect Core §5.1).
+// verifiableClaims lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked
+// one (OpenID Connect Core §5.1).
 func verifiableClaims() []string { return []string{"email", "phone_number"} }
 
 // sessionOf returns the highest role from the rules. If none applies, the identity has no role.
@@ -284,7 +286,9 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 	}
 
 	// The role approver is higher than reader, but does not include it.
-	reading := slices.IndexFunc(rules, func(r Rule) bool { return r.Role == Reader && hasClaim(claims, r.Claim, r.Value) })
+	reading := slices.IndexFunc(rules, func(r Rule) bool {
+		return r.Role == Reader && hasClaim(claims, r.Claim, r.Value)
+	})
 	if s.Role == Approver && reading >= 0 {
 		s.AlsoReads = true
 		s.Rules = append(s.Rules, rules[reading])

@@ -409,7 +409,7 @@ func TestSSO_SharesCookiesBetweenNodes(t *testing.T) {
 	}
 }
 
-// signInAt lets ada sign in, and returns the node's answer to her return from the provider. meanwhile runs while she is
+// signInAt lets ada sign in, and returns the node's response to her return from the provider. meanwhile runs while she is
 // there.
 func signInAt(t *testing.T, p *fakeProvider, c *SSO, meanwhile func()) *http.Response {
 	t.Helper()
@@ -465,7 +465,7 @@ func TestSSO_ExpiresCachedProviderKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The provider withdraws its key: its address now answers with the keys of another one.
+	// The provider withdraws its key: its address now responds with the keys of another one.
 	other := newFakeProvider(t)
 	c.provider.keys = &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())

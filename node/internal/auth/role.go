@@ -73,7 +73,7 @@ type SSO struct {
 	provider *provider // nil without OpenID Connect
 
 	ownKeyOnce sync.Once
-	ownKey     []byte // seals cookies if there is no provider
+	ownKey     []byte // encrypts cookies if there is no provider
 }
 
 // NewSSO returns the control for a provider. It does not connect yet.

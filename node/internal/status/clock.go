@@ -22,7 +22,7 @@ type clockWatch struct {
 	logTimeAhead bool
 }
 
-// clockAhead returns how far this node's clock is ahead of the median of the voters. ok is false if none has answered.
+// clockAhead returns how far this node's clock is ahead of the median of the voters. ok is false if none has responded.
 func clockAhead(vitals []peerStatus, votes bool) (ahead time.Duration, ok bool) {
 	var others []time.Duration
 	for _, v := range vitals {

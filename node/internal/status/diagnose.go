@@ -129,7 +129,7 @@ func (d *diagnosis) checkReadiness() {
 		d.addUncertain(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
 			checkTheVoters+" "+describe.IfMoved(d.Node))
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
-		// Every node passes through these when it starts, so nobody has to act. But it cannot judge its region yet.
+		// Every node passes through these when it starts, so nobody has to act. But it cannot diagnose its region yet.
 		d.addUncertain(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,
 			"No action is needed. If the node makes no progress, check its log.")
 	case !d.Ready:
@@ -274,7 +274,8 @@ func (d *diagnosis) checkVoters() {
 	if len(silent) > 1 {
 		verb, them = "are", "them"
 	}
-	d.addUncertain("voter-silent", severity, names+" "+verb+" not responding", detail, "Start "+names+" or replace "+them+".")
+	d.addUncertain("voter-silent", severity, names+" "+verb+" not responding", detail,
+		"Start "+names+" or replace "+them+".")
 }
 
 // checkRemovals finds the removed voters that Raft cannot drop yet.
@@ -362,7 +363,7 @@ func (d *diagnosis) checkSlowVoters() {
 	}
 }
 
-// hasResponsiveMajority reports whether this voter and those that answer it could elect a leader.
+// hasResponsiveMajority reports whether this voter and those that respond to it could elect a leader.
 func (d *diagnosis) hasResponsiveMajority() bool {
 	var voters, others int
 	for _, v := range d.Voters {

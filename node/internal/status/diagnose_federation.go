@@ -134,7 +134,8 @@ func (d *diagnosis) checkUnknownRegions() {
 	}
 
 	if len(unheard) > 0 {
-		d.add("regions-unheard", wire.SeverityUnknown, d.Node+" has not heard from "+formatNamesWithNoun("region", unheard)+" yet",
+		d.add("regions-unheard", wire.SeverityUnknown,
+			d.Node+" has not heard from "+formatNamesWithNoun("region", unheard)+" yet",
 			"The node has just started.", "Check again in a minute.")
 	}
 }

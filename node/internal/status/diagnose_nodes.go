@@ -38,7 +38,8 @@ func (d *diagnosis) nodesIn(role, state string) (names []string) {
 	return names
 }
 
-// checkUnknownStatus finds what a ready node cannot tell about its region. Silence about that would read as good health.
+// checkUnknownStatus finds what a ready node cannot tell about its region. Silence about that would read as good
+// health.
 func (d *diagnosis) checkUnknownStatus() {
 	if !d.Ready {
 		return // see checkReadiness
@@ -78,7 +79,8 @@ func (d *diagnosis) checkReadReplicas() {
 	}
 
 	if len(missing) > 0 && d.Ready {
-		d.add("read-replica-silent", wire.SeverityNotice, "No heartbeat from "+formatNamesWithNoun("read replica", missing),
+		d.add("read-replica-silent", wire.SeverityNotice,
+			"No heartbeat from "+formatNamesWithNoun("read replica", missing),
 			"The region does not depend on read replicas, but their clients do.",
 			"Check that it is running. If it is permanently gone, run `bizra access revoke "+missing[0]+"`.")
 	}

@@ -216,7 +216,7 @@ func setCertificate(region *wire.RegionStatus, certified *checkpoint.Checkpoint)
 	region.CertificateVersion = certified.Document
 }
 
-// addAttested adds what the ledger says about attestation: missing keys, pending regions and the newest certificate.
+// addAttested adds what the ledger says about attestation: missing keys, pending regions and the latest certificate.
 func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 	attestation := &status.Attestation
 	needs, err := v.Documents().NeedsKeys()
@@ -319,7 +319,10 @@ func regionStatusOf(s *wire.Status, name string) *wire.RegionStatus {
 
 // Peers lists the peers that the node knows from connections and from gossip.
 func (rp *Reporter) Peers() *wire.Peers {
-	list := &wire.Peers{Peers: rp.mergePeers(rp.PeerManager.Peers(), rp.Liveness.Peers()), Regions: []wire.RegionPeers{}}
+	list := &wire.Peers{
+		Peers:   rp.mergePeers(rp.PeerManager.Peers(), rp.Liveness.Peers()),
+		Regions: []wire.RegionPeers{},
+	}
 	for _, r := range rp.Liveness.Regions() {
 		list.Regions = append(list.Regions, wire.RegionPeers{
 			Region:  r.Name,
@@ -414,7 +417,7 @@ func (d nodeNames) claimedNames(heard []members.Peer, own string) map[string]str
 	return names
 }
 
-// Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last
+// Network returns the regions with their latest certificates, the nodes of this region, and the samples of the last
 // hour.
 func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	network := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenAdmission: rp.OpenAdmission}
@@ -461,8 +464,8 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	return network
 }
 
-// certificateTime returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
-// that clients can read.
+// certificateTime returns the log time of a certificate, but none after now. A region can advance its log time beyond
+// the years that clients can read.
 func certificateTime(note []byte, now time.Time) outcome.Time {
 	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestClaimedNames_PreventImpersonation(t *testing.T) {
 	}
 }
 
-// TestTimeOf_ClampsFutureCertificate: no client could read an answer with the year 10,000, so one region would break
+// TestTimeOf_ClampsFutureCertificate: no client could read a response with the year 10,000, so one region would break
 // the pages of all.
 func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)

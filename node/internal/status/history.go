@@ -178,7 +178,8 @@ func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gather
 	}
 }
 
-// gatherHistograms returns the histograms among the metrics by name, and the Gini coefficient if the region has a market.
+// gatherHistograms returns the histograms among the metrics by name, and the Gini coefficient if the region has a
+// market.
 func gatherHistograms(metrics prometheus.Gatherer) (found map[string]histogram, gini *float64) {
 	found = map[string]histogram{}
 	families, _ := metrics.Gather() // it returns all others if one metric fails

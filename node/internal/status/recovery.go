@@ -50,8 +50,8 @@ func (rp *Reporter) addReadmissionRequest(recovery *wire.RecoveryStatus) {
 	}
 }
 
-// addRequestedDocuments adds the documents that recovered regions request to the proposals. One that an operator has approved is
-// there already.
+// addRequestedDocuments adds the documents that recovered regions request to the proposals. One that an operator has
+// approved is there already.
 func (rp *Reporter) addRequestedDocuments(st *wire.FederationStatus, active *federation.Document) {
 	for _, next := range rp.Requests.Pending() {
 		if next.Previous != active.Digest() {

@@ -321,7 +321,8 @@ const (
 	vitalsTimeout = time.Second
 )
 
-// pollCache has the last results of asking all other voters for something. They are only asked when somebody wants to know.
+// pollCache has the last results of asking all other voters for something. They are only asked when somebody wants to
+// know.
 type pollCache[T any] struct {
 	mu   sync.Mutex // held while asking
 	at   time.Time
@@ -412,7 +413,7 @@ func probeVoter(ctx context.Context, p peer.ID, addresses []string) wire.ProbeRe
 // peerStatus is what another voter says about itself.
 type peerStatus struct {
 	peer               peer.ID
-	*voters.NodeStatus               // nil if the voter does not answer
+	*voters.NodeStatus               // nil if the voter does not respond
 	ahead              time.Duration // how far its clock is ahead; 0 without a clock
 }
 

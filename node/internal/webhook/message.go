@@ -148,7 +148,7 @@ func signature(secret []byte, id, timestamp string, body []byte) string {
 	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// post sends one message. It follows no redirect, and reads nothing of the answer but its status.
+// post sends one message. It follows no redirect, and reads nothing of the response but its status.
 func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	body, err := json.Marshal(newMessage(call, n.Team))
 	if err != nil {

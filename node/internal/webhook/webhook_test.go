@@ -39,7 +39,7 @@ type notifierRig struct {
 	limiter    *rate.Limiter // of the receiver; may be nil
 
 	mu       sync.Mutex
-	status   map[string]int // by tool, if not 200; 0 means no answer
+	status   map[string]int // by tool, if not 200; 0 means no response
 	attempts int
 	received []message
 }

@@ -71,7 +71,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	}
 	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile, seed: seed, recovery: recovery}
 
-	// The read replicas come after the voters, so that their line names three of these.
+	// The read replicas come after the voters, so that their invitation code names three of these.
 	steps := []func(context.Context) error{a.addVoters, a.inviteReadReplicas, a.offerLogin, a.addTokens, a.addTestAgent}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -84,14 +84,15 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
 
-// deriveSecret derives the secret of a credential from the operator's key. A retry then finds the one that the ledger has.
+// deriveSecret derives the secret of a credential from the operator's key. A retry then finds the one that the ledger
+// has.
 func (a *admitter) deriveSecret(name string) [32]byte {
 	mac := hmac.New(sha256.New, a.keyFile)
 	mac.Write([]byte("bizra-kubernetes-v1:" + name))
 	return [32]byte(mac.Sum(nil))
 }
 
-// invite records an invitation unless the ledger has its name, and stores its line under a key.
+// invite records an invitation unless the ledger has its name, and stores its code under a key.
 func (a *admitter) invite(ctx context.Context, invite grant.Invite, key string) (*wire.Grant, error) {
 	status, err := a.operator.Client.Status(ctx)
 	if err != nil {
@@ -162,8 +163,8 @@ func (a *admitter) inviteReadReplicas(ctx context.Context) error {
 	return err
 }
 
-// offerLogin stores the line with which a person takes over the operator's keys, and the recovery key beside it. The
-// line is no invitation in the ledger, because this Job has ended before somebody could be accepted.
+// offerLogin stores the invitation code with which a person takes over the operator's keys, and the recovery key beside
+// it. The code is no invitation in the ledger, because this Job has ended before somebody could be accepted.
 func (a *admitter) offerLogin(ctx context.Context) error {
 	status, err := a.operator.Client.Status(ctx)
 	if err != nil {

@@ -26,7 +26,7 @@ import (
 // The Secrets of a release. Their names begin with the release's name and a hyphen.
 const (
 	secretOperator    = "operator"    // the first operator's keys and context, until they are taken offline
-	secretInvitations = "invitations" // lines, by the name of a voter's pod or the keys below
+	secretInvitations = "invitations" // invitation codes, by the name of a voter's pod or the keys below
 	secretRegion      = "region"      // what the chart's other pods need
 )
 
@@ -34,10 +34,10 @@ const (
 const (
 	keyOperator     = "operator.key"
 	keySeed         = "seed"          // of the operator's keys; see [setup.FirstKeys]
-	keyLogin        = "login"         // the line with which a person takes these over
+	keyLogin        = "login"         // the invitation code with which a person takes these over
 	keyRecovery     = "recovery.key"  // a copy, under a name that the chart knows
 	keyBootstrapPod = "bootstrap-pod" // names the pod that may wait for a first login; it goes after that login
-	keyFirstLogin   = "first-login"   // that pod's line
+	keyFirstLogin   = "first-login"   // that pod's invitation code
 	keyReadReplicas = "read-replicas"
 	keyDocument     = "federation.json" // marks the region as bootstrapped
 	keyComplete     = "complete"        // marks the setup as finished
@@ -153,7 +153,7 @@ func (c *Cluster) call(ctx context.Context, method, path, media string, body []b
 	return data, nil
 }
 
-// readSecret decodes an answer of the API server.
+// readSecret decodes a response of the API server.
 func readSecret(status int, body io.Reader) (Data, error) {
 	var response struct {
 		Data    Data   `json:"data"`

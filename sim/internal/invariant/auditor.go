@@ -49,7 +49,7 @@ type Auditor struct {
 	recent     []report.Event                      // the last ones, at most recentMax
 	alarms     map[attest.AlarmKind]map[string]int // by the region that they are about
 	raised     map[accusation]Alarm
-	sizes      map[string]int64 // of the regions' ledgers at their newest seal
+	sizes      map[string]int64 // of the regions' ledgers at their latest seal
 	listener   atomic.Pointer[Listener]
 }
 

@@ -57,7 +57,7 @@ func (b *bounds) audit() error {
 
 	allowed := heapBytesAllowed(*baseline, now, int64(len(audited.Regions())), int64(len(audited.All())))
 	if now.heapBytes > allowed {
-		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
+		// That number includes garbage. A collection takes seconds in a large world, so force one only if there has
 		// been none since the baseline.
 		if now.collections == baseline.collections {
 			runtime.GC()

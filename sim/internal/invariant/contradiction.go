@@ -22,7 +22,7 @@ type contradiction struct {
 	Tally
 	mu        sync.Mutex                        // guards the fields below
 	certified byRegion[Certificate]             // by region and size
-	latestAt  time.Duration                     // when a node first learned of the newest one
+	latestAt  time.Duration                     // when a node first learned of the latest one
 	doubled   map[string]int                    // by region: certificates that contradict another one of the same size
 	verified  map[string]*checkpoint.Checkpoint // by note, because every node reports the same ones
 }
@@ -129,7 +129,7 @@ func (c *contradiction) checkPrefixes(region string, size int64, root func(size 
 	return nil
 }
 
-// Certified returns how many entries of a region the newest certificate covers.
+// Certified returns how many entries of a region the latest certificate covers.
 func (a *Auditor) Certified(region string) (latest int64) {
 	a.contradiction.mu.Lock()
 	defer a.contradiction.mu.Unlock()
@@ -147,7 +147,7 @@ func (a *Auditor) Certificate(region string, size int64) (Certificate, bool) {
 	return x, ok
 }
 
-// Certificates returns up to most certificates: those of the first region, newest first, then those of the next one.
+// Certificates returns up to most certificates: those of the first region, latest first, then those of the next one.
 func (a *Auditor) Certificates(most int) (list []Certificate) {
 	a.contradiction.mu.Lock()
 	defer a.contradiction.mu.Unlock()
@@ -175,7 +175,7 @@ func (a *Auditor) certificateCount() (count int64) {
 	return count
 }
 
-// LastCertifiedAt returns when a node first learned of the newest certificate, as time since the world began.
+// LastCertifiedAt returns when a node first learned of the latest certificate, as time since the world began.
 func (a *Auditor) LastCertifiedAt() time.Duration {
 	a.contradiction.mu.Lock()
 	defer a.contradiction.mu.Unlock()

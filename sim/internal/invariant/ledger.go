@@ -31,7 +31,8 @@ type acknowledgedProof struct {
 func (a *Auditor) Acknowledged(region string, receipt *fsm.Receipt) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.survival.proofs[region] = append(a.survival.proofs[region], acknowledgedProof{region, receipt.Index, receipt.Digest})
+	a.survival.proofs[region] = append(a.survival.proofs[region],
+		acknowledgedProof{region, receipt.Index, receipt.Digest})
 }
 
 func (s *survival) audit() error {
@@ -88,8 +89,8 @@ func (s *survival) auditLedger(holder *world.Node, v *fsm.View, proofs []acknowl
 	return nil
 }
 
-// checkEntry returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof.
-// Later, the entry must be the same.
+// checkEntry returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the
+// proof. Later, the entry must be the same.
 func (s *survival) checkEntry(v *fsm.View, entries ledger.View, x acknowledgedProof) error {
 	if entry, known := s.entries[x.digest]; known {
 		data, err := entries.Entry(x.index)
@@ -111,7 +112,8 @@ func (s *survival) checkEntry(v *fsm.View, entries ledger.View, x acknowledgedPr
 	return nil
 }
 
-// checkPrunedEntry is find for an entry before a ledger's first one. The auditor's replica must have it, under the same root.
+// checkPrunedEntry is checkEntry for an entry before a ledger's first one. The auditor's replica must have it, under
+// the same root.
 func (s *survival) checkPrunedEntry(v *fsm.View, first int64, x acknowledgedProof) error {
 	return s.auditor.reexecution.read(x.region, func(whole *fsm.View) error {
 		got, err1 := v.Ledger().Root(first)
@@ -192,7 +194,7 @@ func (s *states) compareSeal(n *world.Node, region string, seal *entry.Seal) {
 	}
 }
 
-// audit compares the newest seal in every ledger.
+// audit compares the latest seal in every ledger.
 func (s *states) audit() error {
 	return s.auditor.eachRegion(func(region string) error {
 		if s.auditor.world.IsByzantine(region) {

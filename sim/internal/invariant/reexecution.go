@@ -64,7 +64,7 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 		return r.checkPrefixes(replica, region)
 	}
 
-	// The entries come from the first node that holds the newest certified checkpoint.
+	// The entries come from the first node that holds the latest certified checkpoint.
 	up := 0
 	found := false
 	err := r.auditor.world.EachLedger(region, func(_ *world.Node, v *fsm.View) error {

@@ -30,7 +30,7 @@ type sessionHistory struct {
 	changed bool // since the last check
 }
 
-// pendingStep is a step whose client never received an answer.
+// pendingStep is a step whose client never received a response.
 type pendingStep struct {
 	op     linear.Operation
 	digest [32]byte
@@ -46,8 +46,8 @@ func (s *sessions) updateHistory(region, session string, add func(*sessionHistor
 	s.of[session].changed = true
 }
 
-// audit checks each session that has changed. It asks the region's leader about steps without an answer. If there is no
-// leader, the session is checked later.
+// audit checks each session that has changed. It asks the region's leader about steps without a response. If there is
+// no leader, the session is checked later.
 func (s *sessions) audit() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +80,8 @@ func (s *sessions) audit() error {
 	return nil
 }
 
-// resolvePendingSteps completes a history with the steps without an answer that are in the leader's ledger. They may have taken
-// effect at any time after the call. Steps that are not in the ledger had no effect.
+// resolvePendingSteps completes a history with the steps without a response that are in the leader's ledger. They may
+// have taken effect at any time after the call. Steps that are not in the ledger had no effect.
 func (s *sessions) resolvePendingSteps(h *sessionHistory) (history []linear.Operation, ok bool, err error) {
 	history = append(history, h.known...)
 	if len(h.pending) == 0 {
@@ -135,5 +135,7 @@ func (a *Auditor) RecordOperation(region, session string, op linear.Operation) {
 
 // RecordPending records a step whose client received no response.
 func (a *Auditor) RecordPending(region, session string, op linear.Operation, digest [32]byte) {
-	a.sessions.updateHistory(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
+	a.sessions.updateHistory(region, session, func(h *sessionHistory) {
+		h.pending = append(h.pending, pendingStep{op, digest})
+	})
 }

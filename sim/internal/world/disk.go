@@ -255,8 +255,8 @@ func (l *raftLog) SetUint64(key []byte, value uint64) error {
 
 func (l *raftLog) Close() error { return nil }
 
-// tearWrite writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a
-// log drops that when it opens.
+// tearWrite writes the first half of the Raft entries and then disables the disk. It never writes half an entry,
+// because a log drops that when it opens.
 func (l *raftLog) tearWrite(logs []*raft.Log) error {
 	l.mount.disk.mu.Lock()
 	defer l.mount.disk.mu.Unlock()

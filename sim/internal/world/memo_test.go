@@ -200,7 +200,7 @@ func TestMemo_VerifiesForgedSignatures(t *testing.T) {
 		}
 
 		if want := ed25519.Verify(public[:], said, by); m.Verify(public, said, by) != want {
-			t.Fatalf("a forged signature is judged otherwise than anew: %v", want)
+			t.Fatalf("a forged signature gets another result than without the memo: %v", want)
 		} else if !want {
 			refused++
 		}

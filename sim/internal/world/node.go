@@ -126,7 +126,7 @@ func (n *Node) Start(ctx context.Context) error {
 	env := &nodeEnv{node: n, mount: n.mount}
 	var raft region.Config
 	n.world.Config.RaftTimes(slices.Index(n.world.names, n.Region), &raft)
-	raft.OpenLog = func(dir string) (region.LogBacking, error) { // region syncs the folder
+	raft.OpenLog = func(dir string) (region.LogBacking, error) { // region syncs the directory
 		return &raftLog{n.disk.log, env.mount, n}, errors.Join(env.mount.check(), os.MkdirAll(dir, 0o700))
 	}
 	raft.FreeSpace = func(string) (region.DiskSpace, error) {
@@ -218,7 +218,7 @@ func (g *nodeEnv) OpenDataDir(dir string) (*datadir.DataDir, error) {
 	n := g.node
 	w := g.node.world
 	document := n.document
-	if text, err := os.ReadFile(filepath.Join(dir, datadir.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
+	if text, err := os.ReadFile(filepath.Join(dir, datadir.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's directory
 		if document, err = federation.Parse(text); err != nil {
 			return nil, err
 		}

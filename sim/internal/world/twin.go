@@ -125,7 +125,7 @@ type Proxy struct {
 	mu      sync.Mutex
 	routes  map[string]*twinRoute // by honest region
 	fresh   *Twin                 // is shown to a region once it asks for entry 0; may be nil
-	greeter *Twin                 // answers handshakes, and so tells who the voters are
+	greeter *Twin                 // responds to handshakes, and so tells who the voters are
 }
 
 // twinRoute has the twins that one honest region talks to. Nil stands for none.

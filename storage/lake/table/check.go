@@ -39,9 +39,9 @@ func misleading(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrMisleading}, args...)...)
 }
 
-// Check compares the rows with everything that lets an engine skip them or answer without them: counts, bounds,
-// partitions and lengths. It refuses what engines read in different ways and Append never writes, such as delete files.
-// Such errors wrap ErrMisleading.
+// Check compares the rows with everything that lets an engine skip them or return a result without them: counts,
+// bounds, partitions and lengths. It refuses what engines read in different ways and Append never writes, such as
+// delete files. Such errors wrap ErrMisleading.
 func (t *Table) Check(ctx context.Context) (err error) {
 	defer t.lake.explain(&err, "check "+t.Location())
 
@@ -348,7 +348,7 @@ func (s *span) compare(a, b []byte) int {
 }
 
 // within reports whether the bounds that are given are true. Those of strings may be cut short. Those of numbers must
-// be exact, because engines answer min and max with them.
+// be exact, because engines compute min and max from them.
 func (s *span) within(low, high []byte) bool {
 	fits := func(bound, value []byte, outward int) bool {
 		wrongWidth := s.kind != arrow.STRING && len(bound) != len(value)

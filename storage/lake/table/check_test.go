@@ -192,7 +192,7 @@ func TestAppend_ChangesNothingOutsideTable(t *testing.T) {
 		do(v, outside)
 		err := appendRows(t.Context(), check.Must(v.lake.Create(t.Context(), name, schema, nil)), 1)
 		if count(outside, "") != 1 || count(outside, "precious") != 1 {
-			t.Errorf("%s: an append changed another folder, and returned %v", attack, err)
+			t.Errorf("%s: an append changed another directory, and returned %v", attack, err)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func TestAppend_SyncsFilesBeforeCommit(t *testing.T) {
 
 	after := strings.Join(log[commit:slices.Index(log, "publish "+table.Location()+"/metadata/version-hint.text")], "\n") + "\n"
 	if created != 4 || !strings.Contains(after, "/.new-") || strings.Count(after, "sync "+table.Location()+"/metadata\n") != 2 {
-		t.Errorf("want 4 files, then a sync of the version, and of its folder before and after the link; got %d and\n%s",
+		t.Errorf("want 4 files, then a sync of the version, and of its directory before and after the link; got %d and\n%s",
 			created, after)
 	}
 }

@@ -52,7 +52,7 @@ func (f diskFile) Close() error {
 func (d disk) syncParents(name string) error {
 	for name != d.top && name != filepath.Dir(name) {
 		name = filepath.Dir(name)
-		dir, err := os.Open(name) //nolint:gosec // a folder of the lake
+		dir, err := os.Open(name) //nolint:gosec // a directory of the lake
 		if err != nil {
 			return err
 		}

@@ -172,7 +172,7 @@ func testWritersAtOnce(t *testing.T, l *Lake) {
 	}
 }
 
-// refusing answers the first commit as a REST catalog answers a conflict.
+// refusing responds to the first commit as a REST catalog responds to a conflict.
 type refusing struct {
 	catalog
 	commits int
@@ -371,7 +371,7 @@ func TestS3_RecognizesConflictByStatus(t *testing.T) {
 			"s3.secret-access-key": "hunter2",
 		}))
 		if err := l.catalog.(files).store(t.Context()).publish(t.Context(), "s3://bucket/v1", []byte("{}"), false); !errors.Is(err, fs.ErrExist) {
-			t.Errorf("a PUT that is answered with %d: %v, want fs.ErrExist", status, err)
+			t.Errorf("a PUT that gets status %d: %v, want fs.ErrExist", status, err)
 		}
 	}
 }
