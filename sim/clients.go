@@ -109,7 +109,7 @@ func (c *sharedSessions) choose(rng *rand.Rand) (slot int, id string) {
 	return slot, c.sessions[slot].id
 }
 
-func (c *sharedSessions) stepped(slot int, id string) {
+func (c *sharedSessions) recordStep(slot int, id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := &c.sessions[slot]; s.id == id {
@@ -162,7 +162,7 @@ func (c *sessionClient) register(ctx context.Context, n *world.Node) bool {
 		if _, err := c.send(ctx, n, c.world.SignRegistration(c.region, c.agents[c.number])); err != nil {
 			return false
 		}
-		c.registered = true // by this proof, or by an earlier one whose answer was lost
+		c.registered = true // by this proof, or by an earlier one whose response was lost
 	}
 
 	data := map[string]any{"region": c.region, "session": fmt.Sprintf("own-%s-%d", c.region, c.number)}
@@ -273,7 +273,7 @@ func (c *sessionClient) step(ctx context.Context, target *world.Node, slot int, 
 		c.world.Auditor.RecordOperation(c.region, id, op)
 		if won {
 			c.known[id] = s.To
-			c.stepped(slot, id)
+			c.recordStep(slot, id)
 			if !target.IsByzantine() {
 				c.world.Auditor.Acknowledged(c.region, r)
 			}

@@ -103,7 +103,7 @@ func TestServer_DisconnectsSlowReader(t *testing.T) {
 		time.AfterFunc(61*time.Second, func() { _ = c.SetReadDeadline(time.Now()) })
 		<-time.After(61 * time.Second)
 		if b, err := io.ReadAll(c); err != nil && !errors.Is(err, io.EOF) || len(b) > 0 {
-			t.Errorf("after %v the answer still waited: %q, %v", time.Since(began), b, err)
+			t.Errorf("after %v the response still waited: %q, %v", time.Since(began), b, err)
 		}
 	})
 }
@@ -211,11 +211,11 @@ func TestServer_EvictsLongestIdleConnection(t *testing.T) {
 			t.Errorf("another gave way: %s", res.Status)
 		}
 
-		answers := make(chan int, 2)
+		responses := make(chan int, 2)
 		for _, c := range []net.Conn{first, third} {
 			go func() {
 				res, _ := roundTripRaw(t, c, post)
-				answers <- res.StatusCode
+				responses <- res.StatusCode
 			}()
 		}
 		synctest.Wait()
@@ -226,11 +226,11 @@ func TestServer_EvictsLongestIdleConnection(t *testing.T) {
 		}()
 		<-time.After(3 * time.Second)
 		synctest.Wait()
-		if len(served) > 0 || len(answers) > 0 {
+		if len(served) > 0 || len(responses) > 0 {
 			t.Error("one that was at work gave way")
 		}
 		close(block)
-		if a, b := <-answers, <-answers; a != 200 || b != 200 {
+		if a, b := <-responses, <-responses; a != 200 || b != 200 {
 			t.Errorf("%d and %d", a, b)
 		}
 		<-served
@@ -251,7 +251,7 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
 		}
 
-		began, answered := time.Now(), 0
+		began, completed := time.Now(), 0
 		kept := mustDial(t, l)
 		for i := range crowd {
 			c := mustDial(t, l)
@@ -265,13 +265,13 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 					if res, body := roundTripRaw(t, honest, "GET /v1/policy HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
 						t.Fatalf("with %d connections: %d %s", i, res.StatusCode, body)
 					}
-					answered++
+					completed++
 				}
 			}
 		}
 
-		if took := time.Since(began); took > 0 || answered != 2*crowd/100 {
-			t.Errorf("%d answers took %v", answered, took)
+		if took := time.Since(began); took > 0 || completed != 2*crowd/100 {
+			t.Errorf("%d responses took %v", completed, took)
 		}
 
 		const limit = 1024 // of Config, unless it says otherwise
@@ -337,7 +337,7 @@ func TestServer_TimesOutBackend(t *testing.T) {
 		res, body := roundTripRaw(t, mustDial(t, l), "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
 		expectProblem(t, res, body, 503)
 		if took := time.Since(began); took != 15*time.Second {
-			t.Errorf("answered after %v", took)
+			t.Errorf("responded after %v", took)
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestShutdown_WaitsForActiveRequests(t *testing.T) {
 				}
 			} else {
 				if err == nil {
-					t.Errorf("a request beyond the patience was answered: %v", res.Status)
+					t.Errorf("a request beyond the patience got a response: %v", res.Status)
 				}
 				if err := <-stopped; !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("shut down: %v, want the deadline", err)
@@ -460,7 +460,7 @@ func TestReadiness_AsVoterRequiresVote(t *testing.T) {
 	for votes, want := range map[bool]int{true: http.StatusOK, false: http.StatusServiceUnavailable} {
 		s, _ := newServer(t, &fakeBackend{}, api.Config{Votes: func() bool { return votes }})
 		if got := doRequest(s, "GET", "/readyz?as=voter", "").Code; got != want {
-			t.Errorf("with a vote: %v; /readyz?as=voter answers %d, want %d", votes, got, want)
+			t.Errorf("with a vote: %v; /readyz?as=voter returns %d, want %d", votes, got, want)
 		}
 	}
 }
@@ -498,21 +498,21 @@ func TestShutdown_CompletesLongPolls(t *testing.T) {
 		s, _ := newServer(t, f, api.Config{})
 		l, served := newPipeListener(), make(chan error)
 		go func() { served <- s.Serve(l) }()
-		type answer struct {
+		type response struct {
 			status int
 			body   []byte
 		}
-		answers := make(chan answer, 1)
+		responses := make(chan response, 1)
 		go func() {
 			res, body, _ := timedGet(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
-			answers <- answer{res.StatusCode, body}
+			responses <- response{res.StatusCode, body}
 		}()
 		synctest.Wait()
 		began := time.Now()
 		if err := s.Shutdown(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if a := <-answers; a.status != 200 || finalityOf(t, a.body) != "committed" {
+		if a := <-responses; a.status != 200 || finalityOf(t, a.body) != "committed" {
 			t.Errorf("the wait ended with %d %s, want 200 and committed", a.status, a.body)
 		}
 		if err := <-served; err != nil || time.Since(began) > time.Second {

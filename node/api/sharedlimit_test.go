@@ -48,11 +48,11 @@ func (c *clientPool) status(ip, request string) int {
 	defer conn.Close()
 
 	_ = conn.SetReadDeadline(time.Now().Add(time.Second))
-	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return 0
 	}
-	return answer.StatusCode
+	return response.StatusCode
 }
 
 func (c *clientPool) closeAll() {
@@ -148,7 +148,7 @@ func TestSharedLimit_UnfinishedRequestsBlockNoProof(t *testing.T) {
 		"uploads through a local proxy": {"127.0.0.1", rawPost("/v1/proofs", strings.Repeat(" ", 9<<10), 200<<10)},
 		"uploads that were refused":     {"127.0.0.1", rawPost("/v1/proofs", strings.Repeat(" ", 65<<10), 9<<10)},
 		"bodies that no handler reads":  {"127.0.0.1", rawPost("/healthz", "", 1)},
-		"answers that are not read":     {"192.0.2.1", rawGet("/openapi.json")},
+		"responses that are not read":   {"192.0.2.1", rawGet("/openapi.json")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := api.Config{ConnectionsMax: connections, BodiesBytesMax: 1}
@@ -178,8 +178,8 @@ func TestSharedLimit_ConnectionFloodEvictsItself(t *testing.T) {
 			clients.send("198.51.100.1", "G")
 		}
 
-		if answer, body := roundTripRaw(t, upload, "}"); answer.StatusCode != http.StatusOK {
-			t.Errorf("the upload of another address got %d %s", answer.StatusCode, body)
+		if response, body := roundTripRaw(t, upload, "}"); response.StatusCode != http.StatusOK {
+			t.Errorf("the upload of another address got %d %s", response.StatusCode, body)
 		}
 	})
 }

@@ -83,7 +83,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		options.Note("bizra: anyone who can reach %s can read the ledger; remove --open-http to require authentication",
 			cfg.HTTP)
 	}
-	if daemon.stopProfile, err = options.profile(); err != nil {
+	if daemon.stopProfile, err = options.startCPUProfile(); err != nil {
 		return nil, err
 	}
 
@@ -147,7 +147,8 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 	}
 
 	for _, text := range given {
-		// A line has none of these characters. If it has lost its beginning, no error about an address may repeat it.
+		// An invitation code has none of these characters. If it has lost its beginning, no error about an address may
+		// repeat it.
 		if strings.ContainsAny(text, "/:.") && !connect.IsInvitation(text) && !isFile(text) {
 			cfg.Join = append(cfg.Join, text)
 			continue
@@ -181,15 +182,15 @@ func isFile(path string) bool {
 	return err == nil
 }
 
-// enrollment returns the options with which a node asks to join.
-func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
+// joinConfig returns the options with which a node asks to join.
+func (o *Options) joinConfig(cfg *node.Config) setup.JoinConfig {
 	asked := setup.JoinConfig{
 		Invitation: cfg.Invitation,
 		Addresses:  cfg.Join,
 		Pin:        cfg.Pin,
 		Listen:     cfg.Listen,
 		Announce:   cfg.Announce,
-		OnWait:     func(fingerprint string) { o.noteWaiting(fingerprint, cfg.Invitation != nil) },
+		OnWait:     func(fingerprint string) { o.notifyAwaitingOperator(fingerprint, cfg.Invitation != nil) },
 		NewHost:    p2p.NewHost,
 		Log:        cfg.Log,
 	}
@@ -199,8 +200,9 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 	return asked
 }
 
-// noteWaiting tells the user that the node waits for an operator. `bizra invite` may be asking that operator already.
-func (o *Options) noteWaiting(fingerprint string, invited bool) {
+// notifyAwaitingOperator tells the user that the node waits for an operator. `bizra invite` may be asking that operator
+// already.
+func (o *Options) notifyAwaitingOperator(fingerprint string, invited bool) {
 	if invited {
 		o.Note("Waiting to be accepted as %s.", fingerprint)
 		return
@@ -211,8 +213,8 @@ func (o *Options) noteWaiting(fingerprint string, invited bool) {
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no data directory, the node
 // gets one in the directory that data directories returns.
-func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
-	asked := d.started.enrollment(&cfg)
+func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, dataDirRoot func() (string, error)) error {
+	asked := d.started.joinConfig(&cfg)
 	start := func(dir string) (err error) {
 		cfg := cfg
 		cfg.DataDir = dir
@@ -252,7 +254,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		return start(cfg.DataDir)
 	}
 
-	dir, err := homes()
+	dir, err := dataDirRoot()
 	if err != nil {
 		return err
 	}
@@ -320,8 +322,8 @@ func ListenDefault(port string) []string {
 	return list
 }
 
-// profile writes a CPU profile until stop is called, if there is --cpu-profile.
-func (o *Options) profile() (stop func() error, err error) {
+// startCPUProfile writes a CPU profile until stop is called, if there is --cpu-profile.
+func (o *Options) startCPUProfile() (stop func() error, err error) {
 	path := o.cpuProfile
 	if path == "" {
 		return func() error { return nil }, nil

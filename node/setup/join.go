@@ -29,8 +29,8 @@ const (
 type JoinConfig struct {
 	// Invitation is an invitation for a read replica or a voter. Without one, the node asks to be a read replica.
 	Invitation *connect.Invitation
-	Addresses  []string  // with /p2p/ID; those of the line, if there is one
-	Pin        *[32]byte // digest that the document must have without a line; may be nil
+	Addresses  []string  // with /p2p/ID; those of the invitation code, if there is one
+	Pin        *[32]byte // digest that the document must have without an invitation code; may be nil
 
 	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
 	Listen, Announce []string
@@ -51,7 +51,7 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
 	a := &applicant{JoinConfig: cfg, dataDir: locked, keepKey: !fresh}
-	if a.isSettled() {
+	if a.canStartOffline() {
 		return nil
 	}
 
@@ -83,16 +83,18 @@ type applicant struct {
 
 func (a *applicant) hasDataDir() bool { return a.dataDir.Identity.Role != "" }
 
-// invitation returns the public key of the line.
-func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key().Public()).String() }
+// invitationKey returns the public key of the invitation.
+func (a *applicant) invitationKey() string {
+	return federation.Key(a.Invitation.Key().Public()).String()
+}
 
-// isSettled reports whether the data directory can start without a question to the region.
-func (a *applicant) isSettled() bool {
+// canStartOffline reports whether the data directory can start without a question to the region.
+func (a *applicant) canStartOffline() bool {
 	switch {
 	case !a.hasDataDir():
 		return false
 	case a.Invitation != nil:
-		return a.dataDir.Identity.Invitation == a.invitation()
+		return a.dataDir.Identity.Invitation == a.invitationKey()
 	default:
 		return !a.dataDir.Identity.Enrolled || a.dataDir.Votes()
 	}
@@ -123,7 +125,7 @@ func (a *applicant) run(ctx context.Context) (err error) {
 	case hasJoined:
 		return nil
 	case a.Invitation != nil:
-		return a.useLine(ctx)
+		return a.useInvitation(ctx)
 	default:
 		return a.requestUninvited(ctx)
 	}
@@ -173,7 +175,7 @@ func isAnotherFederation(own *federation.Document, joined *p2p.Joined, err error
 	return joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest()
 }
 
-func (a *applicant) useLine(ctx context.Context) error {
+func (a *applicant) useInvitation(ctx context.Context) error {
 	admission, err := a.redeem(ctx)
 	if err != nil {
 		return err
@@ -190,7 +192,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 	}
 
 	who := newIdentity(admission.AccessStatus, a.Invitation.Region)
-	who.Invitation = a.invitation()
+	who.Invitation = a.invitationKey()
 	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.dataDir.Dir)
 
 	// A restored data directory keeps its document, and gets the later ones from the ledger. A new one trusts no
@@ -198,12 +200,12 @@ func (a *applicant) useLine(ctx context.Context) error {
 	return a.dataDir.SaveReadReplica(who, cmp.Or(a.dataDir.Document, admission.Finder.SignedDocument()))
 }
 
-// redeem uses the line. A first attempt soon ends if nobody answers, because a person may have pasted a wrong line. A
-// node that was restarted while it waited goes on waiting.
+// redeem uses the invitation code. A first attempt soon ends if nobody responds, because a person may have pasted a
+// wrong one. A node that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	who := grant.Invitee{Key: a.dataDir.NodeKey}
 	if a.Invitation.Role == grant.Voter {
-		who.Addresses = reportable(p2p.OwnAddresses(a.host))
+		who.Addresses = reportableAddresses(p2p.OwnAddresses(a.host))
 	}
 
 	resumes := a.keepKey && !a.hasDataDir()
@@ -231,10 +233,11 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 }
 
-// reportable returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing else.
+// reportableAddresses returns the addresses of a voter for the ledger. Loopback IPs count only if there is nothing
+// else.
 //
 // The name localhost stays, because only --announce adds it, as for a container's port that is published on its host.
-func reportable(own []string) []string {
+func reportableAddresses(own []string) []string {
 	isLoopbackIP := func(address string) bool {
 		return strings.HasPrefix(address, "/ip") && p2p.OnLoopback([]string{address})
 	}

@@ -31,7 +31,7 @@ func TestJoin_RejectsDirectoryWithOtherFiles(t *testing.T) {
 		}
 		err := Join(t.Context(), dir, JoinConfig{})
 		if files, _ := os.ReadDir(dir); !errors.Is(err, datadir.ErrNotDataDir) || len(files) != 1 {
-			t.Errorf("a folder with %s: %v, and it now has %v", name, err, files)
+			t.Errorf("a directory with %s: %v, and it now has %v", name, err, files)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestReportable_DropsLoopbackIPsButNotAnnouncedNames(t *testing.T) {
 		{[]string{loopback}, []string{loopback}},
 		{[]string{container, published}, []string{container, published}}, // as in deploy/compose.yaml
 	} {
-		if got := reportable(slices.Clone(c.own)); !slices.Equal(got, c.want) {
+		if got := reportableAddresses(slices.Clone(c.own)); !slices.Equal(got, c.want) {
 			t.Errorf("reportable(%q) = %q, want %q", c.own, got, c.want)
 		}
 	}

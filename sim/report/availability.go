@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// A proof is served if its answers come within these times.
+// A proof is served if its responses come within these times.
 const (
 	receiptTimeout     = 5 * time.Second
 	CertificateTimeout = 30 * time.Second
@@ -52,13 +52,13 @@ func (a *Availability) Count(q Request) {
 	}
 }
 
-// targets judges availability and recovery in a run with that many faults. a may be nil.
-func (a *Availability) targets(faults int) []Target {
+// evaluateTargets evaluates availability and recovery in a run with that many faults. a may be nil.
+func (a *Availability) evaluateTargets(faults int) []Target {
 	a = cmp.Or(a, &Availability{})
 	return []Target{a.availabilityTarget(faults), a.recoveryTarget()}
 }
 
-// availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
+// availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9%.
 func (a *Availability) availabilityTarget(faults int) Target {
 	t := Target{Name: "99.9% availability", Verdict: NotTested}
 	if a.Due == 0 || a.Seconds < (24*time.Hour).Seconds() {
@@ -68,7 +68,7 @@ func (a *Availability) availabilityTarget(faults int) Target {
 	percent := func(n int) string { return sprintf("%v%%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
 	t.Of = sprintf("of %d valid proofs received a receipt within %.0f s, assuming the scenario's %s "+
-		"and no others", a.Due, receiptTimeout.Seconds(), count(faults, "fault"))
+		"and no others", a.Due, receiptTimeout.Seconds(), formatCount(faults, "fault"))
 	t.Value = float64(a.Served) / float64(a.Due)
 	t.Goal = 0.999
 	t.GoalText = "99.9 %"
@@ -80,7 +80,7 @@ func (a *Availability) availabilityTarget(faults int) Target {
 	return t
 }
 
-// recoveryTarget judges the whole of the longest outage, including the time in which its fault lasted.
+// recoveryTarget evaluates the whole of the longest outage, including the time in which its fault lasted.
 func (a *Availability) recoveryTarget() Target {
 	const name = "Recovery within 5 minutes"
 	if len(a.Outages) == 0 {
@@ -102,7 +102,7 @@ func (a *Availability) recoveryTarget() Target {
 	}
 
 	if !worst.Recovered {
-		t.Measured = "over " + duration(worst.Seconds)
+		t.Measured = "over " + formatSeconds(worst.Seconds)
 	}
 	switch {
 	case !worst.Recovered || worst.Seconds >= limit:
@@ -131,7 +131,7 @@ func (o Outage) describeEnd() string {
 	case o.AfterFaultSeconds == 0:
 		return "service resumed before the fault ended"
 	default:
-		return "service resumed " + duration(o.AfterFaultSeconds) + " after the fault ended"
+		return "service resumed " + formatSeconds(o.AfterFaultSeconds) + " after the fault ended"
 	}
 }
 
@@ -142,7 +142,7 @@ func (r *Report) Outage() string {
 	}
 
 	worst := WorstOutage(r.Availability.Outages)
-	text := "lasted " + duration(worst.Seconds) + "; " + worst.describeEnd()
+	text := "lasted " + formatSeconds(worst.Seconds) + "; " + worst.describeEnd()
 	if outages := len(r.Availability.Outages); outages > 1 {
 		text = sprintf("the longest of %d ", outages) + text
 	}

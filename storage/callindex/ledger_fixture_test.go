@@ -157,8 +157,8 @@ func entryQueries(size, stride int64) (queries []wire.EntryQuery) {
 // runAllQueries runs searches of all kinds, and returns a line for each. It looks at one of stride entries.
 func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []string) {
 	ctx := t.Context()
-	add := func(search, answer any) {
-		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(answer))))
+	add := func(search, queryResult any) {
+		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(queryResult))))
 	}
 
 	for _, q := range []wire.CallQuery{
@@ -201,7 +201,7 @@ func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines
 	all := strings.Join(lines, "\n")
 	for _, field := range []string{`"rollbacks"`, `"wasted"`, `"tokens"`, `"llama"`} {
 		if !strings.Contains(all, field) {
-			t.Errorf("no answer has %s", field)
+			t.Errorf("no result has %s", field)
 		}
 	}
 	return lines

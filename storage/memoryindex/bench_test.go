@@ -70,7 +70,7 @@ type conversation struct {
 	}
 }
 
-// readLoCoMo reads locomo10.json, or a folder with a file for each conversation.
+// readLoCoMo reads locomo10.json, or a directory with a file for each conversation.
 func readLoCoMo(f *fixture, path string) (all []conversation) {
 	decode := func(path string, v any) {
 		b, err := os.ReadFile(path)
@@ -126,7 +126,7 @@ func (c conversation) store(f *fixture) (turns []string) {
 	return turns
 }
 
-// failOnLog fails a benchmark when the index logs, because then words answered alone.
+// failOnLog fails a benchmark when the index logs, because then only the word search ran.
 type failOnLog struct{ testing.TB }
 
 func (f failOnLog) Write(line []byte) (int, error) { f.Errorf("%s", line); return len(line), nil }
@@ -150,7 +150,7 @@ func reportRecall(b *testing.B, options Options, file, mark string) {
 		b.ReportMetric(q.recall(rank, 1), name+"%@1")
 		b.ReportMetric(q.recall(rank, 3), name+"%@3")
 	}
-	b.ReportMetric(float64(len(q.answers)), "questions")
+	b.ReportMetric(float64(len(q.relevant)), "questions")
 }
 
 // BenchmarkRecall measures which share of a question's evidence is among the first results.
@@ -190,7 +190,7 @@ func BenchmarkRecall(b *testing.B) {
 						}
 					}
 
-					if len(evidence) == 0 || q.Category == 5 { // 5 has no answer
+					if len(evidence) == 0 || q.Category == 5 { // 5 has no correct result
 						continue
 					}
 

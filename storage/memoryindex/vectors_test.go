@@ -109,7 +109,7 @@ func TestVectors_MatchByMeaningAcrossRestarts(t *testing.T) {
 		}
 		f.expectFirst("car", "long")
 
-		// Another model with equal dimensions answers queries, but has made no vector yet.
+		// Another model with equal dimensions embeds queries, but has made no vector yet.
 		m.delay.Store(int64(queryTimeout / 2))
 		f.reopen(m.options("b"))
 		f.expectResults("bikes", "bike")
@@ -298,10 +298,10 @@ func FuzzDecodeVectors(f *testing.F) {
 	} {
 		f.Add(`{"data":[{"index":0,"embedding":[0.5,-1]},{"index":` + second + `}]}`)
 	}
-	f.Fuzz(func(t *testing.T, answer string) {
-		vectors, err := decodeVectors(strings.NewReader(answer), 2)
+	f.Fuzz(func(t *testing.T, responseBody string) {
+		vectors, err := decodeVectors(strings.NewReader(responseBody), 2)
 		if err == nil && (len(vectors) != 2 || len(vectors[0]) == 0 || len(vectors[1]) == 0) {
-			t.Errorf("%q gave the vectors %v", answer, vectors)
+			t.Errorf("%q gave the vectors %v", responseBody, vectors)
 		}
 	})
 }

@@ -73,7 +73,7 @@ type SSO struct {
 	provider *provider // nil without OpenID Connect
 
 	ownKeyOnce sync.Once
-	ownKey     []byte // seals cookies if there is no provider
+	ownKey     []byte // encrypts cookies if there is no provider
 }
 
 // NewSSO returns the control for a provider. It does not connect yet.
@@ -109,7 +109,7 @@ func (c *SSO) Identify(ctx context.Context, credential string) (Identity, error)
 	}
 
 	var s session
-	if err := c.provider.sealer.open(sealSession, credential, &s); err != nil {
+	if err := c.provider.cookies.decrypt(purposeSession, credential, &s); err != nil {
 		return Identity{}, err
 	}
 

@@ -102,7 +102,7 @@ func newMessage(call *approvals.Request, team string) message {
 	m := message{
 		State: call.State, ID: wire.RequestName(id, call.Entry), Call: id,
 		Team: team, Until: outcome.Time(call.UntilMillis),
-		Agent: safeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: safeName(call.Tool),
+		Agent: sanitizeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: sanitizeName(call.Tool),
 		Rule: strings.Join(call.Rules, ","),
 	}
 	m.Text = m.describe(call)
@@ -135,8 +135,8 @@ func (m *message) describe(call *approvals.Request) string {
 	}
 }
 
-// safeName makes a name harmless that an agent or an MCP server has chosen.
-func safeName(name string) string {
+// sanitizeName makes a name harmless that an agent or an MCP server has chosen.
+func sanitizeName(name string) string {
 	return format.Truncate(unsafeInName.ReplaceAllString(name, "?"), nameBytesMax)
 }
 
@@ -148,7 +148,7 @@ func signature(secret []byte, id, timestamp string, body []byte) string {
 	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// post sends one message. It follows no redirect, and reads nothing of the answer but its status.
+// post sends one message. It follows no redirect, and reads nothing of the response but its status.
 func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	body, err := json.Marshal(newMessage(call, n.Team))
 	if err != nil {

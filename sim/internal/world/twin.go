@@ -125,7 +125,7 @@ type Proxy struct {
 	mu      sync.Mutex
 	routes  map[string]*twinRoute // by honest region
 	fresh   *Twin                 // is shown to a region once it asks for entry 0; may be nil
-	greeter *Twin                 // answers handshakes, and so tells who the voters are
+	greeter *Twin                 // responds to handshakes, and so tells who the voters are
 }
 
 // twinRoute has the twins that one honest region talks to. Nil stands for none.
@@ -200,7 +200,7 @@ func (p *Proxy) divert(voter *Node, proto protocol.ID, s network.Stream) bool {
 		return false
 	}
 
-	chosen := p.choose(caller, voter.Region, proto, s)
+	chosen := p.chooseTwin(caller, voter.Region, proto, s)
 	if chosen == p.original {
 		return false
 	}
@@ -220,7 +220,7 @@ func (p *Proxy) divert(voter *Node, proto protocol.ID, s network.Stream) bool {
 	return true
 }
 
-func (p *Proxy) choose(caller *Node, liar string, proto protocol.ID, s network.Stream) *Twin {
+func (p *Proxy) chooseTwin(caller *Node, liar string, proto protocol.ID, s network.Stream) *Twin {
 	// A real proxy would read this from the request.
 	asksFromStart := proto == p2p.ProtocolEntries && caller.hasEmptyMirror(liar)
 
