@@ -119,16 +119,16 @@ func CallMetaOf(value pci.Value) CallMeta {
 	var meta CallMeta
 	for _, field := range value.AppendFields(make([]pci.Field, 0, usualFields)) {
 		if field.Value.Kind() == pci.StringKind {
-			meta.setString(field.Name, field.Value.String())
+			meta.setStringField(field.Name, field.Value.String())
 		} else {
-			meta.setOther(field.Name, field.Value)
+			meta.setNonStringField(field.Name, field.Value)
 		}
 	}
 	return meta
 }
 
-// setString avoids reflection, because a node reads the meta of each entry for its index.
-func (m *CallMeta) setString(name, value string) {
+// setStringField avoids reflection, because a node reads the meta of each entry for its index.
+func (m *CallMeta) setStringField(name, value string) {
 	switch name {
 	case "description":
 		m.Description = value
@@ -183,7 +183,7 @@ func (m *CallMeta) setString(name, value string) {
 	}
 }
 
-func (m *CallMeta) setOther(name string, value pci.Value) {
+func (m *CallMeta) setNonStringField(name string, value pci.Value) {
 	switch name {
 	case "log":
 		m.Log = LogRef{ID: value.At("id").String(), Digest: value.At("digest").String()}

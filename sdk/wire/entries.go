@@ -143,9 +143,9 @@ type Claims struct {
 
 // ReadResource sets Resource and Units from the payload.data of a transition.
 func (c *Claims) ReadResource(data pci.Value) {
-	needs := data.At("resource")
-	c.Resource = needs.At("type").String()
-	c.Units, _ = needs.At("quantity").Int64()
+	resource := data.At("resource")
+	c.Resource = resource.At("type").String()
+	c.Units, _ = resource.At("quantity").Int64()
 }
 
 // Sent holds the names and reasons that an agent included in a proof. An attachment is replaced by "sha256:" and its

@@ -39,10 +39,10 @@ func KeyToken(key pci.Signer, origin string, expires time.Time) (string, error) 
 	if err != nil {
 		return "", fmt.Errorf("sign key token: %w", err)
 	}
-	return keyTokenText(key.Public(), expires.Unix(), signature), nil
+	return formatKeyToken(key.Public(), expires.Unix(), signature), nil
 }
 
-func keyTokenText(public [32]byte, expiresUnix int64, sig [64]byte) string {
+func formatKeyToken(public [32]byte, expiresUnix int64, sig [64]byte) string {
 	return fmt.Sprintf("%x.%d.%x", public, expiresUnix, sig)
 }
 
@@ -58,7 +58,7 @@ func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error
 	var sig [ed25519.SignatureSize]byte
 	expires, err := strconv.ParseInt(parts[1], 10, 64)
 	parsed := err == nil && pci.DecodeHex(public[:], parts[0]) && pci.DecodeHex(sig[:], parts[2])
-	if !parsed || token != keyTokenText(public, expires, sig) {
+	if !parsed || token != formatKeyToken(public, expires, sig) {
 		return key, fmt.Errorf("%w: must be KEY.EXPIRY.SIGNATURE, with the key and signature in hex and the "+
 			"expiry in Unix seconds", ErrKeyToken)
 	}
@@ -66,11 +66,11 @@ func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error
 		return key, fmt.Errorf("%w: signature is not valid for %s", ErrKeyToken, origin)
 	}
 
-	switch left := time.Unix(expires, 0).Sub(now); {
-	case left <= 0:
+	switch remaining := time.Unix(expires, 0).Sub(now); {
+	case remaining <= 0:
 		return key, fmt.Errorf("%w: expired at %s", ErrKeyTokenTime,
 			time.Unix(expires, 0).UTC().Format(time.RFC3339))
-	case left > KeyTokenLifetimeMax:
+	case remaining > KeyTokenLifetimeMax:
 		return key, fmt.Errorf("%w: expiry is more than %v in the future", ErrKeyTokenTime, KeyTokenLifetimeMax)
 	}
 

@@ -24,8 +24,8 @@ const (
 )
 
 const (
-	packedUsualBytes = 640
-	floatBytes       = 8
+	packedBytesTypical = 640
+	floatBytes         = 8
 )
 
 var errNotPacked = errors.New("decode outcome: string is not a packed receipt")
@@ -42,16 +42,16 @@ func CanPack(r *outcome.Receipt) bool {
 
 // AppendPacked appends the packed encoding of r to dst and returns the extended buffer. [CanPack] must be true for r.
 func AppendPacked(dst []byte, r *outcome.Receipt) []byte {
-	p := packer{bytes: make([]byte, 0, packedUsualBytes)}
-	p.receipt(r)
+	codec := receiptCodec{buf: make([]byte, 0, packedBytesTypical)}
+	codec.codeReceipt(r)
 
 	dst = append(dst, '"')
-	dst = base64.StdEncoding.AppendEncode(dst, p.bytes)
+	dst = base64.StdEncoding.AppendEncode(dst, codec.buf)
 	return append(dst, '"')
 }
 
-// unpack reads a packed receipt from the text after its opening quote.
-func unpack(text []byte) (*outcome.Receipt, error) {
+// unpackReceipt reads a packed receipt from the text after its opening quote.
+func unpackReceipt(text []byte) (*outcome.Receipt, error) {
 	encoded, closed := bytes.CutSuffix(text, []byte{'"'})
 	values, valid := pci.DecodeBase64(string(encoded))
 	if !closed || !valid {
@@ -59,9 +59,9 @@ func unpack(text []byte) (*outcome.Receipt, error) {
 	}
 
 	r := &outcome.Receipt{}
-	p := packer{bytes: values, reading: true}
-	p.receipt(r)
-	if p.damaged || len(p.bytes) > 0 || r.Finality == "" {
+	codec := receiptCodec{buf: values, decoding: true}
+	codec.codeReceipt(r)
+	if codec.malformed || len(codec.buf) > 0 || r.Finality == "" {
 		return nil, errNotPacked
 	}
 
@@ -69,71 +69,71 @@ func unpack(text []byte) (*outcome.Receipt, error) {
 	return r, nil
 }
 
-// packer reads or writes values, so that one list of fields serves both directions. Writing changes no value.
-type packer struct {
-	bytes   []byte // written so far, or still to be read
-	reading bool
-	damaged bool
+// receiptCodec reads or writes values, so that one list of fields serves both directions. Writing changes no value.
+type receiptCodec struct {
+	buf       []byte // written so far, or still to be read
+	decoding  bool
+	malformed bool
 }
 
-func (p *packer) receipt(receipt *outcome.Receipt) {
-	p.texts(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
+func (c *receiptCodec) codeReceipt(receipt *outcome.Receipt) {
+	c.codeStrings(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
 		&receipt.Action, &receipt.AgentID)
-	p.texts(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
-	p.texts((*string)(&receipt.Verdict))
-	packInts(p, &receipt.Ends)
-	packInts(p, &receipt.Version)
-	packInts(p, &receipt.Time)
-	p.flag(&receipt.Repeated)
+	c.codeStrings(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
+	c.codeStrings((*string)(&receipt.Verdict))
+	codeInts(c, &receipt.Ends)
+	codeInts(c, &receipt.Version)
+	codeInts(c, &receipt.Time)
+	c.codeBool(&receipt.Repeated)
 
-	if packPresence(p, &receipt.Index) {
-		packInts(p, receipt.Index)
+	if codePresence(c, &receipt.Index) {
+		codeInts(c, receipt.Index)
 	}
 
-	if packPresence(p, &receipt.NTU) {
-		p.floats(&receipt.NTU.Belief, &receipt.NTU.Entropy, &receipt.NTU.Potential)
+	if codePresence(c, &receipt.NTU) {
+		c.codeFloats(&receipt.NTU.Belief, &receipt.NTU.Entropy, &receipt.NTU.Potential)
 	}
 
-	if packPresence(p, &receipt.Fate) {
-		p.fate(receipt.Fate)
+	if codePresence(c, &receipt.Fate) {
+		c.codeFate(receipt.Fate)
 	}
 
-	if packPresence(p, &receipt.Agent) {
-		p.texts(&receipt.Agent.Name, &receipt.Agent.Owner)
-		p.floats(&receipt.Agent.Reputation)
-		packInts(p, &receipt.Agent.Closes, &receipt.Agent.Until)
-		p.token(&receipt.Agent.Breaker)
+	if codePresence(c, &receipt.Agent) {
+		c.codeStrings(&receipt.Agent.Name, &receipt.Agent.Owner)
+		c.codeFloats(&receipt.Agent.Reputation)
+		codeInts(c, &receipt.Agent.Closes, &receipt.Agent.Until)
+		c.codeEnum(&receipt.Agent.Breaker)
 	}
 
-	if packPresence(p, &receipt.Budget) {
-		p.token(&receipt.Budget.Tier)
-		packInts(p, &receipt.Budget.Calls, &receipt.Budget.Limit)
+	if codePresence(c, &receipt.Budget) {
+		c.codeEnum(&receipt.Budget.Tier)
+		codeInts(c, &receipt.Budget.Calls, &receipt.Budget.Limit)
 	}
 
-	p.effects(&receipt.Added)
+	c.codeEffects(&receipt.Added)
 }
 
-func (p *packer) fate(decision *fate.Decision) {
+func (c *receiptCodec) codeFate(decision *fate.Decision) {
 	scores := &decision.Scores
 	all := []*fate.Score{&scores.Fidelity, &scores.Accountability, &scores.Transparency, &scores.Ethics}
 	for _, score := range all {
-		p.floats((*float64)(&score.Value))
-		p.token(&score.By)
-		p.texts((*string)(&score.Reason))
+		c.codeFloats((*float64)(&score.Value))
+		c.codeEnum(&score.By)
+		c.codeStrings((*string)(&score.Reason))
 	}
 
-	p.floats(&decision.Composite, &decision.Threshold)
-	p.flag(&decision.Passed)
+	c.codeFloats(&decision.Composite, &decision.Threshold)
+	c.codeBool(&decision.Passed)
 }
 
-func (p *packer) effects(list *[]effect.Effect) {
+func (c *receiptCodec) codeEffects(list *[]effect.Effect) {
 	count := len(*list)
-	packInts(p, &count)
+	codeInts(c, &count)
 
-	if p.reading && count != 0 {
+	if c.decoding && count != 0 {
 		// The region adds at most what the leader found, and the effect of a declared tool.
 		if count < 0 || count > effect.Max+1 {
-			p.damaged = true
+			c.malformed = true
 			return
 		}
 		*list = make([]effect.Effect, count)
@@ -141,50 +141,50 @@ func (p *packer) effects(list *[]effect.Effect) {
 
 	for i := range *list {
 		one := &(*list)[i]
-		p.texts((*string)(&one.Does), (*string)(&one.What), (*string)(&one.Where))
-		p.texts((*string)(&one.Labels), (*string)(&one.Origin))
-		p.flag(&one.Whole)
-		p.flag(&one.Lost)
+		c.codeStrings((*string)(&one.Does), (*string)(&one.What), (*string)(&one.Where))
+		c.codeStrings((*string)(&one.Labels), (*string)(&one.Origin))
+		c.codeBool(&one.Whole)
+		c.codeBool(&one.Lost)
 	}
 }
 
-// take reads n bytes. It returns nil if there are not as many.
-func (p *packer) take(n int) []byte {
-	if n < 0 || n > len(p.bytes) {
-		p.damaged = true
+// readBytes reads n bytes. It returns nil if there are not as many.
+func (c *receiptCodec) readBytes(n int) []byte {
+	if n < 0 || n > len(c.buf) {
+		c.malformed = true
 		return nil
 	}
 
-	taken := p.bytes[:n]
-	p.bytes = p.bytes[n:]
+	taken := c.buf[:n]
+	c.buf = c.buf[n:]
 	return taken
 }
 
-func packInts[T ~int | ~int64](p *packer, values ...*T) {
+func codeInts[T ~int | ~int64](c *receiptCodec, values ...*T) {
 	for _, value := range values {
-		if !p.reading {
-			p.bytes = binary.AppendVarint(p.bytes, int64(*value))
+		if !c.decoding {
+			c.buf = binary.AppendVarint(c.buf, int64(*value))
 			continue
 		}
 
-		number, size := binary.Varint(p.bytes)
+		number, size := binary.Varint(c.buf)
 		if size <= 0 {
-			p.damaged = true
+			c.malformed = true
 			return
 		}
-		p.bytes = p.bytes[size:]
+		c.buf = c.buf[size:]
 		*value = T(number)
 	}
 }
 
-func (p *packer) floats(values ...*float64) {
+func (c *receiptCodec) codeFloats(values ...*float64) {
 	for _, value := range values {
-		if !p.reading {
-			p.bytes = binary.LittleEndian.AppendUint64(p.bytes, math.Float64bits(*value))
+		if !c.decoding {
+			c.buf = binary.LittleEndian.AppendUint64(c.buf, math.Float64bits(*value))
 			continue
 		}
 
-		bits := p.take(floatBytes)
+		bits := c.readBytes(floatBytes)
 		if bits == nil {
 			return
 		}
@@ -192,23 +192,23 @@ func (p *packer) floats(values ...*float64) {
 
 		// JSON has no such numbers, so no caller expects them.
 		if math.IsNaN(*value) || math.IsInf(*value, 0) {
-			p.damaged = true
+			c.malformed = true
 		}
 	}
 }
 
-func (p *packer) texts(values ...*string) {
+func (c *receiptCodec) codeStrings(values ...*string) {
 	for _, value := range values {
 		length := len(*value)
-		packInts(p, &length)
-		if !p.reading {
-			p.bytes = append(p.bytes, *value...)
+		codeInts(c, &length)
+		if !c.decoding {
+			c.buf = append(c.buf, *value...)
 			continue
 		}
 
-		*value = string(p.take(length))
+		*value = string(c.readBytes(length))
 		if !utf8.ValidString(*value) {
-			p.damaged = true
+			c.malformed = true
 		}
 	}
 }
@@ -219,33 +219,33 @@ type enumeration interface {
 	UnmarshalText(name []byte) error
 }
 
-func (p *packer) token(value enumeration) {
+func (c *receiptCodec) codeEnum(value enumeration) {
 	name := value.String()
-	p.texts(&name)
+	c.codeStrings(&name)
 
-	if p.reading && value.UnmarshalText([]byte(name)) != nil {
-		p.damaged = true
+	if c.decoding && value.UnmarshalText([]byte(name)) != nil {
+		c.malformed = true
 	}
 }
 
-func (p *packer) flag(value *bool) {
+func (c *receiptCodec) codeBool(value *bool) {
 	number := 0
 	if *value {
 		number = 1
 	}
 
-	packInts(p, &number)
-	if p.reading {
+	codeInts(c, &number)
+	if c.decoding {
 		*value = number != 0
 	}
 }
 
-// packPresence reads or writes whether an optional value follows. When it reads, it allocates the value.
-func packPresence[T any](p *packer, value **T) bool {
+// codePresence reads or writes whether an optional value follows. When it reads, it allocates the value.
+func codePresence[T any](c *receiptCodec, value **T) bool {
 	present := *value != nil
-	p.flag(&present)
+	c.codeBool(&present)
 
-	if present && p.reading {
+	if present && c.decoding {
 		*value = new(T)
 	}
 	return present

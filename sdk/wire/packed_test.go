@@ -106,12 +106,12 @@ func TestPackedReceipt_RejectsDamage(t *testing.T) {
 func FuzzPacked(f *testing.F) {
 	f.Add(AppendPacked(nil, fullReceipt(""))[1:])
 	f.Fuzz(func(t *testing.T, text []byte) {
-		first, err := unpack(text)
+		first, err := unpackReceipt(text)
 		if err != nil {
 			return
 		}
 
-		again, err := unpack(AppendPacked(nil, first)[1:])
+		again, err := unpackReceipt(AppendPacked(nil, first)[1:])
 		if err != nil || !reflect.DeepEqual(first, again) {
 			t.Fatalf("%+v became %+v, %v", first, again, err)
 		}

@@ -170,7 +170,7 @@ func (r *Request) Details() (*RequestText, error) {
 	}
 
 	if r.Bound != "" {
-		if err := r.readBound(&details); err != nil {
+		if err := r.applyBoundInput(&details); err != nil {
 			return nil, fmt.Errorf("the signed input of call %q cannot be shown, so do not approve it: %w",
 				ShortID(r.Call), err)
 		}
@@ -178,29 +178,29 @@ func (r *Request) Details() (*RequestText, error) {
 	return &details, nil
 }
 
-// readBound replaces what the request's text claims by what the approval would bind.
-func (r *Request) readBound(details *RequestText) error {
+// applyBoundInput replaces what the request's text claims by what the approval would bind.
+func (r *Request) applyBoundInput(details *RequestText) error {
 	bound, err := pci.Parse([]byte(r.Bound), pci.Limits{})
 	if err != nil || bound.At("tool").String() != r.Tool {
 		return errors.New("input belongs to a different call")
 	}
 
-	input, inputErr := r.resolve(bound.At("input"))
-	folders, foldersErr := r.resolve(bound.At("folders"))
-	if err := cmp.Or(inputErr, foldersErr); err != nil {
+	input, inputErr := r.resolveField(bound.At("input"))
+	dirs, dirsErr := r.resolveField(bound.At("folders"))
+	if err := cmp.Or(inputErr, dirsErr); err != nil {
 		return err
 	}
 
 	details.Args = input.AppendCanonical(nil)
-	details.Dir = cmp.Or(folders.At("dir").String(), details.Dir)
+	details.Dir = cmp.Or(dirs.At("dir").String(), details.Dir)
 	if resource := bound.At("resource"); resource.Kind() != pci.NullKind {
 		details.Resource = resource.Canonical()
 	}
 	return nil
 }
 
-// resolve returns a signed field, or the JSON in its attachment if the field is a digest.
-func (r *Request) resolve(field pci.Value) (pci.Value, error) {
+// resolveField returns a signed field, or the JSON in its attachment if the field is a digest.
+func (r *Request) resolveField(field pci.Value) (pci.Value, error) {
 	if _, isDigest := attachment.ParseDigest(field); !isDigest {
 		return field, nil
 	}

@@ -394,21 +394,21 @@ type RegionStatus struct {
 // would take it away from its current voters.
 func (s *Status) IsActive(region string) bool {
 	if region == s.Region {
-		return !s.needsKeys()
+		return !s.needsNewKeys()
 	}
 	return slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
 		inContact := !r.Silent && !r.Unheard && !r.Denied
 
 		// A voter that was recovered from an older disk keeps its node key, but does not continue the mirror.
 		contradictsMirror := r.Blamed != "" || r.Diverged != ""
-		return r.Region == region && inContact && !contradictsMirror && !r.needsKeys()
+		return r.Region == region && inContact && !contradictsMirror && !r.needsNewKeys()
 	})
 }
 
 // CannotVote returns the sorted names of the regions that cannot vote on a federation document until they are
 // readmitted.
 func (s *Status) CannotVote() (names []string) {
-	if s.needsKeys() {
+	if s.needsNewKeys() {
 		names = append(names, s.Region)
 	}
 	for i := range s.Regions {
@@ -416,7 +416,7 @@ func (s *Status) CannotVote() (names []string) {
 		r := &s.Regions[i]
 		works := r.Following && !r.Silent
 		isLost := slices.Contains(s.Readmissions, r.Region) && !works
-		if isLost || r.needsKeys() {
+		if isLost || r.needsNewKeys() {
 			names = append(names, r.Region)
 		}
 	}
@@ -425,11 +425,11 @@ func (s *Status) CannotVote() (names []string) {
 	return names
 }
 
-func (s *Status) needsKeys() bool {
+func (s *Status) needsNewKeys() bool {
 	return s.Attestation.Evidence || (s.Recovery != nil && s.Recovery.NeedsReadmission)
 }
 
-func (r *RegionStatus) needsKeys() bool { return r.Evidence || r.Recovered }
+func (r *RegionStatus) needsNewKeys() bool { return r.Evidence || r.Recovered }
 
 // MissingRegions returns the other regions that are known not to be signing this region's checkpoints.
 func (s *Status) MissingRegions() (names []string) {

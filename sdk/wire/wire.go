@@ -132,30 +132,30 @@ type ProofResult struct {
 
 // Err returns nil if the proof was accepted. If a gate denied it, the error is or wraps a [*pci.Reject]. If the
 // response has no receipt, the error is a [*Problem].
-func (o ProofResult) Err() error {
+func (r ProofResult) Err() error {
 	switch {
-	case o.Receipt != nil:
-		return o.Receipt.Err()
-	case o.Problem != nil:
-		return o.Problem
+	case r.Receipt != nil:
+		return r.Receipt.Err()
+	case r.Problem != nil:
+		return r.Problem
 	}
 	return errors.New("the node returned no response for this proof")
 }
 
 // MarshalJSON returns the receipt or the problem, as the node sent it.
-func (o ProofResult) MarshalJSON() ([]byte, error) {
-	if o.Receipt != nil {
-		return json.Marshal(o.Receipt)
+func (r ProofResult) MarshalJSON() ([]byte, error) {
+	if r.Receipt != nil {
+		return json.Marshal(r.Receipt)
 	}
-	return json.Marshal(o.Problem)
+	return json.Marshal(r.Problem)
 }
 
 // UnmarshalJSON decodes a receipt, a packed receipt, or a problem. Only receipts have a finality.
-func (o *ProofResult) UnmarshalJSON(data []byte) error {
+func (r *ProofResult) UnmarshalJSON(data []byte) error {
 	packed, isString := bytes.CutPrefix(bytes.TrimSpace(data), []byte{'"'})
 	if isString {
-		receipt, err := unpack(packed)
-		o.Receipt = receipt
+		receipt, err := unpackReceipt(packed)
+		r.Receipt = receipt
 		return err
 	}
 
@@ -164,7 +164,7 @@ func (o *ProofResult) UnmarshalJSON(data []byte) error {
 		return fmt.Errorf("decode outcome: %w", err)
 	}
 	if receipt.Finality != "" {
-		o.Receipt = receipt
+		r.Receipt = receipt
 		return nil
 	}
 
@@ -175,7 +175,7 @@ func (o *ProofResult) UnmarshalJSON(data []byte) error {
 	if problem.Status == 0 {
 		return errors.New("decode outcome: neither a receipt nor a problem")
 	}
-	o.Problem = problem
+	r.Problem = problem
 	return nil
 }
 

@@ -83,11 +83,11 @@ func NewClient(ctx context.Context, opts ClientOptions) (*Client, error) {
 // OpenInvited opens the instance for $BIZRA_INVITATION, for a client that submits its own proofs. See [Client] for the
 // errors it returns.
 func OpenInvited(ctx context.Context) (*Instance, error) {
-	lineOrFile := os.Getenv(InvitationEnv)
-	if lineOrFile == "" {
+	codeOrFile := os.Getenv(InvitationEnv)
+	if codeOrFile == "" {
 		return nil, fmt.Errorf("%s is empty: set it to a code from `bizra invite agent`, or unset it", InvitationEnv)
 	}
-	dir, err := NewInstanceDir(lineOrFile)
+	dir, err := NewInstanceDir(codeOrFile)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func newDirectClient(ctx context.Context, opts ClientOptions) (_ *Client, err er
 		// After any other failure the default id is used. If that is wrong, the denial names the right one.
 		if opts.AgentID, err = region.AgentOf(ctx, opts.Key); isUnreachable(err) {
 			region.Close()
-			return nil, explained(err)
+			return nil, wrapUnreachable(err)
 		}
 	}
 
@@ -144,8 +144,8 @@ func newDirectClient(ctx context.Context, opts ClientOptions) (_ *Client, err er
 
 // configuredNodes returns the URLs in $BIZRA_NODE, or else the socket of `bizra up`.
 func configuredNodes() ([]string, error) {
-	if named, isSet := os.LookupEnv(nodeEnv); isSet {
-		urls := strings.Split(named, ",")
+	if value, isSet := os.LookupEnv(nodeEnv); isSet {
+		urls := strings.Split(value, ",")
 		if _, err := client.New(client.Config{URLs: urls}); err != nil {
 			return nil, fmt.Errorf("%s is empty or not a URL: %w", nodeEnv, err)
 		}
@@ -176,7 +176,7 @@ func (c *Client) Open(ctx context.Context, id string) (*outcome.Receipt, error) 
 // Call submits a tool call as the step after parent. Run the tool only if the error is nil. Call returns the same
 // errors as [Client.Submit].
 func (c *Client) Call(ctx context.Context, parent *outcome.Receipt, call client.Action) (*outcome.Receipt, error) {
-	return c.transition(ctx, parent, session.Computing, call)
+	return c.submitTransition(ctx, parent, session.Computing, call)
 }
 
 // Step moves the session to a state such as "terminated" without a tool call. previous is the result of the preceding
@@ -188,10 +188,10 @@ func (c *Client) Step(
 	if !isState {
 		return nil, fmt.Errorf("unknown session state %q: see docs/spec/protocol.md", to)
 	}
-	return c.transition(ctx, parent, state, client.Action{Previous: previous})
+	return c.submitTransition(ctx, parent, state, client.Action{Previous: previous})
 }
 
-func (c *Client) transition(
+func (c *Client) submitTransition(
 	ctx context.Context, parent *outcome.Receipt, to session.State, act client.Action,
 ) (*outcome.Receipt, error) {
 	if parent == nil || parent.Head == "" {
@@ -218,7 +218,7 @@ func (c *Client) Record(ctx context.Context, payload *client.Payload) (*outcome.
 // Sign signs an arbitrary action under the active policy without submitting it.
 func (c *Client) Sign(ctx context.Context, payload *client.Payload) (*client.Proof, error) {
 	proof, err := c.Region.Complete(ctx, payload, c.Sender)
-	return proof, explained(err)
+	return proof, wrapUnreachable(err)
 }
 
 // Submit submits a proof, resending the same bytes until a node returns a decision. If the region denies the proof,
@@ -230,16 +230,16 @@ func (c *Client) Submit(ctx context.Context, proof *client.Proof) (*outcome.Rece
 		return receipt, denial
 	}
 
-	if _, isRefused := errors.AsType[*pci.Reject](err); isRefused {
+	if _, isDenied := errors.AsType[*pci.Reject](err); isDenied {
 		return nil, err
 	}
-	return nil, &UndecidedError{Proof: proof, cause: explained(err)}
+	return nil, &UndecidedError{Proof: proof, cause: wrapUnreachable(err)}
 }
 
 // Receipt returns the receipt for a proof in the ledger, even if the proof was denied.
 func (c *Client) Receipt(ctx context.Context, digest string) (*outcome.Receipt, error) {
 	receipt, err := c.Region.Receipt(ctx, digest)
-	return receipt, explained(err)
+	return receipt, wrapUnreachable(err)
 }
 
 // Bundle returns a proof's bundle for use with package sdk/go/verify. It blocks until a certificate is available or ctx
@@ -250,7 +250,7 @@ func (c *Client) Bundle(ctx context.Context, proof *outcome.Receipt) ([]byte, er
 	if errors.Is(err, client.ErrFinalityNotReached) {
 		return nil, err
 	}
-	return bundle, explained(err)
+	return bundle, wrapUnreachable(err)
 }
 
 // Close closes the connections and releases the lease of a reusable invitation.
@@ -276,8 +276,8 @@ func (e *UndecidedError) Error() string { return e.cause.Error() + ". Submit the
 // Unwrap returns the underlying error.
 func (e *UndecidedError) Unwrap() error { return e.cause }
 
-// explained adds [ErrUnreachable] and advice to the error of a request that no node has decided.
-func explained(err error) error {
+// wrapUnreachable adds [ErrUnreachable] and advice to the error of a request that no node has decided.
+func wrapUnreachable(err error) error {
 	if !isUnreachable(err) {
 		return err
 	}
@@ -289,6 +289,6 @@ func isUnreachable(err error) bool {
 		return problem.Temporary() && !errors.Is(err, wire.ErrAccessEnded)
 	}
 
-	_, isOfNetwork := errors.AsType[net.Error](err)
-	return isOfNetwork && !errors.Is(err, context.Canceled)
+	_, isNetworkError := errors.AsType[net.Error](err)
+	return isNetworkError && !errors.Is(err, context.Canceled)
 }

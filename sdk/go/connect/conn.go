@@ -79,7 +79,7 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	if p.Key == nil {
 		return nil, errors.New("the profile has no key: set Key after LoadProfile")
 	}
-	nodes, err := p.nodes()
+	nodes, err := p.seedNodes()
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	}
 
 	log := cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
-	saveVoters := p.voterSaver(known)
+	saveVoters := p.newVoterSaver(known)
 	c.running.Go(func() { finder.Run(ctx, saveVoters, log) })
 
 	// For an agent without a lease, a renewal only checks its status, and joins again if a restore has lost it.
@@ -146,15 +146,15 @@ func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
 		c.responded.Store(err == nil)
 	}
 
-	if refusal := refusalIn(err); refusal != nil {
-		return c.accessEnded(request, refusal), nil
+	if refusal := asRefusedError(err); refusal != nil {
+		return c.accessEndedResponse(request, refusal), nil
 	}
 	return response, err
 }
 
-// accessEnded returns the response for a key without access. Its code makes a governor deny calls. Its status makes a
+// accessEndedResponse returns the response for a key without access. Its code makes a governor deny calls. Its status makes a
 // client try another voter first, because one that lags behind may be wrong.
-func (c *Conn) accessEnded(request *http.Request, refusal *RefusedError) *http.Response {
+func (c *Conn) accessEndedResponse(request *http.Request, refusal *RefusedError) *http.Response {
 	status := http.StatusServiceUnavailable
 	if c.opts.FailFast && refusal.Revoked() {
 		status = http.StatusForbidden

@@ -66,9 +66,9 @@ func Dial(
 
 	// The node that answered goes first. One request without retries then shows whether it accepts the key.
 	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
-	once := cfg
-	once.RetriesMax = -1
-	probe, err := client.New(once)
+	noRetries := cfg
+	noRetries.RetriesMax = -1
+	probe, err := client.New(noRetries)
 	if err != nil {
 		return nil, err
 	}

@@ -36,12 +36,12 @@ func (e *RefusedError) Revoked() bool {
 	return e.Reason == grant.ReasonRevoked
 }
 
-func refusedFor(reason string) *RefusedError {
+func newRefusedError(reason string) *RefusedError {
 	return &RefusedError{Reason: reason, Message: grant.Explain(reason)}
 }
 
-// refusalIn returns the refusal of a lease or of a stream that err contains, or nil.
-func refusalIn(err error) *RefusedError {
+// asRefusedError returns the refusal of a lease or of a stream that err contains, or nil.
+func asRefusedError(err error) *RefusedError {
 	if refusal, ok := errors.AsType[*RefusedError](err); ok {
 		return refusal
 	}

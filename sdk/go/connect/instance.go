@@ -33,23 +33,23 @@ const (
 )
 
 const (
-	dirMode      = 0o700
-	lockPoll     = 20 * time.Millisecond
-	agentVersion = "agent" // what the voters see in place of a program's version
+	dirMode          = 0o700
+	lockPollInterval = 20 * time.Millisecond
+	agentVersion     = "agent" // what the voters see in place of a program's version
 )
 
 // ErrNotJoined means that the invitation was withheld from this process and no other process has redeemed it yet.
 var ErrNotJoined = errors.New("this process has no invitation, and the invited process has not joined yet")
 
-// withheld matches the result of [Withhold].
-var withheld = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
+// withheldPattern matches the result of [Withhold].
+var withheldPattern = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
 
 // Withhold returns a placeholder to pass to a child process instead of an invitation. It contains the invitation ID,
 // which the child uses to find the instance its parent created. The Python and TypeScript SDKs use the same format.
-func Withhold(line string) string { return "withheld-" + lineID(line) }
+func Withhold(code string) string { return "withheld-" + hashCode(code) }
 
-func lineID(line string) string {
-	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(line))))
+func hashCode(code string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(code))))
 }
 
 // InstanceDir is the directory where an invited agent stores its key and profile. All processes that share a directory
@@ -57,21 +57,21 @@ func lineID(line string) string {
 type InstanceDir struct {
 	Path string
 
-	line   *Invitation // nil if the parent process has withheld it
-	lineID string
+	invitation *Invitation // nil if the parent process has withheld it
+	codeID     string
 }
 
 // NewInstanceDir validates a value of [InvitationEnv] and creates the directory. It uses [OutboxEnv] if set, and
 // otherwise a private directory under the temporary directory.
-func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
+func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 	dir := &InstanceDir{}
-	if err := dir.readLine(lineOrFile); err != nil {
+	if err := dir.loadInvitation(codeOrFile); err != nil {
 		return nil, fmt.Errorf("%s: %w", InvitationEnv, err)
 	}
 
-	chosen := os.Getenv(OutboxEnv)
-	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.lineID))
-	if dir.Path, err = filepath.Abs(cmp.Or(chosen, temporary)); err != nil {
+	configured := os.Getenv(OutboxEnv)
+	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.codeID))
+	if dir.Path, err = filepath.Abs(cmp.Or(configured, temporary)); err != nil {
 		return nil, err
 	}
 
@@ -84,29 +84,29 @@ func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
 	}
 
 	// Every user can create files in the temporary directory, and could put a key or weaker rules there.
-	if chosen == "" && !isPrivate(dir.Path) {
+	if configured == "" && !isPrivateDir(dir.Path) {
 		return nil, fmt.Errorf("%s is writable by other users: delete it, or change %s", dir.Path, OutboxEnv)
 	}
 	return dir, nil
 }
 
-func (d *InstanceDir) readLine(value string) (err error) {
-	if match := withheld.FindStringSubmatch(value); match != nil {
-		d.lineID = match[1]
+func (d *InstanceDir) loadInvitation(value string) (err error) {
+	if match := withheldPattern.FindStringSubmatch(value); match != nil {
+		d.codeID = match[1]
 		return nil
 	}
 
-	if d.line, err = ReadInvitation(value); err != nil {
+	if d.invitation, err = ReadInvitation(value); err != nil {
 		return err
 	}
 	if !IsInvitation(value) { // it names a file, which may get another line
-		value = d.line.String()
+		value = d.invitation.String()
 	}
-	d.lineID = lineID(value)
-	return d.line.CheckRole(grant.Agent)
+	d.codeID = hashCode(value)
+	return d.invitation.CheckRole(grant.Agent)
 }
 
-func isPrivate(dir string) bool {
+func isPrivateDir(dir string) bool {
 	info, err := os.Lstat(dir)
 	if err != nil {
 		return false
@@ -122,7 +122,7 @@ type Instance struct {
 	Conn    *Conn
 	KeyPath string // path to the profile's key file
 
-	users *os.File // lockUsers
+	usersLock *os.File // lockUsers
 }
 
 // Open connects using the directory's profile. Only the first process joins and waits for the region, in which case
@@ -130,18 +130,18 @@ type Instance struct {
 //
 // A process from which the invitation was withheld can renew the lease but cannot join.
 func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error) {
-	dir := filepath.Join(d.Path, "agent-"+d.lineID)
+	dir := filepath.Join(d.Path, "agent-"+d.codeID)
 	if err := durable.MkdirAll(dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create agent key directory: %w", err)
 	}
 
-	profile, err := loadOrJoin(ctx, dir, d.line)
+	profile, err := loadOrJoin(ctx, dir, d.invitation)
 	if err != nil {
 		return nil, err
 	}
 
 	// This lock keeps other processes from releasing the lease, until it is closed or this process is killed.
-	users, err := durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPoll)
+	usersLock, err := durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPollInterval)
 	if err != nil {
 		return nil, err
 	}
@@ -149,9 +149,9 @@ func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error
 	opts := Options{Version: agentVersion, Explain: explainToAgent, FailFast: failFast}
 	conn, err := profile.Connect(opts) //nolint:contextcheck // it outlives ctx
 	if err != nil {
-		return nil, errors.Join(err, users.Close())
+		return nil, errors.Join(err, usersLock.Close())
 	}
-	return &Instance{Profile: profile, Conn: conn, KeyPath: filepath.Join(dir, fileAgentKey), users: users}, nil
+	return &Instance{Profile: profile, Conn: conn, KeyPath: filepath.Join(dir, fileAgentKey), usersLock: usersLock}, nil
 }
 
 func explainToAgent(refusal *RefusedError) string {
@@ -160,27 +160,27 @@ func explainToAgent(refusal *RefusedError) string {
 
 // loadOrJoin returns the profile in a directory. If there is none, it redeems the invitation, which may be nil.
 func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, error) {
-	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
+	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPollInterval)
 	if err != nil {
 		return nil, fmt.Errorf("wait for another process to join the region: %w", err)
 	}
 	defer lock.Close()
 
 	// The key is on disk before the ledger can name it. Otherwise a crash would spend the invitation.
-	key, err := loadOrMakeKey(filepath.Join(dir, fileAgentKey))
+	key, err := loadOrCreateKey(filepath.Join(dir, fileAgentKey))
 	if err != nil {
 		return nil, err
 	}
 
 	path := filepath.Join(dir, fileProfile)
 	profile, err := LoadProfile(path)
-	_, torn := errors.AsType[*json.SyntaxError](err)
+	_, isTorn := errors.AsType[*json.SyntaxError](err)
 	switch {
 	case err == nil:
 		profile.Key = key
 		profile.Invitation = inv
 		return profile, nil
-	case !errors.Is(err, fs.ErrNotExist) && !torn:
+	case !errors.Is(err, fs.ErrNotExist) && !isTorn:
 		return nil, err
 	case inv == nil:
 		return nil, ErrNotJoined
@@ -195,8 +195,8 @@ func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, err
 	return profile, nil
 }
 
-// loadOrMakeKey returns the key in a file, which it creates if there is none. The caller holds lockJoin.
-func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
+// loadOrCreateKey returns the key in a file, which it creates if there is none. The caller holds lockJoin.
+func loadOrCreateKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.LoadKey(path)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return key, err
@@ -221,9 +221,9 @@ func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
 
 // Close closes the connection and releases the lease, unless another process is using the same directory.
 func (i *Instance) Close() error {
-	defer i.users.Close()
+	defer i.usersLock.Close()
 
-	if isLast := durable.TryUpgrade(i.users); isLast {
+	if isLast := durable.TryUpgrade(i.usersLock); isLast {
 		return i.Conn.Leave()
 	}
 	return i.Conn.Close()

@@ -12,7 +12,7 @@ import (
 // ErrNotJoined would make a process wait for its parent, which cannot help.
 func TestInstanceDir_OpenNamesUnusableFile(t *testing.T) {
 	for _, name := range []string{lockJoin, fileAgentKey, fileAgentKey + ".new", fileProfile} {
-		dir := &InstanceDir{Path: t.TempDir(), lineID: "id"}
+		dir := &InstanceDir{Path: t.TempDir(), codeID: "id"}
 		obstacle := filepath.Join(dir.Path, "agent-id", name)
 		check.NoError(t, os.MkdirAll(filepath.Join(obstacle, "child"), dirMode))
 

@@ -33,7 +33,7 @@ const (
 	invitationBytesMax = 8 << 10
 	addressesMax       = 9 // three for each of three voters
 	nameBytesMax       = 63
-	base               = 62 // only letters and digits, so that a double click selects a whole line
+	codeBase           = 62 // only letters and digits, so that a double click selects a whole line
 )
 
 const checksumBytes = 4
@@ -66,8 +66,8 @@ type Invitation struct {
 	Bootstrap bool
 }
 
-// encoded is an invitation in CBOR.
-type encoded struct {
+// encodedInvitation is an invitation in CBOR.
+type encodedInvitation struct {
 	_                         struct{} `cbor:",toarray"`
 	Role                      grant.Role
 	Federation, Region        string
@@ -84,7 +84,7 @@ func (inv *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(inv.Sec
 
 // String returns the invitation code, which is secret. It includes the first nine valid addresses.
 func (inv *Invitation) String() string {
-	fields := encoded{
+	fields := encodedInvitation{
 		Role:       inv.Role,
 		Federation: inv.Federation,
 		Region:     inv.Region,
@@ -98,7 +98,7 @@ func (inv *Invitation) String() string {
 	body, _ := cbor.Marshal(fields) // it has only bytes and strings
 	sum := sha256.Sum256(body)
 	number := new(big.Int).SetBytes(append(body, sum[:checksumBytes]...)) // a CBOR array never begins with 0
-	return InvitationPrefix + number.Text(base)
+	return InvitationPrefix + number.Text(codeBase)
 }
 
 // packAddresses returns binary multiaddrs. A peer ID is most of an address, so it is left out if it repeats the one
@@ -111,15 +111,15 @@ func packAddresses(texts []string) (packed [][]byte) {
 			continue
 		}
 
-		place, node := ma.SplitLast(address)
-		if len(place) == 0 || node.Code() != ma.P_P2P {
+		transport, peerID := ma.SplitLast(address)
+		if len(transport) == 0 || peerID.Code() != ma.P_P2P {
 			continue
 		}
-		if node.Equal(previous) {
-			address = place
+		if peerID.Equal(previous) {
+			address = transport
 		}
 
-		previous = node
+		previous = peerID
 		packed = append(packed, address.Bytes())
 	}
 	return packed
@@ -127,18 +127,18 @@ func packAddresses(texts []string) (packed [][]byte) {
 
 // unpackAddresses undoes [packAddresses], and leaves out what is no multiaddr.
 func unpackAddresses(packed [][]byte) (texts []string) {
-	node := ""
+	peerID := ""
 	for _, data := range packed {
 		address, err := ma.NewMultiaddrBytes(data)
 		if err != nil {
 			continue
 		}
 
-		if place, last := ma.SplitLast(address); last.Code() == ma.P_P2P {
-			node = last.String()
-			address = place
+		if transport, last := ma.SplitLast(address); last.Code() == ma.P_P2P {
+			peerID = last.String()
+			address = transport
 		}
-		texts = append(texts, address.String()+node)
+		texts = append(texts, address.String()+peerID)
 	}
 	return texts
 }
@@ -156,12 +156,12 @@ func ParseInvitation(text string) (*Invitation, error) {
 	}
 
 	text = strings.Join(strings.Fields(text), "")
-	number, ok := new(big.Int).SetString(strings.TrimPrefix(text, InvitationPrefix), base)
+	number, ok := new(big.Int).SetString(strings.TrimPrefix(text, InvitationPrefix), codeBase)
 	if !ok {
 		return nil, ErrInvalidInvitation
 	}
 
-	var fields encoded
+	var fields encodedInvitation
 	if _, err := cbor.UnmarshalFirst(number.Bytes(), &fields); err != nil {
 		return nil, ErrInvalidInvitation
 	}
@@ -186,19 +186,19 @@ func ParseInvitation(text string) (*Invitation, error) {
 
 func (inv *Invitation) isComplete() bool {
 	hasRole := slices.Contains(grant.KindInvitation.Roles(), inv.Role)
-	return hasRole && isName(inv.Federation) && isName(inv.Region) && len(inv.Addresses) > 0
+	return hasRole && isPrintableName(inv.Federation) && isPrintableName(inv.Region) && len(inv.Addresses) > 0
 }
 
-// isName reports whether a name is safe to print. Commands show it before they have verified anything.
-func isName(name string) bool {
-	isOdd := func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }
-	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
+// isPrintableName reports whether a name is safe to print. Commands show it before they have verified anything.
+func isPrintableName(name string) bool {
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }
+	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isForbidden)
 }
 
 // ReadInvitation is like [ParseInvitation] but also accepts the path of a file containing the code. Given an empty
 // string, it reads the code or path from [InvitationEnv], and returns [ErrNoInvitation] if there is none.
-func ReadInvitation(lineOrFile string) (*Invitation, error) {
-	text := cmp.Or(lineOrFile, os.Getenv(InvitationEnv))
+func ReadInvitation(codeOrFile string) (*Invitation, error) {
+	text := cmp.Or(codeOrFile, os.Getenv(InvitationEnv))
 	if text == "" {
 		return nil, ErrNoInvitation
 	}
@@ -206,16 +206,16 @@ func ReadInvitation(lineOrFile string) (*Invitation, error) {
 		return ParseInvitation(text)
 	}
 
-	content, err := readFile(text)
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+	content, err := readInvitationFile(text)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		// The path stays out of the error, because it may be a line without its first characters.
 		return nil, fmt.Errorf("an invitation must be a code that starts with %s, or a file that contains one: %w",
-			InvitationPrefix, failed.Err)
+			InvitationPrefix, pathErr.Err)
 	}
 	return ParseInvitation(string(content))
 }
 
-func readFile(path string) ([]byte, error) {
+func readInvitationFile(path string) ([]byte, error) {
 	file, err := os.Open(path) //nolint:gosec // the user has named it
 	if err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ func TestFingerprint_CoversAllKeys(t *testing.T) {
 	}
 }
 
-func FuzzLine(f *testing.F) {
+func FuzzParseInvitation(f *testing.F) {
 	f.Add(sampleInvitation().String())
 	f.Add(InvitationPrefix)
 	f.Fuzz(func(t *testing.T, text string) {

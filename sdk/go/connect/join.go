@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	joinTimeout = time.Minute // for a region that has responded but cannot decide yet, for example during an election
-	retryPause  = time.Second
-	acceptPoll  = 2 * time.Second
+	joinTimeout        = time.Minute // for a region that has responded but cannot decide yet, for example during an election
+	retryPause         = time.Second
+	acceptPollInterval = 2 * time.Second
 )
 
 // JoinOptions configures [Join].
@@ -110,13 +110,13 @@ func (inv *Invitation) FetchDocument(ctx context.Context, opts Options) (*federa
 
 // findVoter returns a finder that has reached a voter of the invitation's region.
 func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Finder, error) {
-	named, err := p2p.ParseAddresses(h.ID(), inv.Addresses)
+	seeds, err := p2p.ParseAddresses(h.ID(), inv.Addresses)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalidInvitation, err)
 	}
 
 	pin := discover.Pin{Document: inv.Document, History: inv.History}
-	finder := discover.NewPinnedFinder(h, pin, inv.Region, named)
+	finder := discover.NewPinnedFinder(h, pin, inv.Region, seeds)
 	for deadline := time.Now().Add(joinTimeout); ; {
 		_, err := finder.Voter(ctx)
 		if err == nil {
@@ -124,8 +124,8 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 		}
 
 		// Many pods may start at once. After other errors a person should not have to wait.
-		mayPass := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
-		if !mayPass || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
+		shouldRetry := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
+		if !shouldRetry || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
 			return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",
 				ErrUnreachable, inv.Federation, inv.Region, err)
 		}
@@ -151,19 +151,19 @@ type Enrollment struct {
 // is set from the invitation. If the region is busy or cannot reach a decision, Redeem retries for one minute.
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the invitation or a key is unusable.
-func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee) (*Enrollment, error) {
+func Redeem(ctx context.Context, h host.Host, inv *Invitation, invitee grant.Invitee) (*Enrollment, error) {
 	finder, err := inv.findVoter(ctx, h)
 	if err != nil {
 		return nil, err
 	}
 
 	for deadline := time.Now().Add(joinTimeout); ; {
-		proof, err := inv.joinProof(finder.Document(), who)
+		proof, err := inv.signJoinProof(finder.Document(), invitee)
 		if err != nil {
 			return nil, err
 		}
 
-		status, err := requestAtVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof, CallKey: inv.Role == grant.Agent})
+		status, err := requestAccessFromAnyVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof, CallKey: inv.Role == grant.Agent})
 		switch {
 		case err == nil:
 			return &Enrollment{AccessStatus: status, Finder: finder, host: h}, nil
@@ -177,38 +177,38 @@ func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee
 
 // AwaitAccepted blocks until operators accept the invitee, even through region outages, and updates the status. It
 // returns a [*RefusedError] if the request is revoked or expires, or the context's error if ctx is done.
-func (a *Enrollment) AwaitAccepted(ctx context.Context) error {
+func (e *Enrollment) AwaitAccepted(ctx context.Context) error {
 	for {
-		status, err := askStatus(ctx, a.host, a.Finder)
+		status, err := fetchAccessStatus(ctx, e.host, e.Finder)
 		switch {
 		case errors.Is(err, ErrRefused):
 			return err
 		case err != nil: // another voter may respond next time
 		case status.Accepted:
-			a.AccessStatus = status
+			e.AccessStatus = status
 			return nil
 		case status.State != grant.Pending:
-			return refusedFor(status.Reason)
+			return newRefusedError(status.Reason)
 		}
 
-		if err := periodic.Sleep(ctx, periodic.Vary(acceptPoll)); err != nil {
+		if err := periodic.Sleep(ctx, periodic.Vary(acceptPollInterval)); err != nil {
 			return err
 		}
 	}
 }
 
-// joinProof signs the proof of access.join.
-func (inv *Invitation) joinProof(doc *federation.Document, who grant.Invitee) ([]byte, error) {
-	who.Role = inv.Role
+// signJoinProof signs the proof of access.join.
+func (inv *Invitation) signJoinProof(doc *federation.Document, invitee grant.Invitee) ([]byte, error) {
+	invitee.Role = inv.Role
 	secret := inv.Key()
-	draft, err := grant.JoinDraft(doc, inv.Region, secret.Public(), who)
+	draft, err := grant.JoinDraft(doc, inv.Region, secret.Public(), invitee)
 	if err != nil {
 		return nil, err
 	}
-	return sign(draft, secret)
+	return signDraft(draft, secret)
 }
 
-func sign(draft pci.Draft, key pci.Signer) ([]byte, error) {
+func signDraft(draft pci.Draft, key pci.Signer) ([]byte, error) {
 	proof, err := pci.Sign(draft, key)
 	if err != nil {
 		return nil, err
@@ -216,13 +216,13 @@ func sign(draft pci.Draft, key pci.Signer) ([]byte, error) {
 	return proof.Canonical(), nil
 }
 
-// askStatus returns the status of the host's key, also if its access has ended. It needs no secret and no quorum.
+// fetchAccessStatus returns the status of the host's key, also if its access has ended. It needs no secret and no quorum.
 // For a key that the region does not know, it returns a [*RefusedError].
-func askStatus(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
-	return requestAtVoter(ctx, h, finder, p2p.AccessRequest{})
+func fetchAccessStatus(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
+	return requestAccessFromAnyVoter(ctx, h, finder, p2p.AccessRequest{})
 }
 
-func requestAtVoter(
+func requestAccessFromAnyVoter(
 	ctx context.Context, h host.Host, finder *discover.Finder, request p2p.AccessRequest,
 ) (p2p.AccessStatus, error) {
 	voter, err := finder.Voter(ctx)

@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	renewInterval  = grant.LeaseMillis * time.Millisecond / 4
-	checkInterval  = 30 * time.Second // between two looks at the wall clock, to see whether a renewal is due
-	renewTimeout   = 5 * time.Second  // for the renewal before a request
-	releaseTimeout = 3 * time.Second  // a program that stops must not wait long for a region that is down
-	quietFailures  = 2                // that are not logged: at its start, a node has no connection yet
+	renewInterval       = grant.LeaseMillis * time.Millisecond / 4
+	checkInterval       = 30 * time.Second // between two looks at the wall clock, to see whether a renewal is due
+	renewTimeout        = 5 * time.Second  // for the renewal before a request
+	releaseTimeout      = 3 * time.Second  // a program that stops must not wait long for a region that is down
+	unloggedFailuresMax = 2                // that are not logged: at its start, a node has no connection yet
 )
 
 // VoterSelector chooses the voter for each [Lease] request. It is implemented by discover.Finder.
@@ -56,16 +56,16 @@ func (l *Lease) Hold(ctx context.Context) {
 // renew extends the lease, or joins again if it has lapsed. For a key without a lease, it only returns the status. If
 // the region refuses, the error is a [*RefusedError].
 func (l *Lease) renew(ctx context.Context) (p2p.AccessStatus, error) {
-	return l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
-		if now.Status.State == grant.Lapsed && l.Invitation != nil {
-			return l.Invitation.joinProof(doc, grant.Invitee{Key: l.Key})
+	return l.submitLeaseProof(ctx, func(doc *federation.Document, current p2p.AccessResponse) ([]byte, error) {
+		if current.Status.State == grant.Lapsed && l.Invitation != nil {
+			return l.Invitation.signJoinProof(doc, grant.Invitee{Key: l.Key})
 		}
 
-		draft, err := grant.RenewDraft(doc, now.Region, l.Key.Public())
+		draft, err := grant.RenewDraft(doc, current.Region, l.Key.Public())
 		if err != nil {
 			return nil, err
 		}
-		return sign(draft, l.Key)
+		return signDraft(draft, l.Key)
 	})
 }
 
@@ -74,20 +74,20 @@ func (l *Lease) release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 
-	_, err := l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
-		draft, err := grant.ReleaseDraft(doc, now.Region, l.Key.Public())
+	_, err := l.submitLeaseProof(ctx, func(doc *federation.Document, current p2p.AccessResponse) ([]byte, error) {
+		draft, err := grant.ReleaseDraft(doc, current.Region, l.Key.Public())
 		if err != nil {
 			return nil, err
 		}
-		return sign(draft, l.Key)
+		return signDraft(draft, l.Key)
 	})
 	return err
 }
 
-// change sends a voter the proof that prove signs. The voter gives the document for it, because a holder whose lease
+// submitLeaseProof sends a voter the proof that prove signs. The voter gives the document for it, because a holder whose lease
 // has lapsed could not follow the changes.
-func (l *Lease) change(
-	ctx context.Context, prove func(*federation.Document, p2p.AccessResponse) ([]byte, error),
+func (l *Lease) submitLeaseProof(
+	ctx context.Context, signProof func(*federation.Document, p2p.AccessResponse) ([]byte, error),
 ) (_ p2p.AccessStatus, err error) {
 	voter, err := l.Voters.Voter(ctx)
 	if err != nil {
@@ -119,7 +119,7 @@ func (l *Lease) change(
 	if err != nil {
 		return before.Status, err
 	}
-	proof, err := prove(doc, before)
+	proof, err := signProof(doc, before)
 	if err != nil {
 		return before.Status, err
 	}
@@ -136,19 +136,19 @@ type renewer struct {
 	renew func(context.Context) (p2p.AccessStatus, error)
 	log   *slog.Logger
 
-	turn   chan struct{}    // held during a renewal
+	lock   chan struct{}    // held during a renewal
 	status p2p.AccessStatus // from the last successful one; under turn
 
 	// In Unix milliseconds, because only the wall clock runs while a machine is suspended or a container is frozen.
-	renewed atomic.Int64
-	failed  atomic.Int64 // when tryRenew last got no decision
+	renewedAtMillis atomic.Int64
+	failedAtMillis  atomic.Int64 // when renewBeforeRequest last got no decision
 }
 
 func newRenewer(renew func(context.Context) (p2p.AccessStatus, error), log *slog.Logger) *renewer {
-	return &renewer{renew: renew, log: log, turn: make(chan struct{}, 1)}
+	return &renewer{renew: renew, log: log, lock: make(chan struct{}, 1)}
 }
 
-func isWithin(period time.Duration, unixMillis int64) bool {
+func isWithinPeriodOfNow(period time.Duration, unixMillis int64) bool {
 	return time.Since(time.UnixMilli(unixMillis)).Abs() < period
 }
 
@@ -171,7 +171,7 @@ func (r *renewer) run(ctx context.Context) (held bool) {
 			failures++
 			pause = periodic.Backoff(retryPause, checkInterval, failures)
 		}
-		if failures > quietFailures && ctx.Err() == nil {
+		if failures > unloggedFailuresMax && ctx.Err() == nil {
 			r.log.Warn("failed to renew lease; retrying", "error", err)
 		}
 
@@ -180,10 +180,10 @@ func (r *renewer) run(ctx context.Context) (held bool) {
 	return true
 }
 
-// tryRenew renews the lease if that is due, and fails only if the region refuses. A renewal needs a quorum, but a
+// renewBeforeRequest renews the lease if that is due, and fails only if the region refuses. A renewal needs a quorum, but a
 // request for the status must work without one. The voter that gets the request checks the access itself.
-func (r *renewer) tryRenew(ctx context.Context) error {
-	if isWithin(renewInterval, r.renewed.Load()) || isWithin(checkInterval, r.failed.Load()) {
+func (r *renewer) renewBeforeRequest(ctx context.Context) error {
+	if isWithinPeriodOfNow(renewInterval, r.renewedAtMillis.Load()) || isWithinPeriodOfNow(checkInterval, r.failedAtMillis.Load()) {
 		return nil
 	}
 
@@ -192,7 +192,7 @@ func (r *renewer) tryRenew(ctx context.Context) error {
 
 	_, err := r.renewIfDue(ctx)
 	if err != nil && !errors.Is(err, ErrRefused) {
-		r.failed.Store(time.Now().UnixMilli())
+		r.failedAtMillis.Store(time.Now().UnixMilli())
 		return nil
 	}
 	return err
@@ -200,7 +200,7 @@ func (r *renewer) tryRenew(ctx context.Context) error {
 
 // renewNow renews a lease that a voter has not recognized.
 func (r *renewer) renewNow(ctx context.Context) error {
-	r.renewed.Store(0)
+	r.renewedAtMillis.Store(0)
 	_, err := r.renewIfDue(ctx)
 	return err
 }
@@ -208,13 +208,13 @@ func (r *renewer) renewNow(ctx context.Context) error {
 // renewIfDue returns a [*RefusedError] if the key has no access.
 func (r *renewer) renewIfDue(ctx context.Context) (p2p.AccessStatus, error) {
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.lock <- struct{}{}:
+		defer func() { <-r.lock }()
 	case <-ctx.Done():
 		return p2p.AccessStatus{}, ctx.Err()
 	}
 
-	if isWithin(renewInterval, r.renewed.Load()) {
+	if isWithinPeriodOfNow(renewInterval, r.renewedAtMillis.Load()) {
 		return r.status, nil
 	}
 
@@ -223,10 +223,10 @@ func (r *renewer) renewIfDue(ctx context.Context) (p2p.AccessStatus, error) {
 		return status, err
 	}
 	if status.State != grant.Active {
-		return status, refusedFor(status.Reason)
+		return status, newRefusedError(status.Reason)
 	}
 
 	r.status = status
-	r.renewed.Store(time.Now().UnixMilli())
+	r.renewedAtMillis.Store(time.Now().UnixMilli())
 	return status, nil
 }

@@ -107,7 +107,7 @@ func parseProfile(text []byte) (_ *Profile, err error) {
 	if _, ok := profile.Document.Region(profile.Region); !ok {
 		return nil, fmt.Errorf("region %.80q not found in the federation document", profile.Region)
 	}
-	if _, err := profile.nodes(); err != nil {
+	if _, err := profile.seedNodes(); err != nil {
 		return nil, err
 	}
 	return profile, nil
@@ -148,7 +148,7 @@ func (p *Profile) Sender() client.Sender { return client.Sender{Key: p.Key, Agen
 // Rediscover returns the latest federation document signed by the region's operators; the caller decides whether to
 // trust it. The error is a [*NoVoterError] if there is no such voter, or a [*RefusedError].
 func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Document, error) {
-	nodes, err := p.nodes()
+	nodes, err := p.seedNodes()
 	if err != nil {
 		return nil, err
 	}
@@ -170,12 +170,12 @@ func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Doc
 	}
 
 	if p.Key != nil {
-		status, err := askStatus(ctx, h, finder)
+		status, err := fetchAccessStatus(ctx, h, finder)
 		if err != nil {
 			return nil, err
 		}
 		if status.State != grant.Active && status.State != grant.Lapsed {
-			return nil, refusedFor(status.Reason)
+			return nil, newRefusedError(status.Reason)
 		}
 		p.Name = status.Name
 	}
@@ -184,8 +184,8 @@ func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Doc
 	return finder.SignedDocument(), nil
 }
 
-// nodes returns the profile's addresses, then those of the document's voters.
-func (p *Profile) nodes() ([]peer.AddrInfo, error) {
+// seedNodes returns the profile's addresses, then those of the document's voters.
+func (p *Profile) seedNodes() ([]peer.AddrInfo, error) {
 	addresses := slices.Clone(p.Addresses)
 	if region, ok := p.Document.Region(p.Region); ok {
 		for _, voter := range region.Voters {
@@ -211,8 +211,8 @@ func (p *Profile) knownVoters() []byte {
 	return state
 }
 
-// voterSaver returns the function that saves the states of a finder, which began with the state loaded.
-func (p *Profile) voterSaver(loaded []byte) func(state []byte) error {
+// newVoterSaver returns the function that saves the states of a finder, which began with the state loaded.
+func (p *Profile) newVoterSaver(loaded []byte) func(state []byte) error {
 	if p.path == "" {
 		return func([]byte) error { return nil }
 	}

@@ -67,7 +67,7 @@ func TestProfile_StaleSaveKeepsVoterChanges(t *testing.T) {
 
 	// All three commands began before anything was stored.
 	for _, step := range []struct{ saves, want string }{{two, two}, {one, two}, {three, three}} {
-		err := profile.voterSaver(nil)([]byte(step.saves))
+		err := profile.newVoterSaver(nil)([]byte(step.saves))
 		if got := string(profile.knownVoters()); err != nil || got != step.want {
 			t.Errorf("after saving %s: got %s (%v), want %s", step.saves, got, err, step.want)
 		}
@@ -97,7 +97,7 @@ func FuzzProfile(f *testing.F) {
 		}
 
 		// A connection needs these.
-		if nodes, err := profile.nodes(); err != nil || profile.Document.Name == "" {
+		if nodes, err := profile.seedNodes(); err != nil || profile.Document.Name == "" {
 			t.Errorf("%d nodes (%v) of federation %q", len(nodes), err, profile.Document.Name)
 		}
 	})

@@ -35,14 +35,14 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 	}
 
 	// The service reads these while its user does nothing.
-	polled := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
-	done := t.finder.Use(voter, !polled)
+	isBackgroundPoll := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
+	done := t.finder.Use(voter, !isBackgroundPoll)
 
 	request = request.Clone(request.Context())
 	request.Host = t.region
 	request.URL.Host = voter.String()
 	response, err := t.streams.RoundTrip(request)
-	if err != nil || cannotServe(response) {
+	if err != nil || shouldFailOver(response) {
 		t.finder.Failed(voter)
 	}
 	if err != nil {
@@ -50,24 +50,24 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 		return nil, err
 	}
 
-	response.Body = heldBody{response.Body, done}
+	response.Body = releasingBody{response.Body, done}
 	return response, nil
 }
 
-// cannotServe reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
-func cannotServe(response *http.Response) bool {
+// shouldFailOver reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
+func shouldFailOver(response *http.Response) bool {
 	isProblem := response.Header.Get("Content-Type") == wire.MediaProblem
 	busy := response.StatusCode == http.StatusTooManyRequests && isProblem
 	return busy || response.StatusCode == http.StatusServiceUnavailable
 }
 
-// heldBody keeps the connection open until the response has been read.
-type heldBody struct {
+// releasingBody keeps the connection open until the response has been read.
+type releasingBody struct {
 	io.ReadCloser
 	done func()
 }
 
-func (b heldBody) Close() error {
+func (b releasingBody) Close() error {
 	defer b.done()
 	return b.ReadCloser.Close()
 }
@@ -80,7 +80,7 @@ type leasedTransport struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	if err := t.renewals.tryRenew(request.Context()); err != nil {
+	if err := t.renewals.renewBeforeRequest(request.Context()); err != nil {
 		closeBody(request)
 		return nil, err
 	}
@@ -94,10 +94,10 @@ func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	if err := t.renewals.renewNow(request.Context()); err != nil {
 		return nil, err
 	}
-	return t.sendAgain(request)
+	return t.resend(request)
 }
 
-func (t *leasedTransport) sendAgain(request *http.Request) (_ *http.Response, err error) {
+func (t *leasedTransport) resend(request *http.Request) (_ *http.Response, err error) {
 	if request.Body == nil || request.Body == http.NoBody {
 		return t.next.RoundTrip(request)
 	}

@@ -17,19 +17,19 @@ import (
 
 // Invite records an invitation. Like the other access methods, it returns the same errors as [Operator.Do].
 func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*outcome.Receipt, error) {
-	return o.doAccess(ctx, Action{Name: action.AccessInvite}, invite.Data)
+	return o.submitAccessAction(ctx, Action{Name: action.AccessInvite}, invite.Data)
 }
 
 // Grant admits up to [grant.BatchMax] keys or tokens without an invitation.
 func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*outcome.Receipt, error) {
 	forOperator := slices.ContainsFunc(items, func(i grant.Item) bool { return i.Role == grant.Operator })
-	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Add: items}.Data)
+	return o.submitAccessAction(ctx, Action{Name: action.AccessGrant, needsCosigners: forOperator}, grant.Batch{Add: items}.Data)
 }
 
 // Accept accepts pending grants; see [grant.Batch]. An approver is assigned the teams in its [wire.Grant]. A new voter
 // also requires a [VoterChange], and a new operator or region requires a federation document change instead.
 func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
-	refs, err := refsOf(grants)
+	refs, err := grantRefs(grants)
 	if err != nil {
 		return nil, err
 	}
@@ -41,30 +41,30 @@ func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.R
 	}
 
 	forOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.Operator) })
-	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Accept: refs}.Data)
+	return o.submitAccessAction(ctx, Action{Name: action.AccessGrant, needsCosigners: forOperator}, grant.Batch{Accept: refs}.Data)
 }
 
 // Revoke permanently revokes grants and all access derived from them. reason may be empty.
 func (o *Operator) Revoke(ctx context.Context, reason string, grants ...wire.Grant) (*outcome.Receipt, error) {
-	refs, err := refsOf(grants)
+	refs, err := grantRefs(grants)
 	if err != nil {
 		return nil, err
 	}
 
-	own := federation.Key(o.Key.Public()).String()
-	ofAnotherOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool {
-		counts := g.Kind != string(grant.KindInvitation) && g.State == string(grant.Active)
-		return counts && g.Role == string(grant.Operator) && g.Operator != own
+	ownKey := federation.Key(o.Key.Public()).String()
+	revokesAnotherOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool {
+		isActiveCredential := g.Kind != string(grant.KindInvitation) && g.State == string(grant.Active)
+		return isActiveCredential && g.Role == string(grant.Operator) && g.Operator != ownKey
 	})
 
 	data := func(d *federation.Document, region string) map[string]any {
-		return Action{Data: grant.RevokeData(d, region, refs...)}.with("reason", reason).Data
+		return Action{Data: grant.RevokeData(d, region, refs...)}.withOptional("reason", reason).Data
 	}
-	return o.doAccess(ctx, Action{Name: action.AccessRevoke, cosigned: ofAnotherOperator}, data)
+	return o.submitAccessAction(ctx, Action{Name: action.AccessRevoke, needsCosigners: revokesAnotherOperator}, data)
 }
 
-// doAccess submits an action whose data names the region's ledger.
-func (o *Operator) doAccess(
+// submitAccessAction submits an action whose data names the region's ledger.
+func (o *Operator) submitAccessAction(
 	ctx context.Context, a Action, data func(*federation.Document, string) map[string]any,
 ) (*outcome.Receipt, error) {
 	doc, region, err := ActiveDocument(ctx, o.Client)
@@ -76,7 +76,7 @@ func (o *Operator) doAccess(
 	return o.Do(ctx, a)
 }
 
-func refsOf(grants []wire.Grant) ([]grant.Ref, error) {
+func grantRefs(grants []wire.Grant) ([]grant.Ref, error) {
 	refs := make([]grant.Ref, len(grants))
 	for i := range grants {
 		key, err := federation.ParseKey(grants[i].Key)
@@ -90,13 +90,13 @@ func refsOf(grants []wire.Grant) ([]grant.Ref, error) {
 
 // NewToken returns a random 256-bit bearer token and the item to pass to [Operator.Grant] to record its hash. valid is
 // the token lifetime; if it is 0, the token is valid until revoked.
-func (o *Operator) NewToken(name string, role grant.Role, valid time.Duration) (token string, item grant.Item) {
+func (o *Operator) NewToken(name string, role grant.Role, lifetime time.Duration) (token string, item grant.Item) {
 	var secret [32]byte
 	_, _ = rand.Read(secret[:]) // never fails
 	token = "bizra_" + hex.EncodeToString(secret[:])
 
 	item = grant.Item{
-		Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token), ValidMillis: valid.Milliseconds(),
+		Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token), ValidMillis: lifetime.Milliseconds(),
 	}
 	if role == grant.Operator {
 		item.Operator = o.Key.Public() // it ends with this operator, even if another one submits it

@@ -21,8 +21,8 @@ type Action struct {
 	Name string
 	Data map[string]any
 
-	document []byte // the federation document that the action adopts or approves
-	cosigned bool   // it needs operators_needed, although it does not change the region
+	document       []byte // the federation document that the action adopts or approves
+	needsCosigners bool   // it needs operators_needed, although it does not change the region
 }
 
 // Submit signs and submits the action and returns its receipt. The receipt is returned even if the error wraps
@@ -38,30 +38,30 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 		return nil, err
 	}
 
-	var r *outcome.Receipt
+	var receipt *outcome.Receipt
 	if a.document == nil {
-		r, err = c.Submit(ctx, proof.Submission())
+		receipt, err = c.Submit(ctx, proof.Submission())
 	} else {
-		r, err = c.Adopt(ctx, a.document, proof.Canonical())
+		receipt, err = c.Adopt(ctx, a.document, proof.Canonical())
 	}
 
 	if err == nil {
-		err = r.Err()
+		err = receipt.Err()
 	}
-	if _, refused := errors.AsType[*pci.Reject](err); refused {
+	if _, isDenied := errors.AsType[*pci.Reject](err); isDenied {
 		err = fmt.Errorf("%s was %w: %w", a.Name, ErrDenied, err)
 	}
-	return r, err
+	return receipt, err
 }
 
 // Revokes reports whether an action can revoke a permission or erase text. Restoring an earlier backup would undo such
 // an action.
 func (a Action) Revokes() bool {
-	return action.Of(a.Name).Revokes || a.leaves() != ""
+	return action.Of(a.Name).Revokes || a.leavingVoter() != ""
 }
 
-// leaves returns the key of the voter that an action removes or replaces, or "".
-func (a Action) leaves() (key string) {
+// leavingVoter returns the key of the voter that an action removes or replaces, or "".
+func (a Action) leavingVoter() (key string) {
 	switch a.Data["op"] {
 	case action.VoterRemove:
 		key, _ = a.Data["node"].(string)
@@ -71,8 +71,8 @@ func (a Action) leaves() (key string) {
 	return key
 }
 
-// with adds a field to the data, unless it is empty.
-func (a Action) with(field, text string) Action {
+// withOptional adds a field to the data, unless it is empty.
+func (a Action) withOptional(field, text string) Action {
 	if text != "" {
 		a.Data[field] = text
 	}
@@ -107,12 +107,12 @@ func RegisterAgent(a Agent) Action {
 // RevokeAgent returns an action that revokes an agent and its grant, if any, so that the region rejects its proofs.
 // reason may be empty.
 func RevokeAgent(id, reason string) Action {
-	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
+	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.withOptional("reason", reason)
 }
 
 // ResetAgent returns an action that closes an agent's circuit breaker and restores its reputation. reason may be empty.
 func ResetAgent(id, reason string) Action {
-	return Action{Name: action.AgentReset, Data: map[string]any{"agent_id": id}}.with("reason", reason)
+	return Action{Name: action.AgentReset, Data: map[string]any{"agent_id": id}}.withOptional("reason", reason)
 }
 
 // Erasure selects attachments to erase in one of three ways.
@@ -126,7 +126,7 @@ type Erasure struct {
 // Erase returns an action that erases the selected attachments on every voter.
 func Erase(e Erasure) Action {
 	a := Action{Name: action.AttachmentErase, Data: map[string]any{}}
-	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
+	a = a.withOptional("session", e.Session).withOptional("agent_id", e.AgentID).withOptional("reason", e.Reason)
 	if len(e.Attachments) > 0 {
 		a.Data["attachments"] = e.Attachments
 	}

@@ -17,17 +17,17 @@ const (
 
 // ContactAddresses returns /p2p multiaddrs for up to three voters, responsive voters first. It uses both the addresses
 // recorded in the ledger and those that the node has observed.
-func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
-	seenAt := map[string][]string{s.PeerID: s.Addresses}
+func ContactAddresses(status *wire.Status, peers []wire.Peer) []string {
+	observed := map[string][]string{status.PeerID: status.Addresses}
 	for i := range peers {
-		if peers[i].PeerID != s.PeerID {
-			seenAt[peers[i].PeerID] = peers[i].Addresses
+		if peers[i].PeerID != status.PeerID {
+			observed[peers[i].PeerID] = peers[i].Addresses
 		}
 	}
 
-	var answering, silent [][]string
-	for _, v := range s.Voters {
-		addresses := withSeen(bestAddresses(v.Addresses), bestAddresses(seenAt[v.PeerID]))
+	var responsive, silent [][]string
+	for _, v := range status.Voters {
+		addresses := addObservedAddress(bestAddresses(v.Addresses), bestAddresses(observed[v.PeerID]))
 		for i := range addresses {
 			addresses[i] += "/p2p/" + v.PeerID
 		}
@@ -37,23 +37,23 @@ func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
 		case v.Silent:
 			silent = append(silent, addresses)
 		default:
-			answering = append(answering, addresses)
+			responsive = append(responsive, addresses)
 		}
 	}
 
-	voters := slices.Concat(answering, silent)
+	voters := slices.Concat(responsive, silent)
 	return slices.Concat(voters[:min(len(voters), contactVotersMax)]...)
 }
 
-// withSeen adds where a voter was seen to its recorded addresses, because it may have moved. A name moves with it.
-func withSeen(recorded, seen []string) []string {
+// addObservedAddress adds where a voter was seen to its recorded addresses, because it may have moved. A name moves with it.
+func addObservedAddress(recorded, observed []string) []string {
 	switch {
 	case len(recorded) == 0:
-		return seen
-	case len(seen) == 0 || isName(recorded[0]) || slices.Contains(recorded, seen[0]):
+		return observed
+	case len(observed) == 0 || hasDNSName(recorded[0]) || slices.Contains(recorded, observed[0]):
 		return recorded
 	default:
-		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], seen[0])
+		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], observed[0])
 	}
 }
 
@@ -66,27 +66,27 @@ func bestAddresses(all []string) []string {
 		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
 	})
 
-	var names, routed, local, published []string
+	var dnsNames, routable, loopback, published []string
 	for _, address := range all {
 		address, _, _ = strings.Cut(address, "/p2p/")
 		switch {
 		case isLocalhost(address):
 			published = append(published, address)
-		case isName(address):
-			names = append(names, address)
+		case hasDNSName(address):
+			dnsNames = append(dnsNames, address)
 		case strings.HasPrefix(address, "/ip4/127."), strings.HasPrefix(address, "/ip6/::1/"):
-			local = append(local, address)
+			loopback = append(loopback, address)
 		default:
-			routed = append(routed, address)
+			routable = append(routable, address)
 		}
 	}
 
-	best := names
+	best := dnsNames
 	if len(best) == 0 {
-		best = routed
+		best = routable
 	}
 	if len(best) == 0 {
-		best = local
+		best = loopback
 	}
 
 	published = published[:min(len(published), 1)]
@@ -94,7 +94,9 @@ func bestAddresses(all []string) []string {
 	return append(best, published...)
 }
 
-// isName reports whether a multiaddr has a DNS name that other machines can resolve.
-func isName(address string) bool { return strings.HasPrefix(address, "/dns") && !isLocalhost(address) }
+// hasDNSName reports whether a multiaddr has a DNS name that other machines can resolve.
+func hasDNSName(address string) bool {
+	return strings.HasPrefix(address, "/dns") && !isLocalhost(address)
+}
 
 func isLocalhost(address string) bool { return strings.Contains(address, "/localhost/") }

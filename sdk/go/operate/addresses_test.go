@@ -50,9 +50,9 @@ func TestBestAddresses_LocalhostComesLast(t *testing.T) {
 	}
 }
 
-func TestWithSeen_AddsToLocalhost(t *testing.T) {
+func TestAddObservedAddress_AddsToLocalhost(t *testing.T) {
 	want := []string{"/dns4/localhost/tcp/4420", "/ip4/10.0.0.5/tcp/4420"}
-	if got := withSeen([]string{want[0]}, []string{want[1]}); !slices.Equal(got, want) {
+	if got := addObservedAddress([]string{want[0]}, []string{want[1]}); !slices.Equal(got, want) {
 		t.Errorf("withSeen returns %q, want %q", got, want)
 	}
 }

@@ -30,47 +30,47 @@ type ApprovalSigner struct {
 	sender client.Sender
 }
 
-func withTimeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+func withRegionTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("timed out after %v", regionTimeout))
 }
 
 // Unlock unlocks the approver's key or returns [ErrNoApproverKey]. It first checks that the region is responding, to
 // avoid prompting for a passphrase unnecessarily.
-func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner, error) {
-	if d.Open == nil {
+func (a *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner, error) {
+	if a.Open == nil {
 		return nil, ErrNoApproverKey
 	}
 
-	reaching, cancel := withTimeLimit(ctx)
+	probeCtx, cancel := withRegionTimeout(ctx)
 	defer cancel()
-	document, name, err := ActiveDocument(reaching, d.Region)
+	document, regionName, err := ActiveDocument(probeCtx, a.Region)
 	if err != nil {
 		return nil, fmt.Errorf("the region is not responding, so the decision cannot be recorded: "+
 			"run `bizra status` for details (%w)", err)
 	}
 
-	key, err := d.Open(ask)
+	key, err := a.Open(ask)
 	if err != nil {
 		return nil, err
 	}
 
 	// In the region of a single machine, the approver is the operator.
-	signer := &ApprovalSigner{region: cmp.Or(d.Sender, d.Region), sender: client.Operator(key)}
-	if region, found := document.Region(name); found && region.IsOperator(key.Public()) {
+	signer := &ApprovalSigner{region: cmp.Or(a.Sender, a.Region), sender: client.Operator(key)}
+	if region, found := document.Region(regionName); found && region.IsOperator(key.Public()) {
 		return signer, nil
 	}
 
-	signer.sender.AgentID, err = registeredID(ctx, signer.region, key.Public())
+	signer.sender.AgentID, err = findAgentID(ctx, signer.region, key.Public())
 	if errors.Is(err, wire.ErrNotFound) {
 		return nil, fmt.Errorf("region %s has not accepted your approver key: "+
-			"ask an operator to accept it, or for a code from `bizra invite approver --name NAME`", name)
+			"ask an operator to accept it, or for a code from `bizra invite approver --name NAME`", regionName)
 	}
 	return signer, err
 }
 
-// registeredID returns the id of the agent with a key, or [wire.ErrNotFound].
-func registeredID(ctx context.Context, region *client.Client, key federation.Key) (string, error) {
-	ctx, cancel := withTimeLimit(ctx)
+// findAgentID returns the id of the agent with a key, or [wire.ErrNotFound].
+func findAgentID(ctx context.Context, region *client.Client, key federation.Key) (string, error) {
+	ctx, cancel := withRegionTimeout(ctx)
 	defer cancel()
 
 	id := grant.ApproverID(key)
@@ -102,37 +102,37 @@ func (s *ApprovalSigner) ID() string { return s.sender.AgentID }
 
 // Approve submits an approval. If the region rejects it, the error matches [ErrDenied].
 func (s *ApprovalSigner) Approve(ctx context.Context, approval client.Grant) error {
-	ctx, cancel := withTimeLimit(ctx)
+	ctx, cancel := withRegionTimeout(ctx)
 	defer cancel()
 
 	receipt, err := s.region.Approve(ctx, approval, s.sender)
-	return resultOf("approval", receipt, err)
+	return checkReceipt("approval", receipt, err)
 }
 
 // Report reports text as a prompt injection; see [client.Client.Report].
 func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) (*outcome.Receipt, error) {
-	ctx, cancel := withTimeLimit(ctx)
+	ctx, cancel := withRegionTimeout(ctx)
 	defer cancel()
 
 	receipt, err := s.region.Report(ctx, conversation, text, s.sender)
-	return receipt, resultOf("report", receipt, err)
+	return receipt, checkReceipt("report", receipt, err)
 }
 
 func (s *ApprovalSigner) reject(ctx context.Context, request *wire.Request, reason string) error {
 	receipt, err := s.region.Reject(ctx, request, reason, s.sender)
-	return resultOf("rejection", receipt, err)
+	return checkReceipt("rejection", receipt, err)
 }
 
-func resultOf(decision string, receipt *outcome.Receipt, err error) error {
+func checkReceipt(what string, receipt *outcome.Receipt, err error) error {
 	switch {
 	case err != nil:
-		return fmt.Errorf("submit the %s: %w", decision, err)
+		return fmt.Errorf("submit the %s: %w", what, err)
 	case receipt.Accepted():
 		return nil
 	case receipt.Reason == "approves-another-owner":
 		return fmt.Errorf("the %s was %w because the agent is not registered to your owner: "+
-			"its invitation and yours must specify the same --owner", decision, ErrDenied)
+			"its invitation and yours must specify the same --owner", what, ErrDenied)
 	default:
-		return fmt.Errorf("the %s was %w: %w", decision, ErrDenied, receipt.Err())
+		return fmt.Errorf("the %s was %w: %w", what, ErrDenied, receipt.Err())
 	}
 }

@@ -28,8 +28,8 @@ const (
 	ListCallsMax = 500 // for a table, or a lookup by ID
 )
 
-// addedInFloodMax limits the calls that a machine adds to an incomplete list, because each costs a request.
-const addedInFloodMax = 10
+// localAdditionsMax limits the calls that a machine adds to an incomplete list, because each costs a request.
+const localAdditionsMax = 10
 
 // Passphrase prompts the user for a key's passphrase.
 type Passphrase = func() ([]byte, error)
@@ -76,31 +76,31 @@ type PendingCalls struct {
 // Pending returns pending calls and approved calls that have not run yet, optionally filtered by ID. countMax limits
 // each list fetched from the region. If the region does not respond, Pending returns the local calls along with the
 // error.
-func (d *Approver) Pending(ctx context.Context, id string, countMax int) (PendingCalls, error) {
-	digits, valid := digitsOf(id)
+func (a *Approver) Pending(ctx context.Context, id string, countMax int) (PendingCalls, error) {
+	digits, valid := parseCallIDPrefix(id)
 	if id != "" && !valid {
 		return PendingCalls{}, nil
 	}
 
-	list, err := d.list(ctx, digits, d.All, countMax)
+	list, err := a.listCalls(ctx, digits, a.All, countMax)
 	list.Calls = slices.DeleteFunc(list.Calls, func(call PendingCall) bool { return !call.isOpen() })
 	return list, err
 }
 
-func digitsOf(id string) (digits string, valid bool) {
+func parseCallIDPrefix(id string) (digits string, valid bool) {
 	digits, _, _ = strings.Cut(id, "-")
 	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
 // Find is like [FindPendingCall] but searches all calls that the user can read, including rejected calls and calls that
 // require a different key.
-func (d *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
-	digits, valid := digitsOf(id)
+func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
+	digits, valid := parseCallIDPrefix(id)
 	if !valid {
 		return FindPendingCall(nil, id)
 	}
 
-	list, listErr := d.list(ctx, digits, d.Workstation == nil, ListCallsMax)
+	list, listErr := a.listCalls(ctx, digits, a.Workstation == nil, ListCallsMax)
 	call, err := FindPendingCall(list.Calls, id)
 	if err != nil {
 		return nil, cmp.Or(listErr, err)
@@ -108,28 +108,28 @@ func (d *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	return call, nil
 }
 
-// list returns the calls whose ids begin with some digits. With all, it includes those for other keys.
-func (d *Approver) list(ctx context.Context, digits string, all bool, countMax int) (PendingCalls, error) {
-	list, err := d.read(ctx, client.InboxQuery{Approver: d.Public, Call: digits}, countMax)
+// listCalls returns the calls whose ids begin with some digits. With all, it includes those for other keys.
+func (a *Approver) listCalls(ctx context.Context, digits string, includeOthers bool, countMax int) (PendingCalls, error) {
+	list, err := a.readInbox(ctx, client.InboxQuery{Approver: a.Public, Call: digits}, countMax)
 
 	// Only a complete list of the person's calls tells which ones are for others.
 	hasAllOwn := err == nil && !list.More
-	if hasAllOwn && all && d.Public != nil {
+	if hasAllOwn && includeOthers && a.Public != nil {
 		var others PendingCalls
-		others, err = d.read(ctx, client.InboxQuery{Call: digits}, countMax)
-		list.addOthers(others)
+		others, err = a.readInbox(ctx, client.InboxQuery{Call: digits}, countMax)
+		list.addCallsForOthers(others)
 
 		// An approver's token reads no other calls.
-		if lacksRole(err) {
+		if isAccessDenied(err) {
 			err = nil
 		}
 	}
 
-	if d.Workstation != nil {
-		list.complete(ctx, d.Workstation, digits)
+	if a.Workstation != nil {
+		list.addLocalCalls(ctx, a.Workstation, digits)
 
 		// A workstation without an accepted key may list nothing, but still has its own calls.
-		if lacksRole(err) {
+		if isAccessDenied(err) {
 			err = nil
 		}
 	}
@@ -138,7 +138,7 @@ func (d *Approver) list(ctx context.Context, digits string, all bool, countMax i
 	return list, err
 }
 
-func (l *PendingCalls) addOthers(all PendingCalls) {
+func (l *PendingCalls) addCallsForOthers(all PendingCalls) {
 	l.More = all.More
 	for _, call := range all.Calls {
 		if !slices.ContainsFunc(l.Calls, func(own PendingCall) bool { return own.Entry == call.Entry }) {
@@ -148,69 +148,69 @@ func (l *PendingCalls) addOthers(all PendingCalls) {
 	}
 }
 
-func (l *PendingCalls) complete(ctx context.Context, machine Workstation, digits string) {
+func (l *PendingCalls) addLocalCalls(ctx context.Context, workstation Workstation, digits string) {
 	if !l.More {
-		l.Calls = machine.Complete(ctx, l.Calls, digits, math.MaxInt)
+		l.Calls = workstation.Complete(ctx, l.Calls, digits, math.MaxInt)
 		return
 	}
 
 	// A call that is missing from an incomplete list may still be the person's.
 	listed := len(l.Calls)
-	l.Calls = machine.Complete(ctx, l.Calls, digits, addedInFloodMax)
+	l.Calls = workstation.Complete(ctx, l.Calls, digits, localAdditionsMax)
 	for i := listed; i < len(l.Calls); i++ {
 		l.Calls[i].NotYours = false
 	}
 }
 
-// read reads an inbox. Without a call's id it leaves out the denials of the last day, which may be many.
-func (d *Approver) read(ctx context.Context, wanted client.InboxQuery, countMax int) (list PendingCalls, _ error) {
+// readInbox reads an inbox. Without a call's id it leaves out the denials of the last day, which may be many.
+func (a *Approver) readInbox(ctx context.Context, query client.InboxQuery, countMax int) (list PendingCalls, _ error) {
 	// In this order, a call that is approved in between is not listed twice.
 	states := []outcome.RequestState{outcome.RequestApproved, outcome.RequestPending}
-	if wanted.Call != "" {
+	if query.Call != "" {
 		states = []outcome.RequestState{""}
 	}
 
 	for _, state := range states {
-		wanted.State = state
-		requests, more, err := d.Region.InboxPage(ctx, wanted, countMax)
+		query.State = state
+		requests, more, err := a.Region.InboxPage(ctx, query, countMax)
 		if err != nil {
 			return PendingCalls{}, err
 		}
 
 		list.More = list.More || more
 		for i := range requests {
-			d.restoreText(&requests[i])
+			a.fillRevealedFields(&requests[i])
 			list.Calls = append(list.Calls, NewPendingCall(&requests[i]))
 		}
 	}
 	return list, nil
 }
 
-// reveal reads the attachments of a call, and those of the page's other calls, which then need no passphrase.
-func (d *Approver) reveal(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error {
+// revealArguments reads the attachments of a call, and those of the page's other calls, which then need no passphrase.
+func (a *Approver) revealArguments(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error {
 	var revealed []wire.Request
-	for _, wanted := range []client.InboxQuery{{Call: call.Call}, {State: outcome.RequestPending}} {
-		wanted.Approver = d.Public
-		wanted.Key = signer.sender.Key
-		requests, _, err := signer.region.InboxPage(ctx, wanted, PageCallsMax)
+	for _, query := range []client.InboxQuery{{Call: call.Call}, {State: outcome.RequestPending}} {
+		query.Approver = a.Public
+		query.Key = signer.sender.Key
+		requests, _, err := signer.region.InboxPage(ctx, query, PageCallsMax)
 		if err != nil {
 			return err
 		}
 		revealed = append(revealed, requests...)
 	}
 
-	d.revealed.Store(&revealed)
+	a.revealed.Store(&revealed)
 	return nil
 }
 
-func lacksRole(err error) bool {
-	problem, answered := errors.AsType[*wire.Problem](err)
-	return answered && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
+func isAccessDenied(err error) bool {
+	problem, isProblem := errors.AsType[*wire.Problem](err)
+	return isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
 }
 
-// restoreText completes a hidden request, if the key has read it before.
-func (d *Approver) restoreText(request *wire.Request) {
-	revealed := d.revealed.Load()
+// fillRevealedFields completes a hidden request, if the key has read it before.
+func (a *Approver) fillRevealedFields(request *wire.Request) {
+	revealed := a.revealed.Load()
 	if revealed == nil || !request.Hidden {
 		return
 	}
@@ -243,7 +243,7 @@ const (
 	RevealCall    Choice = "reveal" // show arguments hidden from the workstation key, which agents can use
 )
 
-func (s Choice) rejects() bool { return s == DenyCall || s == ReportCall }
+func (c Choice) isRejection() bool { return c == DenyCall || c == ReportCall }
 
 // Decision is a [Choice] and its parameters.
 type Decision struct {
@@ -253,27 +253,27 @@ type Decision struct {
 }
 
 // Check returns an error if the choice is not valid for the call.
-func (c *PendingCall) Check(step Choice) error {
+func (c *PendingCall) Check(choice Choice) error {
 	switch {
-	case step == ReportCall && c.Excerpt == "":
+	case choice == ReportCall && c.Excerpt == "":
 		return errors.New("this machine has no untrusted input to report for this call: deny it without a report")
-	case step == RevealCall, step.rejects() && c.State != outcome.RequestExpired:
+	case choice == RevealCall, choice.isRejection() && c.State != outcome.RequestExpired:
 		return nil
 	case !c.isOpen():
 		return fmt.Errorf("call %s is %s, which is final: the agent can request approval again after %s",
 			c.ID, c.State, c.Until.Time().Local().Format("Jan 2 15:04"))
-	case step == EndApproval && !c.Local:
+	case choice == EndApproval && !c.Local:
 		return errors.New("only the agent's own machine can withdraw a call: deny it instead")
-	case step == EndApproval:
+	case choice == EndApproval:
 		return nil
-	case step != ApproveOnce && step != ApproveFor && step != ApproveAlways:
-		return fmt.Errorf("unknown decision %.20q", step)
+	case choice != ApproveOnce && choice != ApproveFor && choice != ApproveAlways:
+		return fmt.Errorf("unknown decision %.20q", choice)
 	default:
-		return c.checkApproval(step)
+		return c.checkApproval(choice)
 	}
 }
 
-func (c *PendingCall) checkApproval(step Choice) error {
+func (c *PendingCall) checkApproval(choice Choice) error {
 	switch {
 	case c.Warning != "":
 		return errors.New(c.Warning)
@@ -284,11 +284,11 @@ func (c *PendingCall) checkApproval(step Choice) error {
 		return fmt.Errorf("you cannot approve this call: it requires %s", c.Needs())
 	case c.Hidden:
 		return errors.New("review this call's arguments before approving it")
-	case step != ApproveOnce && c.NeedsTeam():
+	case choice != ApproveOnce && c.NeedsTeam():
 		return fmt.Errorf("%s must approve each call individually: approve this call once", c.Needs())
-	case step == ApproveFor && effect.MovesMoney(c.Effects):
+	case choice == ApproveFor && effect.MovesMoney(c.Effects):
 		return errors.New("an approval of a payment is single-use: approve this call once")
-	case step == ApproveAlways && c.Project == "":
+	case choice == ApproveAlways && c.Project == "":
 		return errors.New("a standing approval covers only one rule in a local project: approve this call once")
 	default:
 		return nil
@@ -296,55 +296,55 @@ func (c *PendingCall) checkApproval(step Choice) error {
 }
 
 // Allows reports whether [PendingCall.Check] passes.
-func (c *PendingCall) Allows(step Choice) bool { return c.Check(step) == nil }
+func (c *PendingCall) Allows(choice Choice) bool { return c.Check(choice) == nil }
 
 // Decide signs a decision on a call that the user has reviewed and waits for the region to record it. It returns any
 // error from [Approver.Open], such as an incorrect passphrase.
-func (d *Approver) Decide(ctx context.Context, call *PendingCall, decision Decision, ask Passphrase) error {
+func (a *Approver) Decide(ctx context.Context, call *PendingCall, decision Decision, ask Passphrase) error {
 	if err := call.Check(decision.Choice); err != nil {
 		return err
 	}
 	if decision.Choice == EndApproval {
-		return d.Workstation.Withdraw(ctx, call)
+		return a.Workstation.Withdraw(ctx, call)
 	}
 	if call.Entry == 0 {
 		return errors.New("the region is not responding or has not received this call yet: " +
 			"run `bizra status` for details")
 	}
 
-	signer, err := d.Unlock(ctx, ask)
+	signer, err := a.Unlock(ctx, ask)
 	if err != nil {
 		return err
 	}
 
 	// The time limit begins only now, because Unlock may wait for a passphrase.
-	ctx, cancel := withTimeLimit(ctx)
+	ctx, cancel := withRegionTimeout(ctx)
 	defer cancel()
 
 	if decision.Choice == RevealCall {
-		return d.reveal(ctx, call, signer)
+		return a.revealArguments(ctx, call, signer)
 	}
 
-	err = d.submit(ctx, call, decision, signer)
+	err = a.submitDecision(ctx, call, decision, signer)
 	if err == nil && call.Local {
-		d.Workstation.Decided(call, signer.ID(), !decision.Choice.rejects())
+		a.Workstation.Decided(call, signer.ID(), !decision.Choice.isRejection())
 	}
 	if err != nil || decision.Choice != ReportCall {
 		return err
 	}
 
-	if err := d.Workstation.Report(ctx, call, signer); err != nil {
+	if err := a.Workstation.Report(ctx, call, signer); err != nil {
 		return fmt.Errorf("call denied, but the report failed: run `bizra pattern report %s` (%w)", call.ID, err)
 	}
 	return nil
 }
 
-func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decision, signer *ApprovalSigner) error {
-	if decision.Choice.rejects() {
+func (a *Approver) submitDecision(ctx context.Context, call *PendingCall, decision Decision, signer *ApprovalSigner) error {
+	if decision.Choice.isRejection() {
 		return signer.reject(ctx, &call.Request, decision.Reason)
 	}
 	if decision.Choice == ApproveAlways {
-		if err := d.Workstation.ApproveAlways(ctx, call, signer); err != nil {
+		if err := a.Workstation.ApproveAlways(ctx, call, signer); err != nil {
 			return err
 		}
 	}
@@ -362,36 +362,36 @@ func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decis
 type Approvers []*Approver
 
 // Pending merges the lists of all approvers. On error, it still returns the calls that it found.
-func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error) {
-	joined := []PendingCall{}
+func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, errs error) {
+	merged := []PendingCall{}
 	more := false
-	places := map[string]int{}
-	for _, desk := range all {
-		list, err := desk.Pending(ctx, "", ListCallsMax)
-		failed = errors.Join(failed, err)
+	indexByID := map[string]int{}
+	for _, approver := range all {
+		list, err := approver.Pending(ctx, "", ListCallsMax)
+		errs = errors.Join(errs, err)
 		more = more || list.More
 
 		calls := list.Calls
 		for i := range calls {
-			place, known := places[calls[i].ID]
+			index, known := indexByID[calls[i].ID]
 			if !known {
-				places[calls[i].ID] = len(joined)
-				joined = append(joined, calls[i])
-			} else if calls[i].isBetterThan(&joined[place]) {
-				joined[place] = calls[i]
+				indexByID[calls[i].ID] = len(merged)
+				merged = append(merged, calls[i])
+			} else if calls[i].isMoreApprovableThan(&merged[index]) {
+				merged[index] = calls[i]
 			}
 		}
 	}
-	return PendingCalls{Calls: joined, More: more}, failed
+	return PendingCalls{Calls: merged, More: more}, errs
 }
 
 // FindLocal returns a pending or approved call of this machine by its ID, with or without the entry. Unlike a decision,
 // a withdrawal signs no arguments, and must work while the region does not respond.
 func (all Approvers) FindLocal(ctx context.Context, id string) (*Approver, *PendingCall, bool) {
-	for _, desk := range all {
-		list, _ := desk.Pending(ctx, id, ListCallsMax) // it has the local calls even after an error
+	for _, approver := range all {
+		list, _ := approver.Pending(ctx, id, ListCallsMax) // it has the local calls even after an error
 		if at := slices.IndexFunc(list.Calls, func(call PendingCall) bool { return call.Local }); at >= 0 {
-			return desk, &list.Calls[at], true
+			return approver, &list.Calls[at], true
 		}
 	}
 	return nil, nil, false
@@ -399,26 +399,26 @@ func (all Approvers) FindLocal(ctx context.Context, id string) (*Approver, *Pend
 
 // Find is like [Approver.Find]. It uses the first approver that can approve the call or, failing that, the first that
 // finds it.
-func (all Approvers) Find(ctx context.Context, id string) (at *Approver, found *PendingCall, failed error) {
-	for _, desk := range all {
-		call, err := desk.Find(ctx, id)
+func (all Approvers) Find(ctx context.Context, id string) (foundBy *Approver, found *PendingCall, findErr error) {
+	for _, approver := range all {
+		call, err := approver.Find(ctx, id)
 		switch {
-		case err == nil && call.Allows(ApproveOnce) && desk.Open != nil:
-			return desk, call, nil
+		case err == nil && call.Allows(ApproveOnce) && approver.Open != nil:
+			return approver, call, nil
 		case err == nil && found == nil:
-			at = desk
+			foundBy = approver
 			found = call
-		case failed == nil || errors.Is(failed, ErrNotPending):
-			failed = err
+		case findErr == nil || errors.Is(findErr, ErrNotPending):
+			findErr = err
 		}
 	}
 
 	if found == nil {
-		return nil, nil, failed
+		return nil, nil, findErr
 	}
-	return at, found, nil
+	return foundBy, found, nil
 }
 
-func (c *PendingCall) isBetterThan(other *PendingCall) bool {
+func (c *PendingCall) isMoreApprovableThan(other *PendingCall) bool {
 	return c.Allows(ApproveOnce) && !other.Allows(ApproveOnce)
 }

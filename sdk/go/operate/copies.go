@@ -102,59 +102,61 @@ type copySearch struct {
 	region  *client.Client
 	erasure Erasure
 
-	found    map[string]bool     // SHA-256
-	names    map[string]bool     // those of them that name a conversation
-	requests map[int64]bool      // entries of the requests of the calls that were found
-	attempts map[agentName]*kind // of the calls that were added
+	found               map[string]bool                   // SHA-256
+	conversationDigests map[string]bool                   // those of them that name a conversation
+	requests            map[int64]bool                    // entries of the requests of the calls that were found
+	matchers            map[agentIdentity]*attemptMatcher // of the calls that were added
 
 	decisions  map[int64]int64 // the entry of each decision, and that of its request
 	unsearched int64           // calls whose conversation the node cannot read
 	unmatched  int64           // selected calls whose arguments the node cannot read
 
 	// The remaining fields matter only on a pruned node.
-	scan        *ledgerScan     // nil on any other node
-	known       map[string]bool // see [CopyFinder.Copies]
-	registered  outcome.Time    // when the erasure's agent was registered; 0 if it is unknown
-	hasOpening  bool            // the earliest entry read of the erasure's session has opened it
-	isOpenEnded bool            // nothing shows where the selection begins: a conversation, or the attempts of a call
+	scan              *ledgerScan     // nil on any other node
+	known             map[string]bool // see [CopyFinder.Copies]
+	agentRegisteredAt outcome.Time    // when the erasure's agent was registered; 0 if it is unknown
+	sawSessionOpen    bool            // the earliest entry read of the erasure's session has opened it
+	isOpenEnded       bool            // nothing shows where the selection begins: a conversation, or the attempts of a call
 }
 
-// agentName names an agent with its instances.
-type agentName struct{ owner, name string }
+// agentIdentity names an agent with its instances.
+type agentIdentity struct{ owner, name string }
 
-func nameOf(call *wire.Call) agentName {
-	return agentName{call.Person, cmp.Or(call.Agent, call.AgentID)}
+func identityOf(call *wire.Call) agentIdentity {
+	return agentIdentity{call.Person, cmp.Or(call.Agent, call.AgentID)}
 }
 
-// kind holds the fields that all attempts of one call share.
-type kind struct {
-	requests, commands map[string]bool // call IDs and arguments
-	conversations      map[string]bool
-	approved           map[int64]bool  // entries of requests
-	keyedInputs        map[string]bool // digests of inputs, which all calls with one idempotency key share
-	erasedInputs       map[string]bool // digests of the inputs of erased calls, whose keys are unknown
+// attemptMatcher holds the fields that all attempts of one call share.
+type attemptMatcher struct {
+	callIDs, commands map[string]bool // call IDs and arguments
+	conversations     map[string]bool
+	approvedRequests  map[int64]bool  // entries of requests
+	keyedInputs       map[string]bool // digests of inputs, which all calls with one idempotency key share
+	erasedInputs      map[string]bool // digests of the inputs of erased calls, whose keys are unknown
 }
 
-// includes reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
+// matches reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
 // made its own request, or has run, unless it is a retry or a repeat.
-func (k *kind) includes(call *wire.Call) bool {
-	if k.keyedInputs[call.InputDigest] || (k.erasedInputs[call.InputDigest] && hasKey(call)) {
+func (m *attemptMatcher) matches(call *wire.Call) bool {
+	if m.keyedInputs[call.InputDigest] || (m.erasedInputs[call.InputDigest] && hasIdempotencyKey(call)) {
 		return true
 	}
 	if call.Verdict == outcome.Allowed {
-		return k.approved[call.RequestEntry]
+		return m.approvedRequests[call.RequestEntry]
 	}
 	if call.Request != "" {
-		return k.requests[call.Request]
+		return m.callIDs[call.Request]
 	}
 
 	// The same arguments in another named conversation are another customer's call.
 	isNamed := call.ConversationDigest != "" && call.Conversation != ""
-	inOtherConversation := isNamed && !k.conversations[call.Conversation]
-	return !call.MayHaveRun() && k.commands[commandOf(call)] && !inOtherConversation
+	inOtherConversation := isNamed && !m.conversations[call.Conversation]
+	return !call.MayHaveRun() && m.commands[commandOf(call)] && !inOtherConversation
 }
 
-func hasKey(call *wire.Call) bool { return call.Key != "" || call.Retries != 0 || call.Repeats != 0 }
+func hasIdempotencyKey(call *wire.Call) bool {
+	return call.Key != "" || call.Retries != 0 || call.Repeats != 0
+}
 
 // commandOf returns the tool and the arguments of a call, as a list has them.
 func commandOf(call *wire.Call) string {
@@ -170,14 +172,14 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 	}
 
 	search := &copySearch{
-		region:    f.Region,
-		erasure:   erasure,
-		found:     map[string]bool{},
-		names:     map[string]bool{},
-		requests:  map[int64]bool{},
-		attempts:  map[agentName]*kind{},
-		known:     map[string]bool{},
-		decisions: map[int64]int64{},
+		region:              f.Region,
+		erasure:             erasure,
+		found:               map[string]bool{},
+		conversationDigests: map[string]bool{},
+		requests:            map[int64]bool{},
+		matchers:            map[agentIdentity]*attemptMatcher{},
+		known:               map[string]bool{},
+		decisions:           map[int64]int64{},
 	}
 	if status.Ledger.First > 0 {
 		search.scan = f.newLedgerScan(status.Ledger.First, status.Ledger.Size)
@@ -209,16 +211,16 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 		delete(s.found, named)
 	}
 
-	// The names of conversations come last, so that an interrupted erasure can find the rest again.
-	var digests, names []string
+	// The conversationDigests of conversations come last, so that an interrupted erasure can find the rest again.
+	var digests, conversationDigests []string
 	for _, digest := range slices.Sorted(maps.Keys(s.found)) {
-		if s.names[digest] {
-			names = append(names, digest)
+		if s.conversationDigests[digest] {
+			conversationDigests = append(conversationDigests, digest)
 		} else {
 			digests = append(digests, digest)
 		}
 	}
-	return append(digests, names...), err
+	return append(digests, conversationDigests...), err
 }
 
 // visitCalls visits the calls that some queries select. No call may match more than one of them.
@@ -228,15 +230,15 @@ func (s *copySearch) visitCalls(ctx context.Context, queries []wire.CallQuery, v
 	}
 
 	for _, query := range queries {
-		if err := s.listCalls(ctx, query, visit); err != nil {
+		if err := s.visitIndexedCalls(ctx, query, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// listCalls visits the calls in the index that a query selects.
-func (s *copySearch) listCalls(ctx context.Context, query wire.CallQuery, visit func(*wire.Call) error) error {
+// visitIndexedCalls visits the calls in the index that a query selects.
+func (s *copySearch) visitIndexedCalls(ctx context.Context, query wire.CallQuery, visit func(*wire.Call) error) error {
 	query.Limit = wire.PageItemsMax
 	for more := true; more; more = query.Before != 0 {
 		page, err := s.region.Calls("").List(ctx, query)
@@ -264,7 +266,7 @@ func (s *copySearch) addAgent(ctx context.Context, id string) error {
 	if s.scan != nil {
 		agent, err := s.region.Agent(ctx, id)
 		if err == nil {
-			s.registered = agent.Registered
+			s.agentRegisteredAt = agent.Registered
 		} else if !errors.Is(err, wire.ErrNotFound) {
 			return err
 		}
@@ -281,13 +283,13 @@ func (s *copySearch) addAgent(ctx context.Context, id string) error {
 
 // addConversation adds the calls in a conversation or a session. agent may be "".
 func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
-	var named []wire.Call
-	selected := map[agentName]string{} // and how to name each in an error
+	var candidates []wire.Call
+	selected := map[agentIdentity]string{} // and how to name each in an error
 	isConversation := false
 	err := s.visitCalls(ctx, []wire.CallQuery{{Session: name}}, func(call *wire.Call) error {
-		named = append(named, *call)
+		candidates = append(candidates, *call)
 		if calls.Matches(&wire.CallQuery{Agent: agent}, call) {
-			selected[nameOf(call)] = fmt.Sprintf("%q (ID %q)", nameOf(call).name, call.AgentID)
+			selected[identityOf(call)] = fmt.Sprintf("%q (ID %q)", identityOf(call).name, call.AgentID)
 			isConversation = isConversation || call.Session != name
 		}
 		return nil
@@ -303,11 +305,11 @@ func (s *copySearch) addConversation(ctx context.Context, name, agent string) er
 	s.isOpenEnded = s.isOpenEnded || isConversation
 
 	// An ID has selected only one instance, so add the calls of all.
-	for i := range named {
-		if selected[nameOf(&named[i])] == "" {
+	for i := range candidates {
+		if selected[identityOf(&candidates[i])] == "" {
 			continue
 		}
-		if err := s.addCall(ctx, &named[i]); err != nil {
+		if err := s.addCall(ctx, &candidates[i]); err != nil {
 			return err
 		}
 	}
@@ -347,23 +349,23 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		return nil
 	}
 
-	attempts := s.attempts[nameOf(call)]
-	if attempts == nil {
-		attempts = &kind{
-			requests:      map[string]bool{},
-			commands:      map[string]bool{},
-			conversations: map[string]bool{},
-			approved:      map[int64]bool{},
-			erasedInputs:  map[string]bool{},
-			keyedInputs:   map[string]bool{},
+	matcher := s.matchers[identityOf(call)]
+	if matcher == nil {
+		matcher = &attemptMatcher{
+			callIDs:          map[string]bool{},
+			commands:         map[string]bool{},
+			conversations:    map[string]bool{},
+			approvedRequests: map[int64]bool{},
+			erasedInputs:     map[string]bool{},
+			keyedInputs:      map[string]bool{},
 		}
-		s.attempts[nameOf(call)] = attempts
+		s.matchers[identityOf(call)] = matcher
 	}
 
 	s.isOpenEnded = s.isOpenEnded || call.Verdict == outcome.Held || call.RequestEntry != 0
-	attempts.conversations[call.Conversation] = true
+	matcher.conversations[call.Conversation] = true
 	if call.ArgumentsState == "" {
-		attempts.commands[commandOf(call)] = true
+		matcher.commands[commandOf(call)] = true
 	}
 
 	if call.ArgumentsState == wire.ArgumentsUnavailable {
@@ -377,32 +379,32 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 			return err
 		}
 		if err == nil && request.Call != nil && request.Call.ArgumentsState == "" {
-			attempts.commands[commandOf(request.Call)] = true
+			matcher.commands[commandOf(request.Call)] = true
 		}
 	}
 
 	if call.Request != "" {
-		attempts.requests[call.Request] = true
+		matcher.callIDs[call.Request] = true
 	}
 	if call.RequestState == outcome.RequestApproved {
-		attempts.approved[call.RequestEntry] = true
+		matcher.approvedRequests[call.RequestEntry] = true
 	}
 
 	switch {
 	case call.InputDigest == "":
-	case hasKey(call):
-		attempts.keyedInputs[call.InputDigest] = true
+	case hasIdempotencyKey(call):
+		matcher.keyedInputs[call.InputDigest] = true
 	case call.ArgumentsState == wire.ArgumentsErased: // it may have been retried since
-		attempts.erasedInputs[call.InputDigest] = true
+		matcher.erasedInputs[call.InputDigest] = true
 	}
-	return s.addAttachments(ctx, call)
+	return s.addCallAttachments(ctx, call)
 }
 
 // addAttempts adds the attachments of the other attempts of all added calls.
 func (s *copySearch) addAttempts(ctx context.Context) error {
-	for agent, attempts := range s.attempts {
+	for agent, matcher := range s.matchers {
 		verdicts := []outcome.Verdict{outcome.Held, outcome.Denied}
-		if len(attempts.approved)+len(attempts.keyedInputs)+len(attempts.erasedInputs) > 0 {
+		if len(matcher.approvedRequests)+len(matcher.keyedInputs)+len(matcher.erasedInputs) > 0 {
 			verdicts = append(verdicts, outcome.Allowed)
 		}
 
@@ -412,10 +414,10 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 		}
 
 		err := s.visitCalls(ctx, queries, func(call *wire.Call) error {
-			if !attempts.includes(call) {
+			if !matcher.matches(call) {
 				return nil
 			}
-			return s.addAttachments(ctx, call)
+			return s.addCallAttachments(ctx, call)
 		})
 		if err != nil {
 			return err
@@ -424,9 +426,9 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the
+// addCallAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the
 // call's request for [copySearch.addDecisions].
-func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error {
+func (s *copySearch) addCallAttachments(ctx context.Context, call *wire.Call) error {
 	if call.RequestEntry != 0 {
 		s.requests[call.RequestEntry] = true
 	}
@@ -442,7 +444,7 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 		return nil
 	}
 
-	s.names[call.ConversationDigest] = true
+	s.conversationDigests[call.ConversationDigest] = true
 	entries := []int64{*call.Entry}
 	if call.ResultEntry != 0 {
 		result, err := s.region.Entry(ctx, strconv.FormatInt(call.ResultEntry, 10), "")
@@ -455,7 +457,7 @@ func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error 
 			entries = append(entries, call.ResultEntry)
 		}
 	}
-	return s.addEntries(ctx, entries...)
+	return s.addEntryAttachments(ctx, entries...)
 }
 
 // addPendingRequest adds the SHA-256 of a call's request. Voters drop the reason of a later decision only if an erasure
@@ -481,20 +483,20 @@ func (s *copySearch) addPendingRequest(ctx context.Context, call *wire.Call) err
 // agent. Voters store no reason for a decision that ends no request.
 func (s *copySearch) addDecisions(ctx context.Context) error {
 	if s.scan == nil {
-		err := errors.Join(s.listDecisions(ctx, action.ApprovalGrant), s.listDecisions(ctx, action.ApprovalEnd))
+		err := errors.Join(s.collectDecisions(ctx, action.ApprovalGrant), s.collectDecisions(ctx, action.ApprovalEnd))
 		if err != nil {
 			return err
 		}
 	}
 
 	maps.DeleteFunc(s.decisions, func(_, request int64) bool { return !s.requests[request] })
-	return s.addEntries(ctx, slices.Sorted(maps.Keys(s.decisions))...)
+	return s.addEntryAttachments(ctx, slices.Sorted(maps.Keys(s.decisions))...)
 }
 
-// listDecisions notes the decisions in the index that have one action, and follow the first of the noted requests.
-func (s *copySearch) listDecisions(ctx context.Context, name string) error {
+// collectDecisions notes the decisions in the index that have one action, and follow the first of the noted requests.
+func (s *copySearch) collectDecisions(ctx context.Context, actionName string) error {
 	first := slices.Min(slices.Collect(maps.Keys(s.requests)))
-	query := wire.EntryQuery{From: first, Action: name, OldestFirst: true}
+	query := wire.EntryQuery{From: first, Action: actionName, OldestFirst: true}
 	for query.From != 0 {
 		page, err := s.region.Entries(ctx, query, "")
 		if err != nil {
@@ -511,7 +513,7 @@ func (s *copySearch) listDecisions(ctx context.Context, name string) error {
 	return nil
 }
 
-func (s *copySearch) addEntries(ctx context.Context, entries ...int64) error {
+func (s *copySearch) addEntryAttachments(ctx context.Context, entries ...int64) error {
 	for _, index := range entries {
 		attachments, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		if err != nil {

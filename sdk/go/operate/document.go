@@ -80,11 +80,11 @@ type Proposal struct {
 // behalf of the operator's region. A removal is required for each of that region's
 // [federation.Document.RemovedOperators]. Propose returns the same errors as [Operator.Do].
 func (o *Operator) Propose(
-	ctx context.Context, was, next *federation.Document, removals ...entry.Removal,
+	ctx context.Context, current, next *federation.Document, removals ...entry.Removal,
 ) (Proposal, error) {
 	// The operator has seen only the changes, and signs all that next takes over from was.
 	if o.Confirm != nil {
-		if err := o.Confirm(ctx, was.Digest()); err != nil {
+		if err := o.Confirm(ctx, current.Digest()); err != nil {
 			return Proposal{}, err
 		}
 	}
@@ -99,7 +99,7 @@ func (o *Operator) Propose(
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}
 
-	if len(was.Regions) == 1 {
+	if len(current.Regions) == 1 {
 		r, err := send(action.FederationAdopt)
 		return Proposal{Receipt: r, Active: err == nil}, err
 	}
@@ -118,7 +118,7 @@ func (o *Operator) Propose(
 			}
 		}
 		if st.Version >= next.Version {
-			approved = was.RegionNames()
+			approved = current.RegionNames()
 		}
 	}
 
@@ -135,12 +135,12 @@ func (o *Operator) Restart(ctx context.Context, next *federation.Document) (*out
 
 // WithConstitution returns the next version of a federation document with a different constitution, preserving the
 // setting for registering unknown agents. It returns nil if that constitution is already active.
-func WithConstitution(was *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {
-	next := was.Next()
+func WithConstitution(current *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {
+	next := current.Next()
 	next.Constitution = *rules
-	next.Constitution.Limits.OpenRegistration = was.Constitution.Limits.OpenRegistration
-	if next.Constitution.PolicyHash() == was.Constitution.PolicyHash() {
+	next.Constitution.Limits.OpenRegistration = current.Constitution.Limits.OpenRegistration
+	if next.Constitution.PolicyHash() == current.Constitution.PolicyHash() {
 		return nil, nil //nolint:nilnil // nothing changes
 	}
-	return next, usage.Mark(errors.Join(next.Check(), was.CheckSuccessor(next)))
+	return next, usage.Mark(errors.Join(next.Check(), current.CheckSuccessor(next)))
 }

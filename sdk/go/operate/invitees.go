@@ -16,34 +16,34 @@ import (
 // AwaitInvitees calls arrived once for each invitee of a non-reusable invitation, including those who have already
 // joined. It returns nil when the invitation is used up, or an error if it expires or is revoked first.
 func AwaitInvitees(
-	ctx context.Context, c *client.Client, invitation *wire.Grant, arrived func(*wire.Grant) error,
+	ctx context.Context, c *client.Client, invitation *wire.Grant, onJoin func(*wire.Grant) error,
 ) error {
 	seen := map[string]bool{}
 	for {
-		now, err := c.Grant(ctx, invitation.Name)
+		current, err := c.Grant(ctx, invitation.Name)
 		if err != nil {
 			return err
 		}
 
 		// An invitation for one use passes its name on to its invitee.
-		if now.Via == invitation.Key {
-			return arrived(now)
+		if current.Via == invitation.Key {
+			return onJoin(current)
 		}
-		if now.Key != invitation.Key {
+		if current.Key != invitation.Key {
 			return fmt.Errorf("invitation %s is no longer valid, and its name has been reused", invitation.Name)
 		}
 
 		// The whole list may be long, so it is read only if there is news.
-		if now.Uses > int64(len(seen)) {
-			if err := reportNewcomers(ctx, c, invitation.Key, seen, arrived); err != nil {
+		if current.Uses > int64(len(seen)) {
+			if err := reportNewInvitees(ctx, c, invitation.Key, seen, onJoin); err != nil {
 				return err
 			}
 		}
-		if now.Uses >= now.Max {
+		if current.Uses >= current.Max {
 			return nil
 		}
-		if now.State != string(grant.Active) {
-			return fmt.Errorf("invitation %s is %s (%d of %d uses)", now.Name, now.State, now.Uses, now.Max)
+		if current.State != string(grant.Active) {
+			return fmt.Errorf("invitation %s is %s (%d of %d uses)", current.Name, current.State, current.Uses, current.Max)
 		}
 
 		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
@@ -52,9 +52,9 @@ func AwaitInvitees(
 	}
 }
 
-// reportNewcomers calls arrived for the invitees of an invitation's key that are not in seen, and adds them.
-func reportNewcomers(
-	ctx context.Context, c *client.Client, via string, seen map[string]bool, arrived func(*wire.Grant) error,
+// reportNewInvitees calls arrived for the invitees of an invitation's key that are not in seen, and adds them.
+func reportNewInvitees(
+	ctx context.Context, c *client.Client, invitationKey string, seen map[string]bool, onJoin func(*wire.Grant) error,
 ) error {
 	all, err := c.Grants(ctx)
 	if err != nil {
@@ -64,12 +64,12 @@ func reportNewcomers(
 	// Whoever came first is accepted first. The times are in UTC, so they sort as strings.
 	slices.SortStableFunc(all, func(a, b wire.Grant) int { return strings.Compare(a.Created, b.Created) })
 	for i := range all {
-		if all[i].Via != via || seen[all[i].Key] {
+		if all[i].Via != invitationKey || seen[all[i].Key] {
 			continue
 		}
 
 		seen[all[i].Key] = true
-		if err := arrived(&all[i]); err != nil {
+		if err := onJoin(&all[i]); err != nil {
 			return err
 		}
 	}
@@ -94,13 +94,13 @@ func KeysOf(g *wire.Grant) (*grant.Grant, error) {
 
 // WithOperator returns the next version of a federation document, with an invitee added as an operator of a region. It
 // returns nil if the operator key is already listed; in that case, use [Operator.Accept] to admit the additional login.
-func WithOperator(was *federation.Document, region string, newcomer *wire.Grant) (*federation.Document, error) {
-	key, err := federation.ParseKey(newcomer.Keys[string(grant.OperatorKey)])
+func WithOperator(current *federation.Document, region string, invitee *wire.Grant) (*federation.Document, error) {
+	key, err := federation.ParseKey(invitee.Keys[string(grant.OperatorKey)])
 	if err != nil {
-		return nil, fmt.Errorf("the operator key of %q: %w", newcomer.Name, err)
+		return nil, fmt.Errorf("the operator key of %q: %w", invitee.Name, err)
 	}
 
-	next := was.Next()
+	next := current.Next()
 	own, ok := next.Region(region)
 	if !ok {
 		return nil, fmt.Errorf("region %s is no longer part of the federation", region)

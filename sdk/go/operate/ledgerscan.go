@@ -28,17 +28,17 @@ type ledgerScan struct {
 	first    int64                   // the node has pruned the entries before it
 	size     int64
 
-	oldest entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
-	erased map[string]int64 // for each value that an erasure names, the end of the entries that it covers
+	oldest       entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
+	erasedBefore map[string]int64 // for each value that an erasure names, the end of the entries that it covers
 
 	// The tile that is being read, and its attachments by entry. Those are nil until one is needed.
-	start, end  int64
-	attachments map[int64][]attachment.Attachment
+	tileStart, tileEnd int64
+	attachments        map[int64][]attachment.Attachment
 }
 
 // newLedgerScan prepares a scan of size entries, of which those before first are pruned.
 func (f CopyFinder) newLedgerScan(first, size int64) *ledgerScan {
-	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erased: map[string]int64{}}
+	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erasedBefore: map[string]int64{}}
 }
 
 // isPrunedIndex reports whether a call's name is the index of a pruned entry. No index has leading zeros.
@@ -51,8 +51,8 @@ func (l *ledgerScan) isPrunedIndex(name string) bool {
 // seen the result or the decision of a call before the call itself.
 func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, *calls.Row) error) error {
 	followups := map[int64]*calls.Followup{}
-	for l.end = l.size; l.end > 0; l.end = l.start {
-		l.start = (l.end - 1) / torchwood.TileWidth * torchwood.TileWidth
+	for l.tileEnd = l.size; l.tileEnd > 0; l.tileEnd = l.tileStart {
+		l.tileStart = (l.tileEnd - 1) / torchwood.TileWidth * torchwood.TileWidth
 		l.attachments = nil
 		entries, err := l.readTile(ctx)
 
@@ -66,14 +66,14 @@ func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, 
 
 		for _, recorded := range slices.Backward(entries) {
 			l.oldest = *recorded
-			l.noteErasure(recorded)
+			l.recordErasure(recorded)
 			if err := visit(recorded, l.buildRow(recorded, followups)); err != nil {
 				return err
 			}
 		}
 
 		if l.progress != nil {
-			l.progress(l.size-l.start, l.size)
+			l.progress(l.size-l.tileStart, l.size)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, 
 
 // readTile returns the entries from l.start to l.end.
 func (l *ledgerScan) readTile(ctx context.Context) ([]*entry.Entry, error) {
-	tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: l.start / torchwood.TileWidth, W: int(l.end - l.start)}
+	tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: l.tileStart / torchwood.TileWidth, W: int(l.tileEnd - l.tileStart)}
 	data, err := l.region.Tile(ctx, tile, "")
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (l *ledgerScan) readTile(ctx context.Context) ([]*entry.Entry, error) {
 			entries[i], err = entry.Parse(text)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read entry %d: %w", l.start+int64(i), err)
+			return nil, fmt.Errorf("read entry %d: %w", l.tileStart+int64(i), err)
 		}
 	}
 	return entries, nil
@@ -120,25 +120,25 @@ func (l *ledgerScan) buildRow(recorded *entry.Entry, followups map[int64]*calls.
 	return row
 }
 
-// noteErasure follows [entry.Erasure]: an erasure covers only earlier entries.
-func (l *ledgerScan) noteErasure(recorded *entry.Entry) {
+// recordErasure follows [entry.Erasure]: an erasure covers only earlier entries.
+func (l *ledgerScan) recordErasure(recorded *entry.Entry) {
 	erasure, _ := recorded.Erasure()
 	for _, sum := range erasure.Attachments {
 		name := fmt.Sprintf("sha256 %x", sum)
-		l.erased[name] = max(l.erased[name], recorded.Index)
+		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
 	}
 	if name := "session " + erasure.Session; erasure.Session != "" {
-		l.erased[name] = max(l.erased[name], recorded.Index)
+		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
 	}
 	if name := "agent " + erasure.Agent; erasure.Agent != "" {
-		l.erased[name] = max(l.erased[name], recorded.Index)
+		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
 	}
 }
 
 // isErased reports whether one of the entries read so far has erased an attachment.
 func (l *ledgerScan) isErased(ref *calls.Ref) bool {
-	bySum := l.erased[fmt.Sprintf("sha256 %x", ref.Sum)]
-	return ref.Entry < max(bySum, l.erased["session "+ref.Session], l.erased["agent "+ref.Agent])
+	bySum := l.erasedBefore[fmt.Sprintf("sha256 %x", ref.Sum)]
+	return ref.Entry < max(bySum, l.erasedBefore["session "+ref.Session], l.erasedBefore["agent "+ref.Agent])
 }
 
 // attachmentReader returns the reader for the attachments of the entry that is being visited.
@@ -156,7 +156,7 @@ func (l *ledgerScan) attachmentReader(ctx context.Context) calls.ReadFunc {
 
 func (l *ledgerScan) loadAttachments(ctx context.Context) error {
 	l.attachments = map[int64][]attachment.Attachment{}
-	for from := &l.start; from != nil && *from < l.end; {
+	for from := &l.tileStart; from != nil && *from < l.tileEnd; {
 		page, err := l.region.EntryAttachments(ctx, *from, "")
 		if err != nil {
 			return err

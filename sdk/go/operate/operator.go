@@ -62,13 +62,13 @@ func (e *MissingSignaturesError) Error() string {
 // The error is a [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
 // [Operator.Signed] is for a different action, or [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*outcome.Receipt, error) {
-	r, err := o.submit(ctx, a)
+	r, err := o.cosignAndSubmit(ctx, a)
 
 	// Only the region knows whether one of its rules trusts a name or a team in the action.
-	if r != nil && r.Reason == grant.ReasonTrusted && !a.cosigned {
-		o.note("a rule trusts a name or team in this change, so it requires as many operators as changing the rule")
-		a.cosigned = true
-		r, err = o.submit(ctx, a)
+	if r != nil && r.Reason == grant.ReasonTrusted && !a.needsCosigners {
+		o.logf("a rule trusts a name or team in this change, so it requires as many operators as changing the rule")
+		a.needsCosigners = true
+		r, err = o.cosignAndSubmit(ctx, a)
 	}
 
 	if err == nil && o.Accepted != nil {
@@ -77,7 +77,7 @@ func (o *Operator) Do(ctx context.Context, a Action) (*outcome.Receipt, error) {
 	return r, err
 }
 
-func (o *Operator) submit(ctx context.Context, a Action) (*outcome.Receipt, error) {
+func (o *Operator) cosignAndSubmit(ctx context.Context, a Action) (*outcome.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {
 		return nil, err
@@ -85,18 +85,20 @@ func (o *Operator) submit(ctx context.Context, a Action) (*outcome.Receipt, erro
 	return a.Submit(ctx, o.Client, client.Operator(o.Key))
 }
 
-func (o *Operator) note(format string, args ...any) {
+func (o *Operator) logf(format string, args ...any) {
 	if o.Logf != nil {
 		o.Logf(format, args...)
 	}
 }
 
-// continues reports whether other operators have signed before.
-func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Signatures) > 0 }
+// hasEarlierSignatures reports whether other operators have signed before.
+func (o *Operator) hasEarlierSignatures() bool {
+	return o.Signed != nil && len(o.Signed.Signatures) > 0
+}
 
 // cosign adds the signatures of further operators to an action's data.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
-	if op, _ := act.Data["op"].(string); !act.cosigned && !action.NeedsOperatorQuorum(act.Name, op) {
+	if op, _ := act.Data["op"].(string); !act.needsCosigners && !action.NeedsOperatorQuorum(act.Name, op) {
 		return nil
 	}
 
@@ -111,10 +113,10 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 	}
 
 	signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
-	if o.continues() {
+	if o.hasEarlierSignatures() {
 		signed.AtMillis = o.Signed.AtMillis
 		signed.Signatures = slices.Clone(o.Signed.Signatures)
-		o.note("signing for region %s of federation %s (cosigners: %d)", region, doc.Name, len(signed.Signatures))
+		o.logf("signing for region %s of federation %s (cosigners: %d)", region, doc.Name, len(signed.Signatures))
 	}
 
 	for _, k := range o.Cosigners {
@@ -128,12 +130,12 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 		return err
 	}
 
-	plain, err := pci.FromGo(act.Data)
+	data, err := pci.FromGo(act.Data)
 	if err != nil {
 		return err
 	}
 
-	operators := doc.ValidCosigners(region, act.Name, plain, signed)
+	operators := doc.ValidCosigners(region, act.Name, data, signed)
 	if len(operators) < len(signed.Signatures) {
 		return ErrCosignature
 	}
@@ -158,6 +160,6 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 		Needed:     own.OperatorsNeeded,
 		Have:       int64(len(operators)),
 		Signed:     signed,
-		Leaves:     act.leaves(),
+		Leaves:     act.leavingVoter(),
 	}
 }

@@ -57,14 +57,14 @@ func Arguments(input pci.Value) (all []Argument) {
 	}
 
 	for _, field := range fields {
-		all = append(all, Argument{Name: action.Word(field.Name), Text: textOf(field.Value)})
+		all = append(all, Argument{Name: action.Word(field.Name), Text: formatArgument(field.Value)})
 	}
 	return all
 }
 
-// textOf returns a value that has a line or a block of its own, so a string needs no quotes to show where it ends. It
+// formatArgument returns a value that has a line or a block of its own, so a string needs no quotes to show where it ends. It
 // needs them if it could pass for another kind of value.
-func textOf(value pci.Value) string {
+func formatArgument(value pci.Value) string {
 	text := value.String()
 	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
 		return action.PlainJSON(value)
@@ -80,7 +80,7 @@ func NewPendingCall(request *wire.Request) PendingCall {
 		return call
 	}
 
-	switch err := call.readText(); {
+	switch err := call.parseDetails(); {
 	case errors.Is(err, wire.ErrNoText):
 		call.Warning = "this node does not have the arguments of this call: if they were erased, reject it; " +
 			"if this is a read replica, use a voter; otherwise approve the call on the agent's machine"
@@ -90,7 +90,7 @@ func NewPendingCall(request *wire.Request) PendingCall {
 	return call
 }
 
-func (c *PendingCall) readText() error {
+func (c *PendingCall) parseDetails() error {
 	details, err := c.Details()
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ var ErrNotPending = errors.New("no pending approval")
 // another request under the same call ID, which may have other arguments than those that the approver has seen.
 func FindPendingCall(calls []PendingCall, name string) (*PendingCall, error) {
 	var others []string
-	digits, _ := digitsOf(name)
+	digits, _ := parseCallIDPrefix(name)
 	for i := range calls {
 		call := &calls[i]
 		if call.ID == name {

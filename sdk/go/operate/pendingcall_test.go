@@ -50,9 +50,9 @@ func TestPendingCall_ApprovableOnlyIfTextIsVerified(t *testing.T) {
 
 		// A desk without a key fails only after all checks of the call.
 		var possible []string
-		for _, step := range []operate.Choice{operate.ApproveOnce, operate.ApproveFor, operate.ApproveAlways, operate.DenyCall, operate.EndApproval, "yes"} {
-			if errors.Is(new(operate.Approver).Decide(t.Context(), &call, operate.Decision{Choice: step}, nil), operate.ErrNoApproverKey) {
-				possible = append(possible, string(step))
+		for _, choice := range []operate.Choice{operate.ApproveOnce, operate.ApproveFor, operate.ApproveAlways, operate.DenyCall, operate.EndApproval, "yes"} {
+			if errors.Is(new(operate.Approver).Decide(t.Context(), &call, operate.Decision{Choice: choice}, nil), operate.ErrNoApproverKey) {
+				possible = append(possible, string(choice))
 			}
 		}
 		if got := strings.Join(possible, " "); got != c.steps {

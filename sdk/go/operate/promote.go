@@ -19,13 +19,13 @@ type Promotion struct {
 
 // Promote promotes invitees to voters and waits until they are voting. If not empty, replaces specifies a voter to be
 // replaced by a single invitee. Promote is safe to retry after an interruption.
-func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces string) ([]Promotion, error) {
+func (o *Operator) Promote(ctx context.Context, invitees []wire.Grant, replaces string) ([]Promotion, error) {
 	status, err := o.Client.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	changes, err := o.planPromotions(status, newcomers, replaces)
+	changes, err := o.planPromotions(status, invitees, replaces)
 	if err != nil {
 		return nil, err
 	}
@@ -33,8 +33,8 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	// With two voters, the loss of either stops the region. So the third must be ready before the second votes. And a
 	// node that replaces the only voter must follow it first, because it would not trust a voter that was removed.
 	replacesOnlyVoter := len(changes) == 1 && changes[0].Leaves != ""
-	if len(status.Voters) == 1 && (len(newcomers) > 1 || replacesOnlyVoter) {
-		if err := o.catchUp(ctx, newcomers, status.Ledger.Size); err != nil {
+	if len(status.Voters) == 1 && (len(invitees) > 1 || replacesOnlyVoter) {
+		if err := o.awaitCatchUp(ctx, invitees, status.Ledger.Size); err != nil {
 			return nil, err
 		}
 	}
@@ -43,7 +43,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	promotions := make([]Promotion, len(changes))
 	for i, change := range changes {
 		promotions[i] = Promotion{Name: change.Joins.Name}
-		if listed(status, change.Joins.Key.String()) {
+		if hasVoter(status, change.Joins.Key.String()) {
 			continue
 		}
 		if _, err := o.Do(ctx, change.Action()); err != nil && !errors.As(err, &promotions[i].Unfinished) {
@@ -64,20 +64,20 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 }
 
 // planPromotions returns a change for each invitee.
-func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
-	if replaces != "" && len(newcomers) != 1 {
-		return nil, usage.Errorf("%s must be replaced by exactly one node, got %d", replaces, len(newcomers))
+func (o *Operator) planPromotions(s *wire.Status, invitees []wire.Grant, replaces string) ([]VoterChange, error) {
+	if replaces != "" && len(invitees) != 1 {
+		return nil, usage.Errorf("%s must be replaced by exactly one node, got %d", replaces, len(invitees))
 	}
 
-	refs, err := refsOf(newcomers)
+	refs, err := grantRefs(invitees)
 	if err != nil {
 		return nil, err
 	}
 
-	changes := make([]VoterChange, len(newcomers))
-	for i := range newcomers {
-		g := &newcomers[i]
-		if !listed(s, g.Key) {
+	changes := make([]VoterChange, len(invitees))
+	for i := range invitees {
+		g := &invitees[i]
+		if !hasVoter(s, g.Key) {
 			changes[i].Leaves = replaces
 		}
 
@@ -89,21 +89,21 @@ func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replac
 	return changes, nil
 }
 
-// catchUp lets invitees follow the ledger as read replicas, and waits until each says that it has size entries.
-func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int64) error {
-	strangers := slices.DeleteFunc(slices.Clone(newcomers), func(g wire.Grant) bool { return g.Accepted })
-	if len(strangers) > 0 {
-		if _, err := o.Accept(ctx, strangers...); err != nil {
+// awaitCatchUp lets invitees follow the ledger as read replicas, and waits until each says that it has size entries.
+func (o *Operator) awaitCatchUp(ctx context.Context, invitees []wire.Grant, size int64) error {
+	unaccepted := slices.DeleteFunc(slices.Clone(invitees), func(g wire.Grant) bool { return g.Accepted })
+	if len(unaccepted) > 0 {
+		if _, err := o.Accept(ctx, unaccepted...); err != nil {
 			return err
 		}
 	}
 
-	o.note("Waiting for each new node to copy the ledger.")
-	behind := newcomers
+	o.logf("Waiting for each new node to copy the ledger.")
+	behind := invitees
 	for {
 		// After an error the next poll asks again, and the deadline ends the wait.
 		if known, err := o.Client.Peers(ctx); err == nil {
-			behind = slices.DeleteFunc(slices.Clone(newcomers), func(g wire.Grant) bool {
+			behind = slices.DeleteFunc(slices.Clone(invitees), func(g wire.Grant) bool {
 				return slices.ContainsFunc(known.Peers, func(p wire.Peer) bool {
 					return p.NodeKey == g.Key && p.Connected && p.Entries >= uint64(max(size, 0))
 				})

@@ -10,10 +10,10 @@ import (
 
 func TestPromote_RejectsInvalidReplacement(t *testing.T) {
 	operator := Operator{Client: dialScriptedNode(map[string]any{"/v1/status": wire.Status{Region: "a"}})}
-	newcomer := wire.Grant{Name: "new", Key: federation.Key(fsmtest.Key("new").Public()).String()}
+	invitee := wire.Grant{Name: "new", Key: federation.Key(fsmtest.Key("new").Public()).String()}
 
-	_, err := operator.Promote(t.Context(), []wire.Grant{newcomer, newcomer}, "old")
+	_, err := operator.Promote(t.Context(), []wire.Grant{invitee, invitee}, "old")
 	wantError(t, err, "exactly one node, got 2")
-	_, err = operator.Promote(t.Context(), []wire.Grant{newcomer}, federation.Key(fsmtest.Key("old").Public()).String())
+	_, err = operator.Promote(t.Context(), []wire.Grant{invitee}, federation.Key(fsmtest.Key("old").Public()).String())
 	wantError(t, err, "region a has no voter with key")
 }

@@ -32,15 +32,15 @@ func (o *Operator) SetTeams(ctx context.Context, name string, teams []string) (*
 
 	change := SetTeams(name, teams)
 	if own, ok := doc.Region(region); ok && own.OperatorsNeeded > 1 {
-		if change.Data["key"], err = keyOfMember(ctx, o.Client, name); err != nil {
+		if change.Data["key"], err = findTeamMemberKey(ctx, o.Client, name); err != nil {
 			return nil, err
 		}
 	}
 	return o.Do(ctx, change)
 }
 
-// keyOfMember returns the key of the grant with a name if that can have teams, or else that of the agent with this id.
-func keyOfMember(ctx context.Context, c *client.Client, name string) (string, error) {
+// findTeamMemberKey returns the key of the grant with a name if that can have teams, or else that of the agent with this id.
+func findTeamMemberKey(ctx context.Context, c *client.Client, name string) (string, error) {
 	named, err := c.Grant(ctx, name)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return "", err

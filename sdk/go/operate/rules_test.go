@@ -36,10 +36,10 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 	}
 }
 
-func TestKeyOfMember_FallsBackToAgent(t *testing.T) {
+func TestFindTeamMemberKey_FallsBackToAgent(t *testing.T) {
 	responses := map[string]any{"/v1/agents/ada": wire.AgentRecord{Agent: wire.Agent{PublicKey: "key"}}}
 	failEachRequest(t, responses, func(c *client.Client) error {
-		key, err := keyOfMember(t.Context(), c, "ada")
+		key, err := findTeamMemberKey(t.Context(), c, "ada")
 		if err == nil && key != "key" {
 			t.Errorf("got %q, want the agent's key", key)
 		}

@@ -15,7 +15,7 @@ import (
 
 const (
 	voterPollInterval = 500 * time.Millisecond
-	voterPollsQuiet   = 10 // polls before the operator is told the reason
+	pollsBeforeNotice = 10 // polls before the operator is told the reason
 )
 
 // NewVoter is a read replica to be promoted to voter.
@@ -34,24 +34,24 @@ type VoterChange struct {
 }
 
 // Resolve returns the change with voter names replaced by the keys listed in a status.
-func (o *Operator) Resolve(v VoterChange, s *wire.Status) (_ VoterChange, err error) {
-	switch _, notKey := federation.ParseKey(v.Leaves); {
-	case v.Leads != "":
-		v.Leads, err = voterKey(s, v.Leads)
-	case v.Leaves == "" && v.Joins != nil:
+func (o *Operator) Resolve(change VoterChange, s *wire.Status) (_ VoterChange, err error) {
+	switch _, parseErr := federation.ParseKey(change.Leaves); {
+	case change.Leads != "":
+		change.Leads, err = findVoterKey(s, change.Leads)
+	case change.Leaves == "" && change.Joins != nil:
 		// A voter only joins, and comes with its key.
-	case notKey == nil:
-		if !listed(s, v.Leaves) {
-			err = fmt.Errorf("region %s has no voter with key %s: see `bizra status`", s.Region, v.Leaves)
+	case parseErr == nil:
+		if !hasVoter(s, change.Leaves) {
+			err = fmt.Errorf("region %s has no voter with key %s: see `bizra status`", s.Region, change.Leaves)
 		}
-	case o.continues():
+	case o.hasEarlierSignatures():
 		// The others signed for a key, which must not depend on a name from a node that may lie.
 		err = usage.Errorf("%q: with --cosigner, specify the voter by key, as in the other operator's command",
-			v.Leaves)
+			change.Leaves)
 	default:
-		v.Leaves, err = voterKey(s, v.Leaves)
+		change.Leaves, err = findVoterKey(s, change.Leaves)
 	}
-	return v, err
+	return change, err
 }
 
 // Action returns the action for a change from [Operator.Resolve].
@@ -80,14 +80,14 @@ func (v VoterChange) Action() Action {
 
 // Await waits until the node's status reflects a change from [Operator.Resolve]. It ignores errors, because a departing
 // node may be unresponsive for a while. If the wait is long, it logs the reason once.
-func (o *Operator) Await(ctx context.Context, v VoterChange) error {
+func (o *Operator) Await(ctx context.Context, change VoterChange) error {
 	for polls := 1; ; polls++ {
 		s, err := o.Client.Status(ctx)
-		if err == nil && v.complete(s) {
+		if err == nil && change.isComplete(s) {
 			return nil
 		}
-		if err == nil && polls == voterPollsQuiet {
-			o.note("still waiting: %s", whatWaits(s))
+		if err == nil && polls == pollsBeforeNotice {
+			o.logf("still waiting: %s", explainPendingChange(s))
 		}
 		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
 			return err
@@ -95,13 +95,13 @@ func (o *Operator) Await(ctx context.Context, v VoterChange) error {
 	}
 }
 
-// complete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.
-func (v VoterChange) complete(s *wire.Status) bool {
-	votes := func(is wire.VoterStatus) bool {
-		return is.NodeKey == v.Joins.Key.String() && is.Suffrage == wire.RoleVoter
+// isComplete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.
+func (v VoterChange) isComplete(s *wire.Status) bool {
+	isNewVoter := func(voter wire.VoterStatus) bool {
+		return voter.NodeKey == v.Joins.Key.String() && voter.Suffrage == wire.RoleVoter
 	}
-	joined := v.Joins == nil || slices.ContainsFunc(s.Voters, votes)
-	left := v.Leaves == "" || !listed(s, v.Leaves)
+	joined := v.Joins == nil || slices.ContainsFunc(s.Voters, isNewVoter)
+	left := v.Leaves == "" || !hasVoter(s, v.Leaves)
 	leads := v.Leads == "" || s.Raft.Leader == v.Leads
 	return joined && left && leads
 }
@@ -127,8 +127,8 @@ func FindVoter(s *wire.Status, text string) (named *wire.VoterStatus, err error)
 	return named, nil
 }
 
-// voterKey returns the key of a voter by its name, key or peer ID.
-func voterKey(s *wire.Status, text string) (string, error) {
+// findVoterKey returns the key of a voter by its name, key or peer ID.
+func findVoterKey(s *wire.Status, text string) (string, error) {
 	voter, err := FindVoter(s, text)
 	if err != nil {
 		return "", err
@@ -144,12 +144,12 @@ func voterKey(s *wire.Status, text string) (string, error) {
 	return "", fmt.Errorf("region %s has no voter %q: its voters are %v", s.Region, text, names)
 }
 
-func listed(s *wire.Status, key string) bool {
+func hasVoter(s *wire.Status, key string) bool {
 	return slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.NodeKey == key })
 }
 
-// whatWaits explains why a change of the voters is not complete, as far as the node knows.
-func whatWaits(s *wire.Status) string {
+// explainPendingChange explains why a change of the voters is not complete, as far as the node knows.
+func explainPendingChange(s *wire.Status) string {
 	leader := "the leader"
 	for _, v := range s.Voters {
 		if v.Suffrage == wire.SuffrageAwaited && v.Detail != "" {

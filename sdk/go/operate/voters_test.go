@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestWhatWaits_ExplainsUnfinishedVoterChange: `bizra status` says why a change of the voters is not finished.
-func TestWhatWaits_ExplainsUnfinishedVoterChange(t *testing.T) {
+// TestExplainPendingChange_NamesCause: `bizra status` says why a change of the voters is not finished.
+func TestExplainPendingChange_NamesCause(t *testing.T) {
 	leader := wire.VoterStatus{Name: "eu-1", Suffrage: "voter", Leader: true}
 	for _, c := range []struct {
 		second wire.VoterStatus
@@ -25,7 +25,7 @@ func TestWhatWaits_ExplainsUnfinishedVoterChange(t *testing.T) {
 		},
 		{wire.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "run `bizra status` on eu-1 for details"},
 	} {
-		if got := whatWaits(&wire.Status{Voters: []wire.VoterStatus{leader, c.second}}); got != c.want {
+		if got := explainPendingChange(&wire.Status{Voters: []wire.VoterStatus{leader, c.second}}); got != c.want {
 			t.Errorf("with the voter %+v: %q, want %q", c.second, got, c.want)
 		}
 	}
@@ -44,14 +44,14 @@ func TestResolve_RequiresKeyWhenCosigning(t *testing.T) {
 		valid  bool
 	}{{first, "eu-1", true}, {first, "eu-2", false}, {first, "", false}, {second, key, true}, {second, "eu-1", false}} {
 		change, err := c.by.Resolve(VoterChange{Leaves: c.leaves}, s)
-		if (err == nil) != c.valid || c.valid && change.Action().leaves() != key {
+		if (err == nil) != c.valid || c.valid && change.Action().leavingVoter() != key {
 			t.Errorf("removing %q after other signatures (%v) gave %+v and %v, want valid: %v",
 				c.leaves, c.by == second, change, err, c.valid)
 		}
 	}
 }
 
-func TestVoterKey_RejectsAmbiguousName(t *testing.T) {
+func TestFindVoterKey_RejectsAmbiguousName(t *testing.T) {
 	s := &wire.Status{Voters: []wire.VoterStatus{
 		{Name: "eu-1", NodeKey: "k1"},
 		{Name: "k3", NodeKey: "k2"},
@@ -60,7 +60,7 @@ func TestVoterKey_RejectsAmbiguousName(t *testing.T) {
 	}}
 
 	for text, want := range map[string]string{"eu-1": "", "k3": "k3", "eu-4": "k4", "eu-5": ""} {
-		if key, err := voterKey(s, text); key != want || (err == nil) != (want != "") {
+		if key, err := findVoterKey(s, text); key != want || (err == nil) != (want != "") {
 			t.Errorf("the key of %s is %q, %v; want %q", text, key, err, want)
 		}
 	}

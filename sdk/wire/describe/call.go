@@ -34,7 +34,7 @@ func MainEffect(c *wire.Call) string {
 	// A sender can call any tool "model", so the usage never takes the place of another effect.
 	isOnlyPrompt := c.Main == nil || strings.HasPrefix(string(c.Main.Labels), "model-") && c.Main.What != effect.Money
 	if c.Inference != nil && c.Response != nil && c.Rule == "" && c.Established == nil && isOnlyPrompt {
-		return nameOf(c.Inference.Tier) + ": " + Usage(c.Response)
+		return quoteName(c.Inference.Tier) + ": " + Usage(c.Response)
 	}
 	if c.IsEvent() {
 		return ""

@@ -121,9 +121,9 @@ func EntryGates(entry *wire.Entry) []Gate {
 	gates := Gates(receipt.Code, receipt.Reason, &receipt.Details)
 
 	// A code does not say which kind of action it denied.
-	stop := wire.GateOf(receipt)
-	if stop != "" && stop != wire.GateFATE && stop != wire.GateStep && stop != wire.GateClaims {
-		gates[len(gates)-1].Name = string(stop)
+	deniedBy := wire.GateOf(receipt)
+	if deniedBy != "" && deniedBy != wire.GateFATE && deniedBy != wire.GateStep && deniedBy != wire.GateClaims {
+		gates[len(gates)-1].Name = string(deniedBy)
 	}
 
 	claims := entry.Claims
@@ -132,15 +132,15 @@ func EntryGates(entry *wire.Entry) []Gate {
 		gates = append(gates, Gate{"license", Passed, text, fate.ByRegion})
 	}
 
-	var lower []string
+	var lowClaims []string
 	if claims.SNR < 1 {
-		lower = append(lower, "SNR "+Score(claims.SNR))
+		lowClaims = append(lowClaims, "SNR "+Score(claims.SNR))
 	}
 	if claims.Ihsan < 1 {
-		lower = append(lower, "Ihsan "+Score(claims.Ihsan))
+		lowClaims = append(lowClaims, "Ihsan "+Score(claims.Ihsan))
 	}
-	if len(lower) > 0 {
-		gates = append(gates, Gate{"claimed", NotMeasured, strings.Join(lower, ", "), fate.BySender})
+	if len(lowClaims) > 0 {
+		gates = append(gates, Gate{"claimed", NotMeasured, strings.Join(lowClaims, ", "), fate.BySender})
 	}
 	return gates
 }

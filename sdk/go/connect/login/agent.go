@@ -54,7 +54,7 @@ func (c *Context) RegisterAgent(ctx context.Context, region *client.Client, ask 
 
 	agent := operate.Agent{ID: id, Type: pci.AgentPAT, Owner: client.Operator(operator.Key).AgentID, Key: key.Public()}
 	registered := false
-	err = c.locked(func() error {
+	err = c.withLock(func() error {
 		// Another command may have been faster. A second proof would be denied, and count against the operator.
 		if _, err := region.Agent(ctx, id); !errors.Is(err, wire.ErrNotFound) {
 			return err

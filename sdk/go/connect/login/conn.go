@@ -28,14 +28,14 @@ func (c *Context) Connect(version string) (*Conn, error) {
 		return nil, err
 	}
 
-	conn, err := profile.Connect(connect.Options{Version: version, Explain: c.explain, FailFast: true})
+	conn, err := profile.Connect(connect.Options{Version: version, Explain: c.explainRefusal, FailFast: true})
 	if err != nil {
 		return nil, err
 	}
 	return &Conn{Conn: conn, login: c}, nil
 }
 
-func (c *Context) explain(refusal *connect.RefusedError) string {
+func (c *Context) explainRefusal(refusal *connect.RefusedError) string {
 	if refusal.Revoked() {
 		return "Context " + c.Name + " is no longer valid: " + refusal.Message
 	}
@@ -50,22 +50,22 @@ func (c *Conn) Close() (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), upkeepTimeout)
 		defer cancel()
 
-		err = c.login.followNewer(ctx, c.Conn)
+		err = c.login.followIfOutdated(ctx, c.Conn)
 	}
 	return errors.Join(err, c.Conn.Close())
 }
 
-// followNewer follows the region's documents if its voters have shown a later one than the pinned one.
-func (c *Context) followNewer(ctx context.Context, conn *connect.Conn) error {
-	shown := conn.DocumentVersion(ctx)
+// followIfOutdated follows the region's documents if its voters have shown a later one than the pinned one.
+func (c *Context) followIfOutdated(ctx context.Context, conn *connect.Conn) error {
+	reportedVersion := conn.DocumentVersion(ctx)
 	pinned, err := c.Document()
-	if err != nil || shown <= pinned.Version {
+	if err != nil || reportedVersion <= pinned.Version {
 		return err
 	}
 
 	region, err := conn.Client(client.Config{RetriesMax: 2, Stale: true})
 	if err == nil {
-		err = c.follow(ctx, region)
+		err = c.followDocuments(ctx, region)
 	}
 	if err != nil {
 		return fmt.Errorf("context %s cannot update to the newer federation document: %w", c.Name, err)

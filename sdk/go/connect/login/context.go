@@ -67,7 +67,7 @@ func (c *Context) Abandon() error {
 	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return c.store.remove(c.Name) // no region has its recovery key
+	return c.store.removeUnchecked(c.Name) // no region has its recovery key
 }
 
 func (c *Context) load() error {
@@ -89,15 +89,15 @@ func (c *Context) load() error {
 	return err
 }
 
-func (c *Context) save() error {
+func (c *Context) saveRecord() error {
 	text, err := json.MarshalIndent(c.Record, "", "  ")
 	if err != nil {
 		return err
 	}
-	return c.write(fileRecord, append(text, '\n'))
+	return c.writeFile(fileRecord, append(text, '\n'))
 }
 
-func (c *Context) write(file string, content []byte) error {
+func (c *Context) writeFile(file string, content []byte) error {
 	if err := durable.Swap(c.Path(file), content, fileMode, true); err != nil {
 		return fmt.Errorf("save context %s: %w", c.Name, err)
 	}
@@ -149,11 +149,11 @@ func (c *Context) Finish(profile *connect.Profile) error {
 		if err := c.saveProfile(profile); err != nil {
 			return err
 		}
-		return c.pinFirst(profile.Document)
+		return c.resetPin(profile.Document)
 	}
 
 	// The profile comes last, so that a context is pending until it has all its files.
-	if err := c.pinFirst(profile.Document); err != nil {
+	if err := c.resetPin(profile.Document); err != nil {
 		return err
 	}
 	return c.saveProfile(profile)
@@ -224,8 +224,8 @@ func (c *Context) SecondKey() (grant.Purpose, string) {
 // IsOperator reports whether the context has an operator key.
 func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
 
-// locked calls change while no other process changes what the context has learned.
-func (c *Context) locked(change func() error) error {
+// withLock calls change while no other process changes what the context has learned.
+func (c *Context) withLock(change func() error) error {
 	lock, err := durable.LockAs(context.Background(), c.Path(fileLock), durable.Exclusive, durable.LockPoll)
 	if err != nil {
 		return fmt.Errorf("lock context %s: %w", c.Name, err)
@@ -236,6 +236,8 @@ func (c *Context) locked(change func() error) error {
 }
 
 // BeganWith reports whether the context was created with the given [Request.Invitation].
-func (c *Context) BeganWith(invitation string) bool { return c.Origin == originOf(invitation) }
+func (c *Context) BeganWith(invitation string) bool { return c.Origin == hashInvitation(invitation) }
 
-func originOf(invitation string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation))) }
+func hashInvitation(invitation string) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation)))
+}

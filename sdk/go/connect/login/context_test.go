@@ -18,7 +18,7 @@ func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
 	document := fsmtest.New(1, 1).Document
 	c := newLoggedInContext(t, document)
 	adoptions := []byte("an adoption\n")
-	check.NoError(t, c.write(fileAdoptions, adoptions))
+	check.NoError(t, c.writeFile(fileAdoptions, adoptions))
 
 	// A directory in its place keeps the profile from being saved.
 	check.NoError(t, os.Remove(c.Path(fileProfile)), os.MkdirAll(c.Path(fileProfile)+"/blocked", 0o700))

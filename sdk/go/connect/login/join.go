@@ -23,7 +23,7 @@ type User struct {
 // the context. On error, the context is kept only if the region has admitted its keys or may still do so; call Join
 // again to resume. It returns the same errors as [connect.Join].
 func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) error {
-	err := c.join(ctx, inv, user)
+	err := c.redeemInvitation(ctx, inv, user)
 	if err == nil {
 		c.followSinceInvitation(ctx, user.Version)
 	}
@@ -45,12 +45,12 @@ func (c *Context) followSinceInvitation(ctx context.Context, version string) {
 	defer cancel()
 
 	if conn, err := c.Connect(version); err == nil { //nolint:contextcheck // closing it has its own timeout
-		_ = c.followNewer(ctx, conn.Conn)
+		_ = c.followIfOutdated(ctx, conn.Conn)
 		_ = conn.Close()
 	}
 }
 
-func (c *Context) join(ctx context.Context, inv *connect.Invitation, user User) (err error) {
+func (c *Context) redeemInvitation(ctx context.Context, inv *connect.Invitation, user User) (err error) {
 	opts := connect.JoinOptions{Version: user.Version}
 	if opts.Key, err = c.LoginKey(); err != nil {
 		return err
@@ -88,7 +88,7 @@ func (c *Context) join(ctx context.Context, inv *connect.Invitation, user User) 
 	}
 
 	if profile.Leased {
-		if err := c.write(fileInvitation, []byte(inv.String())); err != nil {
+		if err := c.writeFile(fileInvitation, []byte(inv.String())); err != nil {
 			return err
 		}
 	}
@@ -168,8 +168,8 @@ func isOtherGeneration(pinned, shown *federation.Document, region string) bool {
 
 	// A region that is alone numbers its own generations. Two restores of one backup get the same number, but other
 	// keys.
-	wasRestoredAlone := len(pinned.Regions) == 1 && len(shown.Regions) == 1 && pinned.Regions[0].Generation > 0
-	return wasRestoredAlone && pinned.CheckRelated(shown, region) != nil
+	isRestoredSingleRegion := len(pinned.Regions) == 1 && len(shown.Regions) == 1 && pinned.Regions[0].Generation > 0
+	return isRestoredSingleRegion && pinned.CheckRelated(shown, region) != nil
 }
 
 // rediscover is [connect.Profile.Rediscover] with advice for the user.

@@ -22,7 +22,7 @@ import (
 // directory as federation-1.json and so on.
 func (c *Context) DocumentPath() string { return c.Path(fileDocument) }
 
-func fileOfVersion(version int64) string { return fmt.Sprintf("federation-%d.json", version) }
+func documentFileName(version int64) string { return fmt.Sprintf("federation-%d.json", version) }
 
 // Document returns the pinned federation document: the one from the login, or its latest known successor. It works
 // offline.
@@ -38,14 +38,14 @@ func (c *Context) Document() (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// pinFirst makes a document that of the login, and forgets the successors of an earlier one.
-func (c *Context) pinFirst(document *federation.Document) error {
-	if err := c.write(fileAdoptions, nil); err != nil {
+// resetPin makes a document that of the login, and forgets the successors of an earlier one.
+func (c *Context) resetPin(document *federation.Document) error {
+	if err := c.writeFile(fileAdoptions, nil); err != nil {
 		return err
 	}
 
-	for _, file := range []string{fileOfVersion(document.Version), fileDocument} {
-		if err := c.write(file, document.Canonical()); err != nil {
+	for _, file := range []string{documentFileName(document.Version), fileDocument} {
+		if err := c.writeFile(file, document.Canonical()); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func (c *Context) Pin(ctx context.Context, digest [32]byte, version string) erro
 	if err := pinned.CheckRelated(profile.Document, c.Region); err != nil {
 		return fmt.Errorf("that federation document does not belong to context %s: %w", c.Name, err)
 	}
-	return c.locked(func() error { return c.Finish(profile) })
+	return c.withLock(func() error { return c.Finish(profile) })
 }
 
 // fetchDocument returns the region's federation document with a digest.
@@ -115,7 +115,7 @@ func (c *Context) Confirm(ctx context.Context, region certificate.Source, digest
 	if c.hasPinned(digest) {
 		return nil
 	}
-	if err := c.follow(ctx, region); err != nil {
+	if err := c.followDocuments(ctx, region); err != nil {
 		return fmt.Errorf("verify the node's federation document: %w", err)
 	}
 	if !c.hasPinned(digest) {
@@ -131,26 +131,26 @@ func (c *Context) hasPinned(digest [32]byte) bool {
 	return err == nil && pinned.Digest() == digest
 }
 
-// follow pins the successors of the pinned document that the light client verifies. The word of the region's voters and
+// followDocuments pins the successors of the pinned document that the light client verifies. The word of the region's voters and
 // operators is not enough, because a verifier relies on a quorum of the regions.
-func (c *Context) follow(ctx context.Context, region certificate.Source) error {
+func (c *Context) followDocuments(ctx context.Context, region certificate.Source) error {
 	stored, err := c.readAdoptions()
 	if err != nil {
 		return err
 	}
-	light, err := c.lightClient(stored)
+	light, err := c.newLightClient(stored)
 	if err != nil {
 		return err
 	}
 
-	was := light.Latest().Version
+	pinnedVersion := light.Latest().Version
 	followErr := light.Follow(ctx, region, math.MaxInt64)
 	if errors.Is(followErr, wire.ErrNotFound) {
 		followErr = nil
 	}
 
 	// A region that does not continue the pinned chain may have been restored from an older backup.
-	if light.Latest().Version == was {
+	if light.Latest().Version == pinnedVersion {
 		if restored := light.FollowRestoredChain(ctx, region, math.MaxInt64); restored != nil {
 			light = restored
 			followErr = nil
@@ -160,7 +160,7 @@ func (c *Context) follow(ctx context.Context, region certificate.Source) error {
 	if errors.Is(followErr, entry.ErrRestart) {
 		followErr = fmt.Errorf("%w, then run `bizra login --pin DIGEST`", followErr)
 	}
-	return errors.Join(followErr, c.locked(func() error { return c.advance(stored, light) }))
+	return errors.Join(followErr, c.withLock(func() error { return c.pinLatest(stored, light) }))
 }
 
 // readAdoptions returns the lines of fileAdoptions.
@@ -172,8 +172,8 @@ func (c *Context) readAdoptions() ([]byte, error) {
 	return lines, nil
 }
 
-// lightClient returns a client that has followed the stored adoptions from the document of the login.
-func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
+// newLightClient returns a client that has followed the stored adoptions from the document of the login.
+func (c *Context) newLightClient(stored []byte) (*certificate.Client, error) {
 	if err := c.checkFinished(); err != nil {
 		return nil, err
 	}
@@ -191,24 +191,24 @@ func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
 	return light, nil
 }
 
-// advance pins the documents of a client that began with the stored adoptions, unless another process was faster.
-func (c *Context) advance(stored []byte, light *certificate.Client) error {
-	now, err := c.readAdoptions()
-	if err != nil || !bytes.Equal(now, stored) || c.hasPinned(light.Latest().Digest()) {
+// pinLatest pins the documents of a client that began with the stored adoptions, unless another process was faster.
+func (c *Context) pinLatest(stored []byte, light *certificate.Client) error {
+	current, err := c.readAdoptions()
+	if err != nil || !bytes.Equal(current, stored) || c.hasPinned(light.Latest().Digest()) {
 		return err
 	}
 
 	var lines []byte
 	for _, document := range light.Documents()[1:] {
 		lines = append(document.Adoption().AppendCanonical(lines), '\n')
-		if err := c.write(fileOfVersion(document.Version), document.Canonical()); err != nil {
+		if err := c.writeFile(documentFileName(document.Version), document.Canonical()); err != nil {
 			return err
 		}
 	}
 
 	// The adoptions come first. After a crash, the next call finds that their document is not pinned yet.
-	if err := c.write(fileAdoptions, lines); err != nil {
+	if err := c.writeFile(fileAdoptions, lines); err != nil {
 		return err
 	}
-	return c.write(fileDocument, light.Latest().Canonical())
+	return c.writeFile(fileDocument, light.Latest().Canonical())
 }

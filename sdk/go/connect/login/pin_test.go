@@ -60,7 +60,7 @@ func TestPin_FollowsOnlySignedSuccessors(t *testing.T) {
 
 		mine := newLoggedInContext(t, c.was.Document)
 		for range 2 { // the second time begins from the new pin
-			followed := mine.follow(t.Context(), region)
+			followed := mine.followDocuments(t.Context(), region)
 			pinned, err := mine.Document()
 			if err != nil {
 				t.Fatal(err)
@@ -180,7 +180,7 @@ func TestPin_RejectsForgedAdoption(t *testing.T) {
 		edited := newLoggedInContext(t, first.Document)
 		for want, stored := range map[error][]byte{nil: genuine, certificate.ErrAdoption: forged} {
 			check.NoError(t, os.WriteFile(edited.Path(fileAdoptions), stored, 0o600))
-			if err := edited.follow(t.Context(), adoptionSource{}); !errors.Is(err, want) {
+			if err := edited.followDocuments(t.Context(), adoptionSource{}); !errors.Is(err, want) {
 				t.Errorf("a stored %s gives %v, want %v", name, err, want)
 			}
 		}
@@ -237,7 +237,7 @@ func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
 		return c.Valid() && c.Last.Version > c.Trusted.Version
 	})]
 
-	for _, file := range []string{fileAdoptions, fileLock, fileOfVersion(history.Last.Version)} {
+	for _, file := range []string{fileAdoptions, fileLock, documentFileName(history.Last.Version)} {
 		mine := newLoggedInContext(t, history.Trusted)
 		blockFile(t, mine.Path(file))
 		wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), mine.Path(file))
@@ -250,6 +250,6 @@ func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
 	}
 
 	mine := newLoggedInContext(t, history.Trusted)
-	check.NoError(t, mine.write(fileAdoptions, []byte("{\n")))
+	check.NoError(t, mine.writeFile(fileAdoptions, []byte("{\n")))
 	wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), "is corrupt; log in again")
 }

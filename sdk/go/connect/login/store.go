@@ -80,8 +80,8 @@ func (s Store) checkExists(name string) error {
 	return err
 }
 
-// names returns the names of the contexts, sorted.
-func (s Store) names() (names []string, err error) {
+// listNames returns the names of the contexts, sorted.
+func (s Store) listNames() (names []string, err error) {
 	entries, err := os.ReadDir(string(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list contexts: %w", err)
@@ -97,7 +97,7 @@ func (s Store) names() (names []string, err error) {
 
 // List returns the contexts, sorted by name. If some are corrupt, it returns the others along with an error.
 func (s Store) List() ([]*Context, error) {
-	names, err := s.names()
+	names, err := s.listNames()
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (s Store) Remove(name string) error {
 	if err := s.CheckRemovable(name); err != nil {
 		return err
 	}
-	return s.remove(name)
+	return s.removeUnchecked(name)
 }
 
 // CheckRemovable returns [ErrRecoveryKey] if a context contains a recovery key, which may be the only copy.
@@ -177,14 +177,14 @@ func (s Store) CheckRemovable(name string) error {
 
 // CheckAllRemovable is like [Store.CheckRemovable] but checks all contexts, including corrupt ones.
 func (s Store) CheckAllRemovable() error {
-	names, err := s.names()
+	names, err := s.listNames()
 	for _, name := range names {
 		err = errors.Join(err, s.CheckRemovable(name))
 	}
 	return err
 }
 
-func (s Store) remove(name string) error {
+func (s Store) removeUnchecked(name string) error {
 	if s.Current() == name {
 		if err := s.Use(None); err != nil {
 			return err
@@ -224,7 +224,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 			name, None)
 	}
 
-	origin := originOf(req.Invitation)
+	origin := hashInvitation(req.Invitation)
 	if c, err := s.resume(name, origin); !errors.Is(err, ErrNotFound) {
 		return c, err
 	}
@@ -283,7 +283,7 @@ func (c *Context) create(req Request) (err error) {
 		return err
 	}
 
-	if err := errors.Join(c.createKeys(req.LoginKey), c.save()); err != nil {
+	if err := errors.Join(c.createLoginKey(req.LoginKey), c.saveRecord()); err != nil {
 		return err
 	}
 	if err := os.Rename(c.dir, c.store.path(c.Name)); err != nil {
@@ -307,7 +307,7 @@ func (c *Context) createSecondKey(key *pci.PrivateKey, passphrase []byte) (err e
 	return keyfile.SaveProtected(key, path, passphrase)
 }
 
-func (c *Context) createKeys(loginKey *pci.PrivateKey) (err error) {
+func (c *Context) createLoginKey(loginKey *pci.PrivateKey) (err error) {
 	if loginKey == nil {
 		if loginKey, err = pci.GenerateKey(); err != nil {
 			return err

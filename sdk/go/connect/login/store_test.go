@@ -65,7 +65,7 @@ func TestStore_ListReturnsIntactContextsBesideCorruptOne(t *testing.T) {
 		intact := newLoggedInContext(t, fsmtest.New(1, 1).Document)
 		request := readerRequest()
 		request.Name, request.Invitation = "corrupt", "another invitation"
-		check.NoError(t, check.Must(intact.store.Begin(request)).write(fileRecord, []byte(record)))
+		check.NoError(t, check.Must(intact.store.Begin(request)).writeFile(fileRecord, []byte(record)))
 
 		listed, err := intact.store.List()
 		wantError(t, err, want)

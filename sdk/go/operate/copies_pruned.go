@@ -24,7 +24,7 @@ func (s *copySearch) scanRows(ctx context.Context, visit func(*calls.Row) error)
 		}
 		if name := s.erasure.Session; name != "" && name == recorded.Outcome.Session {
 			s.known[name] = true
-			s.hasOpening = recorded.OpensSession()
+			s.sawSessionOpen = recorded.OpensSession()
 		}
 
 		if row == nil {
@@ -123,9 +123,9 @@ func (s *copySearch) mayMissCopies() bool {
 	case s.isOpenEnded:
 		return true
 	case s.erasure.AgentID != "":
-		return int64(s.registered) <= s.scan.oldest.TimeMillis
+		return int64(s.agentRegisteredAt) <= s.scan.oldest.TimeMillis
 	case s.erasure.Session != "":
-		return !s.hasOpening
+		return !s.sawSessionOpen
 	default:
 		return slices.ContainsFunc(s.erasure.Attachments, func(digest string) bool { return !s.known[digest] })
 	}

@@ -36,10 +36,10 @@ func BundleWithArguments(ctx context.Context, region *client.Client, encoded []b
 func AttachmentsForBundle(ctx context.Context, region *client.Client) certificate.AttachmentsFunc {
 	return func(index int64) ([]attachment.Attachment, error) {
 		attachments, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
-		problem, answered := errors.AsType[*wire.Problem](err)
+		problem, isProblem := errors.AsType[*wire.Problem](err)
 
 		// Another voter can give a complete bundle, so damage is no reason to leave the arguments out.
-		if !answered || problem.Type == wire.TypeAttachmentsDamaged {
+		if !isProblem || problem.Type == wire.TypeAttachmentsDamaged {
 			return attachments, err
 		}
 

@@ -100,10 +100,10 @@ const (
 	FactEntries  = "entries"
 )
 
-// facts collects the facts that have a text.
-type facts []Fact
+// factList collects the facts that have a text.
+type factList []Fact
 
-func (f *facts) add(label, text string) {
+func (f *factList) add(label, text string) {
 	if text != "" {
 		*f = append(*f, Fact{label, text})
 	}
@@ -112,13 +112,13 @@ func (f *facts) add(label, text string) {
 // CallFacts returns the details of a call, starting with the command, as shown by `bizra log show` and the web UI.
 // Times are in now's time zone.
 func CallFacts(call *wire.Call, now time.Time) []Fact {
-	var list facts
+	var list factList
 	list.add(FactCommand, Command(call, 0))
 	if call.ArgumentsState == wire.ArgumentsPrivate {
 		list.add(FactInput, "the agent did not send it; see `disclose` in the constitution")
 	}
 
-	list.add("call", call.ID+", "+callTimes(call, now.Location()))
+	list.add("call", call.ID+", "+formatCallTimes(call, now.Location()))
 	list.add(FactAgent, strings.TrimSuffix(call.AgentID+", for "+call.Person, ", for "))
 	list.add("subagent", call.Subagent)
 	list.add(FactFolder, call.Dir)
@@ -135,10 +135,10 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	list.add("amounts", Amounts(call))
 	list.add("matched", call.Part)
 	list.add(FactMessage, call.Message)
-	list.add(FactApproval, approvalOf(call))
+	list.add(FactApproval, approvalDetails(call))
 	list.add(FactReason, call.Reason)
 	list.add(FactRepeat, EqualCalls(call.Equal, now))
-	list.add(FactResult, resultInFull(call))
+	list.add(FactResult, resultDetails(call))
 	list.add("output", call.Output)
 	list.add("key", call.Key)
 	list.add("context", call.Context)
@@ -156,7 +156,7 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	return list
 }
 
-func (f *facts) addEffects(c *wire.Call) {
+func (f *factList) addEffects(c *wire.Call) {
 	// Only a call from the log of this machine has an id of its own. Its guard has seen the call.
 	source := ""
 	if c.Entry != nil && strings.TrimPrefix(c.ID, "entry-") == strconv.FormatInt(*c.Entry, 10) {
@@ -171,7 +171,7 @@ func (f *facts) addEffects(c *wire.Call) {
 	f.addTargets(c.Targets)
 }
 
-func (f *facts) addTargets(targets effect.Targets) {
+func (f *factList) addTargets(targets effect.Targets) {
 	if targets.Rated() {
 		f.add("snr", fmt.Sprintf("%v (measured on the agent's machine)", targets))
 	}
@@ -182,8 +182,8 @@ func (f *facts) addTargets(targets effect.Targets) {
 	}
 }
 
-// callTimes returns the time of a call, and the one that its agent claims.
-func callTimes(c *wire.Call, zone *time.Location) string {
+// formatCallTimes returns the time of a call, and the one that its agent claims.
+func formatCallTimes(c *wire.Call, zone *time.Location) string {
 	long := func(text string) string { return LocalTime(text).In(zone).Format("2006-01-02 15:04:05 MST") }
 	if c.Claimed != "" {
 		return long(c.At) + "; the agent claims " + long(c.Claimed)
@@ -191,7 +191,7 @@ func callTimes(c *wire.Call, zone *time.Location) string {
 	return long(c.At)
 }
 
-func approvalOf(c *wire.Call) string {
+func approvalDetails(c *wire.Call) string {
 	switch {
 	case c.Approve != "":
 		return "pending: `bizra approve " + c.Approve + "`"
@@ -220,7 +220,7 @@ func approvalOf(c *wire.Call) string {
 	return ""
 }
 
-func resultInFull(c *wire.Call) string {
+func resultDetails(c *wire.Call) string {
 	text := ResultOf(c)
 	switch {
 	case text == "", text == NotReported:

@@ -24,14 +24,14 @@ func (emptyRegion) RoundTrip(*http.Request) (*http.Response, error) {
 }
 
 // A finder publishes a passage again once it has forgotten it. Package sdk/go/integration tests that against a node.
-func TestPassageFinder_ForgetsPublishedPassagesAfterRepeatInterval(t *testing.T) {
+func TestPassageFinder_ForgetsPublishedPassagesAfterRepublishInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := client.Config{URLs: []string{"http://eu"}, HTTPClient: &http.Client{Transport: emptyRegion{}}}
 		finder := &PassageFinder{Region: check.Must(client.New(cfg))}
 		check.Must(finder.Round(t.Context()))
 		finder.published["a passage"] = 2
 
-		<-time.After(repeatInterval - time.Second)
+		<-time.After(republishInterval - time.Second)
 		check.Must(finder.Round(t.Context()))
 		if len(finder.published) != 1 {
 			t.Errorf("just before the interval ends, the published passages are %v, want one", finder.published)

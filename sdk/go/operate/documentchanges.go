@@ -20,16 +20,16 @@ import (
 
 // RegionChanges describes the changes in the next federation document, one line per region. mirrors is the result of
 // [Mirrors].
-func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
-	for i := range was.Regions {
-		if _, stays := next.Region(was.Regions[i].Name); !stays {
-			lines = append(lines, was.Regions[i].Name+": leaves the federation")
+func RegionChanges(current, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
+	for i := range current.Regions {
+		if _, stays := next.Region(current.Regions[i].Name); !stays {
+			lines = append(lines, current.Regions[i].Name+": leaves the federation")
 		}
 	}
 
 	for i := range next.Regions {
 		r := &next.Regions[i]
-		old, known := was.Region(r.Name)
+		old, known := current.Region(r.Name)
 		var changes []string
 		switch {
 		case !known:
@@ -42,28 +42,28 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 					fmt.Sprintf("rejoins with new keys and the first %d entries of its ledger", r.Keeps.Entries),
 				}
 			}
-			changes = append(changes, mirrors[r.Name].losses(r.Keeps.Entries)...)
-			changes = append(changes, mirrors[r.Name].whereabouts()...)
+			changes = append(changes, mirrors[r.Name].describeLosses(r.Keeps.Entries)...)
+			changes = append(changes, mirrors[r.Name].describeSetAside()...)
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
 			changes = []string{"rotates its keys"}
 		}
 
-		changes = append(changes, partChanges(old, r)...)
+		changes = append(changes, describeSettingChanges(old, r)...)
 		if len(changes) > 0 {
 			lines = append(lines, r.Name+": "+strings.Join(changes, "; "))
 		}
 	}
 
-	if LowersFaultTolerance(was, next) {
+	if LowersFaultTolerance(current, next) {
 		lines = append(lines, fmt.Sprintf("the number of faulty regions that can be tolerated drops from %d to %d",
-			federation.FaultsTolerated(len(was.Regions)), federation.FaultsTolerated(len(next.Regions))))
+			federation.FaultsTolerated(len(current.Regions)), federation.FaultsTolerated(len(next.Regions))))
 	}
 	return lines
 }
 
 // LowersFaultTolerance reports whether the next federation document tolerates fewer Byzantine regions.
-func LowersFaultTolerance(was, next *federation.Document) bool {
-	return federation.FaultsTolerated(len(next.Regions)) < federation.FaultsTolerated(len(was.Regions))
+func LowersFaultTolerance(current, next *federation.Document) bool {
+	return federation.FaultsTolerated(len(next.Regions)) < federation.FaultsTolerated(len(current.Regions))
 }
 
 // Mirror describes what a node knows of another region's ledger.
@@ -93,8 +93,8 @@ func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 	return mirrors
 }
 
-// losses describes what a region gives up if it keeps only some entries.
-func (m Mirror) losses(keeps int64) []string {
+// describeLosses describes what a region gives up if it keeps only some entries.
+func (m Mirror) describeLosses(keeps int64) []string {
 	lost := max(m.Entries, m.Attested) - keeps
 	if lost <= 0 {
 		return nil
@@ -103,52 +103,52 @@ func (m Mirror) losses(keeps int64) []string {
 		format.Count(lost, "known entry", "known entries"), max(0, m.Attested-keeps))}
 }
 
-// whereabouts says what becomes of the mirror when its region begins a new generation.
-func (m Mirror) whereabouts() []string {
+// describeSetAside says what becomes of the mirror when its region begins a new generation.
+func (m Mirror) describeSetAside() []string {
 	if m.Entries == 0 {
 		return nil
 	}
 	return []string{"your voters will set aside their mirror of it and keep it for their retention period"}
 }
 
-// partChanges describes the changes of a region's operators, voters and market.
-func partChanges(was, next *federation.Region) (changes []string) {
+// describeSettingChanges describes the changes of a region's operators, voters and market.
+func describeSettingChanges(current, next *federation.Region) (changes []string) {
 	add := func(changed bool, format string, args ...any) {
 		if changed {
 			changes = append(changes, fmt.Sprintf(format, args...))
 		}
 	}
 
-	added := keysBeside(next.Operators, was.Operators)
-	removed := keysBeside(was.Operators, next.Operators)
+	added := formatKeysNotIn(next.Operators, current.Operators)
+	removed := formatKeysNotIn(current.Operators, next.Operators)
 	add(added != "", "adds operators %s", added)
 	add(removed != "", "removes operators %s", removed)
 	needed := max(next.OperatorsNeeded, 1)
-	add(needed != max(was.OperatorsNeeded, 1), "requires %d operators to sign a change", needed)
-	add(next.RecoveryKey != was.RecoveryKey, "sets the recovery key to %.16s…", next.RecoveryKey)
-	add(next.SingleOwner != was.SingleOwner, "sets single_owner (all agents share memories) to %t", next.SingleOwner)
+	add(needed != max(current.OperatorsNeeded, 1), "requires %d operators to sign a change", needed)
+	add(next.RecoveryKey != current.RecoveryKey, "sets the recovery key to %.16s…", next.RecoveryKey)
+	add(next.SingleOwner != current.SingleOwner, "sets single_owner (all agents share memories) to %t", next.SingleOwner)
 	for _, v := range next.Voters {
 		same := func(old federation.Voter) bool {
 			return old.Name == v.Name && old.NodeKey == v.NodeKey && slices.Equal(old.Addresses, v.Addresses)
 		}
 		details := append([]string{v.Name, fmt.Sprintf("%.16s…", v.NodeKey)}, v.Addresses...)
-		add(!slices.ContainsFunc(was.Voters, same), "lists voter %s", strings.Join(details, " "))
+		add(!slices.ContainsFunc(current.Voters, same), "lists voter %s", strings.Join(details, " "))
 	}
 
-	for _, v := range was.Voters {
-		stays := slices.ContainsFunc(next.Voters, func(now federation.Voter) bool { return now.Name == v.Name })
+	for _, v := range current.Voters {
+		stays := slices.ContainsFunc(next.Voters, func(description federation.Voter) bool { return description.Name == v.Name })
 		add(!stays, "no longer lists voter %s", v.Name)
 	}
 
 	if next.Market != nil {
-		now := DescribeMarket(next.Market)
-		add(was.Market == nil || now != DescribeMarket(was.Market), "has a market with %s", now)
+		description := DescribeMarket(next.Market)
+		add(current.Market == nil || description != DescribeMarket(current.Market), "has a market with %s", description)
 	}
 	return changes
 }
 
-// keysBeside returns the keys that are not among others, shortened to 16 digits.
-func keysBeside(keys, others []federation.Key) string {
+// formatKeysNotIn returns the keys that are not among others, shortened to 16 digits.
+func formatKeysNotIn(keys, others []federation.Key) string {
 	var list []string
 	for _, k := range keys {
 		if !slices.Contains(others, k) {
@@ -159,9 +159,9 @@ func keysBeside(keys, others []federation.Key) string {
 }
 
 // ConstitutionChanges returns a diff of two documents' constitutions, or "" if they are equal.
-func ConstitutionChanges(was, next *federation.Document) string {
+func ConstitutionChanges(current, next *federation.Document) string {
 	var texts [2]bytes.Buffer
-	for i, d := range []*federation.Document{was, next} {
+	for i, d := range []*federation.Document{current, next} {
 		whole := *next // everything else is equal, so the diff shows only the constitution
 		whole.Constitution = d.Constitution
 		_ = json.Indent(&texts[i], whole.Canonical(), "", "  ") // the canonical form is valid JSON
@@ -175,44 +175,44 @@ func ConstitutionChanges(was, next *federation.Document) string {
 	}
 
 	return fmt.Sprintf("--- constitution, version %d (active)\n+++ constitution, version %d (proposed)\n@@%s",
-		was.Version, next.Version, lines)
+		current.Version, next.Version, lines)
 }
 
 // ApprovalsMissing returns a message describing the approvals that a federation document still requires, or "" if it
 // has enough. next is nil if the node does not have the document.
-func ApprovalsMissing(was, next *federation.Document, approved []string) string {
-	var concerned []string
+func ApprovalsMissing(current, next *federation.Document, approved []string) string {
+	var affected []string
 	if next != nil {
-		concerned = slices.DeleteFunc(was.ChangedRegions(next), func(name string) bool {
+		affected = slices.DeleteFunc(current.ChangedRegions(next), func(name string) bool {
 			return slices.Contains(approved, name)
 		})
 	}
 
-	more := federation.DecisionQuorum(len(was.Regions)) - len(approved)
-	names := strings.Join(concerned, " and ")
+	missing := federation.DecisionQuorum(len(current.Regions)) - len(approved)
+	names := strings.Join(affected, " and ")
 	switch {
-	case more <= 0 && names == "":
+	case missing <= 0 && names == "":
 		return ""
-	case more <= len(concerned):
+	case missing <= len(affected):
 		return "It requires approval from " + names + " (affected by the change)."
 	case names == "":
-		return fmt.Sprintf("It requires approval from %d more.", more)
+		return fmt.Sprintf("It requires approval from %d more.", missing)
 	}
 
-	return fmt.Sprintf("It requires approval from %d more, including %s (affected by the change).", more, names)
+	return fmt.Sprintf("It requires approval from %d more, including %s (affected by the change).", missing, names)
 }
 
 // VotesMissing returns a message if too few regions can vote to adopt a successor to a federation document, and ""
 // otherwise. status may come from any node.
-func VotesMissing(was *federation.Document, status *wire.Status) string {
+func VotesMissing(current *federation.Document, status *wire.Status) string {
 	unable := status.CannotVote()
-	needed := federation.DecisionQuorum(len(was.Regions))
-	if len(was.Regions) == 1 || len(was.Regions)-len(unable) >= needed {
+	needed := federation.DecisionQuorum(len(current.Regions))
+	if len(current.Regions) == 1 || len(current.Regions)-len(unable) >= needed {
 		return ""
 	}
 	return fmt.Sprintf("It cannot be adopted: it requires votes from %d of %d regions, and %s cannot "+
 		"vote (recovered or equivocating). See docs/cluster/federation.md#too-many-regions-cannot-vote.",
-		needed, len(was.Regions), format.List(unable))
+		needed, len(current.Regions), format.List(unable))
 }
 
 // ReadmissionWarning returns a warning if a federation document readmits a region that is still running, and ""

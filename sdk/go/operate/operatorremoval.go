@@ -24,15 +24,15 @@ func FateOf(g *wire.Grant, removals []entry.Removal) Fate {
 		return Unaffected
 	}
 
-	isSettled := state == grant.Active && g.Kind != string(grant.KindInvitation)
-	isPersonal := isSettled && g.Role == string(grant.Operator)
+	isActiveCredential := state == grant.Active && g.Kind != string(grant.KindInvitation)
+	isOperatorLogin := isActiveCredential && g.Role == string(grant.Operator)
 
 	fate := Unaffected
 	for _, issuer := range []*wire.Issuer{{Operator: g.Operator, Entry: g.Issued}, g.AcceptedBy, g.TeamsBy} {
 		for _, removal := range removals {
 			switch {
 			case issuer == nil || issuer.Operator != removal.Operator.String():
-			case removal.KeepsEntry(issuer.Entry) && !isPersonal:
+			case removal.KeepsEntry(issuer.Entry) && !isOperatorLogin:
 				fate = max(fate, Kept)
 			default:
 				fate = Revoked
@@ -40,8 +40,8 @@ func FateOf(g *wire.Grant, removals []entry.Removal) Fate {
 		}
 	}
 
-	votes := isSettled && (g.Role == string(grant.Voter) || g.Role == string(grant.Region))
-	if fate == Revoked && votes {
+	isVoterOrRegion := isActiveCredential && (g.Role == string(grant.Voter) || g.Role == string(grant.Region))
+	if fate == Revoked && isVoterOrRegion {
 		return Outlives
 	}
 	return fate

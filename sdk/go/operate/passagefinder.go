@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	pollInterval   = 10 * time.Second
-	repeatInterval = time.Hour // after which a passage is published again
-	reportAgeMax   = 30 * 24 * time.Hour
-	pagesMax       = 40  // of entries in one search
-	perOwnerMax    = 200 // reports, so that one owner cannot fill a search
+	reportPollInterval = 10 * time.Second
+	republishInterval  = time.Hour // after which a passage is published again
+	reportAgeMax       = 30 * 24 * time.Hour
+	searchPagesMax     = 40  // of entries in one search
+	reportsPerOwnerMax = 200 // reports, so that one owner cannot fill a search
 
-	operators = ":operators" // they count as one owner; no owner's name has a colon
+	operatorsOwner = ":operators" // they count as one owner; no owner's name has a colon
 )
 
 // ErrNoReader is returned if the client is not authorized to read the region's reports.
@@ -34,9 +34,9 @@ type PassageFinder struct {
 	Region *client.Client
 	Sender client.Sender // the agent that publishes; without a key, nothing is published
 
-	newest    string         // the latest report before the last complete round
-	repeatAt  time.Time      // when published is forgotten
-	published map[string]int // the number of reports, by statement
+	lastReportMarker string         // the latest report before the last complete round
+	republishAt      time.Time      // when published is forgotten
+	published        map[string]int // the number of reports, by statement
 }
 
 // FinderResult is the result of one round.
@@ -48,9 +48,9 @@ type FinderResult struct {
 
 // Watch runs a round after each new report and once an hour, until ctx is done. It retries on error.
 func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, error)) {
-	for periodic.Sleep(ctx, pollInterval) == nil {
-		newest, err := f.newestReport(ctx)
-		if err == nil && newest == f.newest && time.Now().Before(f.repeatAt) {
+	for periodic.Sleep(ctx, reportPollInterval) == nil {
+		marker, err := f.latestReportMarker(ctx)
+		if err == nil && marker == f.lastReportMarker && time.Now().Before(f.republishAt) {
 			continue
 		}
 
@@ -64,8 +64,8 @@ func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, er
 // Round runs one search and publishes the passages not yet published in the current hour. It is safe to retry after an
 // error.
 func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
-	f.newest = ""
-	newest, err := f.newestReport(ctx)
+	f.lastReportMarker = ""
+	marker, err := f.latestReportMarker(ctx)
 	if err != nil {
 		return FinderResult{}, err
 	}
@@ -75,9 +75,9 @@ func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
 	}
 
 	now := time.Now()
-	if !now.Before(f.repeatAt) {
+	if !now.Before(f.republishAt) {
 		f.published = map[string]int{}
-		f.repeatAt = now.Add(repeatInterval)
+		f.republishAt = now.Add(republishInterval)
 	}
 
 	result := FinderResult{Reports: len(reports), Passages: []pattern.Passage{}}
@@ -95,7 +95,7 @@ func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
 		result.Published++
 	}
 
-	f.newest = newest
+	f.lastReportMarker = marker
 	return result, nil
 }
 
@@ -108,8 +108,8 @@ func reportQuery(limit int) wire.EntryQuery {
 	}
 }
 
-// newestReport identifies the latest report. It returns "" if there is none.
-func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
+// latestReportMarker identifies the latest report. It returns "" if there is none.
+func (f *PassageFinder) latestReportMarker(ctx context.Context) (string, error) {
 	page, err := f.Region.Entries(ctx, reportQuery(1), "")
 	if err != nil || len(page.Entries) == 0 || page.Entries[0].Receipt == nil {
 		return "", err
@@ -126,52 +126,52 @@ func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 
 // readReports returns the latest reports that still count.
 func (f *PassageFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
-	read := reading{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
+	collector := reportCollector{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
 	query := reportQuery(wire.PageItemsMax)
-	for range pagesMax {
+	for range searchPagesMax {
 		page, err := f.Region.Entries(ctx, query, "")
 		if err != nil {
 			return nil, err
 		}
 
-		for i := 0; i < len(page.Entries) && len(read.reports) < pattern.ReportsMax; i++ {
-			if err := read.add(ctx, &page.Entries[i]); err != nil {
+		for i := 0; i < len(page.Entries) && len(collector.reports) < pattern.ReportsMax; i++ {
+			if err := collector.addReport(ctx, &page.Entries[i]); err != nil {
 				return nil, err
 			}
 		}
 
-		if page.Next == 0 || len(read.reports) == pattern.ReportsMax {
+		if page.Next == 0 || len(collector.reports) == pattern.ReportsMax {
 			break
 		}
 		query.Before = page.Next
 	}
-	return read.reports, nil
+	return collector.reports, nil
 }
 
-// reading collects the reports of one search.
-type reading struct {
+// reportCollector collects the reports of one search.
+type reportCollector struct {
 	region  *client.Client
 	owners  map[string]string // by signer; "" if it is revoked
 	counts  map[string]int    // of reports, by owner
 	reports []pattern.Report
 }
 
-func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
+func (c *reportCollector) addReport(ctx context.Context, entry *wire.Entry) error {
 	if entry.Sent == nil || entry.Receipt == nil {
 		return ErrNoReader
 	}
-	owner, err := r.ownerOf(ctx, entry.AgentID)
-	if err != nil || owner == "" || r.counts[owner] == perOwnerMax {
+	owner, err := c.lookUpOwner(ctx, entry.AgentID)
+	if err != nil || owner == "" || c.counts[owner] == reportsPerOwnerMax {
 		return err
 	}
-	r.counts[owner]++
+	c.counts[owner]++
 
-	attachments, err := r.region.Attachments(ctx, entry.Receipt.Digest, "")
+	attachments, err := c.region.Attachments(ctx, entry.Receipt.Digest, "")
 	if err != nil || len(attachments) == 0 {
 		return err
 	}
 
-	r.reports = append(r.reports, pattern.Report{
+	c.reports = append(c.reports, pattern.Report{
 		Session:    entry.Sent.Name,
 		Owner:      owner,
 		Text:       attachments[0].Text,
@@ -180,23 +180,23 @@ func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
 	return nil
 }
 
-// ownerOf asks the region, because a report could claim any owner.
-func (r *reading) ownerOf(ctx context.Context, signer string) (string, error) {
+// lookUpOwner asks the region, because a report could claim any owner.
+func (c *reportCollector) lookUpOwner(ctx context.Context, signer string) (string, error) {
 	if strings.HasPrefix(signer, outcome.OperatorPrefix) {
-		return operators, nil
+		return operatorsOwner, nil
 	}
-	if owner, known := r.owners[signer]; known {
+	if owner, known := c.owners[signer]; known {
 		return owner, nil
 	}
 
-	agent, err := r.region.Agent(ctx, signer)
+	agent, err := c.region.Agent(ctx, signer)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return "", err
 	}
 
-	r.owners[signer] = ""
+	c.owners[signer] = ""
 	if err == nil && agent.Revoked == 0 {
-		r.owners[signer] = agent.Owner
+		c.owners[signer] = agent.Owner
 	}
-	return r.owners[signer], nil
+	return c.owners[signer], nil
 }

@@ -37,7 +37,7 @@ func TestRegionChanges(t *testing.T) {
 }
 
 func TestReadmission_WarnsOfRunningRegionAndMissingVotes(t *testing.T) {
-	was := &federation.Document{Version: 1, Regions: make([]federation.Region, 4)}
+	current := &federation.Document{Version: 1, Regions: make([]federation.Region, 4)}
 	next := &federation.Document{
 		Version: 2,
 		Regions: []federation.Region{{Name: "eu", Generation: 2, Keeps: federation.LedgerPrefix{Entries: 7}}},
@@ -73,7 +73,7 @@ func TestReadmission_WarnsOfRunningRegionAndMissingVotes(t *testing.T) {
 		if got := ReadmissionWarning(next, &c.status); !says(got, c.warning) {
 			t.Errorf("%s: the warning is %q, want %q", name, got, c.warning)
 		}
-		if got := VotesMissing(was, &c.status); !says(got, c.blocked) {
+		if got := VotesMissing(current, &c.status); !says(got, c.blocked) {
 			t.Errorf("%s: VotesMissing returns %q, want %q", name, got, c.blocked)
 		}
 	}
