@@ -127,7 +127,8 @@ func CallMetaOf(value pci.Value) CallMeta {
 	return meta
 }
 
-// setStringField avoids reflection, because a node reads the meta of each entry for its index.
+// setStringField sets the field with a JSON name, if it is a string field. It avoids reflection, because a node reads
+// the meta of each entry for its index.
 func (m *CallMeta) setStringField(name, value string) {
 	switch name {
 	case "description":
@@ -183,6 +184,7 @@ func (m *CallMeta) setStringField(name, value string) {
 	}
 }
 
+// setNonStringField sets the field with a JSON name from a value that is not a string. It ignores unknown names.
 func (m *CallMeta) setNonStringField(name string, value pci.Value) {
 	switch name {
 	case "log":
@@ -214,6 +216,7 @@ func (m *CallMeta) setNonStringField(name string, value pci.Value) {
 	}
 }
 
+// readModelMeta decodes meta.inference, or returns nil if that is not an object.
 func readModelMeta(value pci.Value) *ModelMeta {
 	if value.Kind() != pci.ObjectKind {
 		return nil
@@ -223,6 +226,7 @@ func readModelMeta(value pci.Value) *ModelMeta {
 	model := ModelMeta{ModelResponse: &ModelResponse{}}
 	_ = json.Unmarshal(value.AppendCanonical(nil), &model)
 
+	// Only the step that ends the call has a duration, and with it a response.
 	if _, endsCall := value.Get("took_ms"); !endsCall {
 		model.ModelResponse = nil
 		return &model

@@ -69,18 +69,20 @@ func unpackReceipt(text []byte) (*outcome.Receipt, error) {
 	return r, nil
 }
 
-// receiptCodec reads or writes values, so that one list of fields serves both directions. Writing changes no value.
+// receiptCodec encodes or decodes values, so that one list of fields serves both directions. Each of its code methods
+// appends its arguments to buf or, when decoding, sets them from buf. Encoding changes no value.
 type receiptCodec struct {
 	buf       []byte // written so far, or still to be read
 	decoding  bool
 	malformed bool
 }
 
+// codeReceipt encodes or decodes the fields of a packed receipt. Their order is part of the format.
 func (c *receiptCodec) codeReceipt(receipt *outcome.Receipt) {
-	c.codeStrings(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
-		&receipt.Action, &receipt.AgentID)
-	c.codeStrings(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
-	c.codeStrings((*string)(&receipt.Verdict))
+	c.codeStrings(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message,
+		&receipt.Region, &receipt.Action, &receipt.AgentID)
+	c.codeStrings(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality)
+	c.codeStrings(&receipt.PolicyHash, (*string)(&receipt.Verdict))
 	codeInts(c, &receipt.Ends)
 	codeInts(c, &receipt.Version)
 	codeInts(c, &receipt.Time)
@@ -126,6 +128,7 @@ func (c *receiptCodec) codeFate(decision *fate.Decision) {
 	c.codeBool(&decision.Passed)
 }
 
+// codeEffects encodes or decodes a list of effects, preceded by its length.
 func (c *receiptCodec) codeEffects(list *[]effect.Effect) {
 	count := len(*list)
 	codeInts(c, &count)
@@ -148,7 +151,7 @@ func (c *receiptCodec) codeEffects(list *[]effect.Effect) {
 	}
 }
 
-// readBytes reads n bytes. It returns nil if there are not as many.
+// readBytes consumes n bytes. If fewer remain, it marks the input as malformed and returns nil.
 func (c *receiptCodec) readBytes(n int) []byte {
 	if n < 0 || n > len(c.buf) {
 		c.malformed = true
@@ -160,6 +163,7 @@ func (c *receiptCodec) readBytes(n int) []byte {
 	return taken
 }
 
+// codeInts encodes or decodes integers as varints.
 func codeInts[T ~int | ~int64](c *receiptCodec, values ...*T) {
 	for _, value := range values {
 		if !c.decoding {
@@ -177,6 +181,7 @@ func codeInts[T ~int | ~int64](c *receiptCodec, values ...*T) {
 	}
 }
 
+// codeFloats encodes or decodes floats as 8 little-endian bytes each.
 func (c *receiptCodec) codeFloats(values ...*float64) {
 	for _, value := range values {
 		if !c.decoding {
@@ -197,6 +202,7 @@ func (c *receiptCodec) codeFloats(values ...*float64) {
 	}
 }
 
+// codeStrings encodes or decodes UTF-8 strings, each preceded by its length.
 func (c *receiptCodec) codeStrings(values ...*string) {
 	for _, value := range values {
 		length := len(*value)
@@ -219,6 +225,7 @@ type enumeration interface {
 	UnmarshalText(name []byte) error
 }
 
+// codeEnum encodes or decodes an enumeration by its name.
 func (c *receiptCodec) codeEnum(value enumeration) {
 	name := value.String()
 	c.codeStrings(&name)
@@ -228,6 +235,7 @@ func (c *receiptCodec) codeEnum(value enumeration) {
 	}
 }
 
+// codeBool encodes or decodes a boolean as the varint 0 or 1.
 func (c *receiptCodec) codeBool(value *bool) {
 	number := 0
 	if *value {

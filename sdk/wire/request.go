@@ -178,7 +178,8 @@ func (r *Request) Details() (*RequestText, error) {
 	return &details, nil
 }
 
-// applyBoundInput replaces what the request's text claims by what the approval would bind.
+// applyBoundInput replaces the arguments and directory that the request's text claims with those in Bound, which the
+// approval would sign.
 func (r *Request) applyBoundInput(details *RequestText) error {
 	bound, err := pci.Parse([]byte(r.Bound), pci.Limits{})
 	if err != nil || bound.At("tool").String() != r.Tool {

@@ -425,6 +425,7 @@ func (s *Status) CannotVote() (names []string) {
 	return names
 }
 
+// needsNewKeys reports whether the node's region has equivocated or was recovered, and so needs readmission.
 func (s *Status) needsNewKeys() bool {
 	return s.Attestation.Evidence || (s.Recovery != nil && s.Recovery.NeedsReadmission)
 }

@@ -108,6 +108,7 @@ func OpenInvited(ctx context.Context) (*Instance, error) {
 	return instance, err
 }
 
+// newDirectClient returns a client that reaches nodes by their URLs, without an invitation.
 func newDirectClient(ctx context.Context, opts ClientOptions) (_ *Client, err error) {
 	if opts.Nodes == nil {
 		if opts.Nodes, err = configuredNodes(); err != nil {
@@ -191,6 +192,7 @@ func (c *Client) Step(
 	return c.submitTransition(ctx, parent, state, client.Action{Previous: previous})
 }
 
+// submitTransition signs and submits the step that moves parent's session to a state.
 func (c *Client) submitTransition(
 	ctx context.Context, parent *outcome.Receipt, to session.State, act client.Action,
 ) (*outcome.Receipt, error) {
@@ -284,6 +286,8 @@ func wrapUnreachable(err error) error {
 	return fmt.Errorf("%w: check that it is running and reachable from this machine (%w)", ErrUnreachable, err)
 }
 
+// isUnreachable reports whether err is a network failure or a temporary problem, rather than a decision or a
+// cancellation.
 func isUnreachable(err error) bool {
 	if problem, responded := errors.AsType[*wire.Problem](err); responded {
 		return problem.Temporary() && !errors.Is(err, wire.ErrAccessEnded)

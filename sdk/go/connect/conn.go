@@ -40,7 +40,8 @@ type Options struct {
 	FailFast bool
 }
 
-// openHost returns o.Host, or else a host that only makes outgoing connections. If key is nil, that gets a new one.
+// openHost returns o.Host, or else a new host that only makes outgoing connections. If key is nil, the new host gets a
+// random key. closeHost does not close o.Host.
 func (o Options) openHost(key *pci.PrivateKey) (h host.Host, closeHost func() error, err error) {
 	if o.Host != nil {
 		return o.Host, func() error { return nil }, nil
@@ -152,9 +153,9 @@ func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// accessEndedResponse returns the response for a key without access. Its code makes a governor deny calls. Its status makes a
-// client try another voter first, because one that lags behind may be wrong.
+// accessEndedResponse returns the problem response for a key without access. Its code makes a governor deny calls.
 func (c *Conn) accessEndedResponse(request *http.Request, refusal *RefusedError) *http.Response {
+	// This status makes a client try another voter first, because one that lags behind may be wrong.
 	status := http.StatusServiceUnavailable
 	if c.opts.FailFast && refusal.Revoked() {
 		status = http.StatusForbidden

@@ -64,7 +64,7 @@ func Dial(
 			strings.Join(multiaddrs, ", "), err)
 	}
 
-	// The node that answered goes first. One request without retries then shows whether it accepts the key.
+	// The node that responded goes first. One request without retries then shows whether it accepts the key.
 	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
 	noRetries := cfg
 	noRetries.RetriesMax = -1

@@ -40,7 +40,7 @@ func newRefusedError(reason string) *RefusedError {
 	return &RefusedError{Reason: reason, Message: grant.Explain(reason)}
 }
 
-// asRefusedError returns the refusal of a lease or of a stream that err contains, or nil.
+// asRefusedError returns the region's refusal of a lease or of a stream that err contains, or nil if there is none.
 func asRefusedError(err error) *RefusedError {
 	if refusal, ok := errors.AsType[*RefusedError](err); ok {
 		return refusal

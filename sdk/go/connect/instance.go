@@ -29,7 +29,7 @@ const (
 	fileAgentKey = "agent.key"
 	fileProfile  = "profile.json"
 	lockJoin     = "join.lock"  // held while a process redeems the invitation
-	lockUsers    = "users.lock" // shared by all processes; held alone while the last one releases the lease
+	lockUsers    = "users.lock" // shared by all processes; exclusive while the last one releases the lease
 )
 
 const (
@@ -48,6 +48,7 @@ var withheldPattern = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
 // which the child uses to find the instance its parent created. The Python and TypeScript SDKs use the same format.
 func Withhold(code string) string { return "withheld-" + hashCode(code) }
 
+// hashCode returns the short hash of an invitation code that names the instance's directories.
 func hashCode(code string) string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(code))))
 }
@@ -90,6 +91,8 @@ func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 	return dir, nil
 }
 
+// loadInvitation sets the directory's invitation and code ID from a value of [InvitationEnv]: an agent's code, the path
+// of a file with one, or a result of [Withhold].
 func (d *InstanceDir) loadInvitation(value string) (err error) {
 	if match := withheldPattern.FindStringSubmatch(value); match != nil {
 		d.codeID = match[1]
@@ -99,13 +102,14 @@ func (d *InstanceDir) loadInvitation(value string) (err error) {
 	if d.invitation, err = ReadInvitation(value); err != nil {
 		return err
 	}
-	if !IsInvitation(value) { // it names a file, which may get another line
+	if !IsInvitation(value) { // it names a file, whose code may be replaced
 		value = d.invitation.String()
 	}
 	d.codeID = hashCode(value)
 	return d.invitation.CheckRole(grant.Agent)
 }
 
+// isPrivateDir reports whether dir is a real directory that the current user owns and nobody else can access.
 func isPrivateDir(dir string) bool {
 	info, err := os.Lstat(dir)
 	if err != nil {

@@ -33,7 +33,7 @@ const (
 	invitationBytesMax = 8 << 10
 	addressesMax       = 9 // three for each of three voters
 	nameBytesMax       = 63
-	codeBase           = 62 // only letters and digits, so that a double click selects a whole line
+	codeBase           = 62 // only letters and digits, so that a double click selects a whole code
 )
 
 const checksumBytes = 4
@@ -101,8 +101,7 @@ func (inv *Invitation) String() string {
 	return InvitationPrefix + number.Text(codeBase)
 }
 
-// packAddresses returns binary multiaddrs. A peer ID is most of an address, so it is left out if it repeats the one
-// before.
+// packAddresses encodes at most addressesMax multiaddrs in binary, and skips those that are invalid or lack a peer ID.
 func packAddresses(texts []string) (packed [][]byte) {
 	var previous *ma.Component
 	for _, text := range texts {
@@ -115,6 +114,8 @@ func packAddresses(texts []string) (packed [][]byte) {
 		if len(transport) == 0 || peerID.Code() != ma.P_P2P {
 			continue
 		}
+
+		// A peer ID is most of an address, so omit it if it repeats the previous one.
 		if peerID.Equal(previous) {
 			address = transport
 		}
@@ -125,7 +126,7 @@ func packAddresses(texts []string) (packed [][]byte) {
 	return packed
 }
 
-// unpackAddresses undoes [packAddresses], and leaves out what is no multiaddr.
+// unpackAddresses reverses [packAddresses], and skips invalid multiaddrs.
 func unpackAddresses(packed [][]byte) (texts []string) {
 	peerID := ""
 	for _, data := range packed {
@@ -177,13 +178,14 @@ func ParseInvitation(text string) (*Invitation, error) {
 	copy(inv.Document[:], fields.Document)
 	copy(inv.History[:], fields.History)
 
-	// Writing the line again checks its prefix, its checksum and all lengths.
+	// Encoding the invitation again checks its prefix, its checksum and all lengths.
 	if inv.String() != text || !inv.isComplete() {
 		return nil, ErrInvalidInvitation
 	}
 	return inv, nil
 }
 
+// isComplete reports whether the invitation has a valid role, printable names and an address.
 func (inv *Invitation) isComplete() bool {
 	hasRole := slices.Contains(grant.KindInvitation.Roles(), inv.Role)
 	return hasRole && isPrintableName(inv.Federation) && isPrintableName(inv.Region) && len(inv.Addresses) > 0
@@ -208,7 +210,7 @@ func ReadInvitation(codeOrFile string) (*Invitation, error) {
 
 	content, err := readInvitationFile(text)
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		// The path stays out of the error, because it may be a line without its first characters.
+		// The path stays out of the error, because it may be a code without its first characters.
 		return nil, fmt.Errorf("an invitation must be a code that starts with %s, or a file that contains one: %w",
 			InvitationPrefix, pathErr.Err)
 	}
@@ -295,6 +297,6 @@ func FingerprintOf(g *grant.Grant) string {
 
 // MaskInvitations redacts invitation codes in a string, such as an error message that quotes an argument.
 func MaskInvitations(text string) string {
-	// A shorter word may be a peer ID, and cannot have a whole line.
+	// A shorter word may be a peer ID, and cannot contain a whole code.
 	return regexp.MustCompile(InvitationPrefix+`[0-9A-Za-z]{56,}`).ReplaceAllString(text, InvitationPrefix+"…")
 }

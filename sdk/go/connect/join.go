@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	joinTimeout        = time.Minute // for a region that has responded but cannot decide yet, for example during an election
+	joinTimeout        = time.Minute // for a region that cannot decide yet, as during an election
 	retryPause         = time.Second
 	acceptPollInterval = 2 * time.Second
 )
@@ -84,6 +84,7 @@ func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, e
 	}, nil
 }
 
+// fingerprint returns the [Fingerprint] of all keys that join.
 func (o *JoinOptions) fingerprint() string {
 	keys := [][32]byte{o.Key.Public()}
 	for purpose, key := range o.Keys {
@@ -147,7 +148,7 @@ type Enrollment struct {
 	host host.Host
 }
 
-// Redeem is a lower-level form of [Join] for nodes, which have their own host. who.Key must be the host's key; who.Role
+// Redeem is a lower-level form of [Join] for nodes, which have their own host. invitee.Key must be the host's key; its Role
 // is set from the invitation. If the region is busy or cannot reach a decision, Redeem retries for one minute.
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the invitation or a key is unusable.
@@ -163,7 +164,8 @@ func Redeem(ctx context.Context, h host.Host, inv *Invitation, invitee grant.Inv
 			return nil, err
 		}
 
-		status, err := requestAccessFromAnyVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof, CallKey: inv.Role == grant.Agent})
+		request := p2p.AccessRequest{Proof: proof, CallKey: inv.Role == grant.Agent}
+		status, err := requestAccessFromAnyVoter(ctx, h, finder, request)
 		switch {
 		case err == nil:
 			return &Enrollment{AccessStatus: status, Finder: finder, host: h}, nil
@@ -197,7 +199,7 @@ func (e *Enrollment) AwaitAccepted(ctx context.Context) error {
 	}
 }
 
-// signJoinProof signs the proof of access.join.
+// signJoinProof returns the access.join proof for an invitee, signed with the invitation's key.
 func (inv *Invitation) signJoinProof(doc *federation.Document, invitee grant.Invitee) ([]byte, error) {
 	invitee.Role = inv.Role
 	secret := inv.Key()
@@ -216,12 +218,14 @@ func signDraft(draft pci.Draft, key pci.Signer) ([]byte, error) {
 	return proof.Canonical(), nil
 }
 
-// fetchAccessStatus returns the status of the host's key, also if its access has ended. It needs no secret and no quorum.
-// For a key that the region does not know, it returns a [*RefusedError].
+// fetchAccessStatus returns the status of the host's key, even if its access has ended. It needs no secret and no
+// quorum. For a key that the region does not know, it returns a [*RefusedError].
 func fetchAccessStatus(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
 	return requestAccessFromAnyVoter(ctx, h, finder, p2p.AccessRequest{})
 }
 
+// requestAccessFromAnyVoter sends a request to the voter that the finder selects. After any error but a refusal, the
+// finder prefers another voter.
 func requestAccessFromAnyVoter(
 	ctx context.Context, h host.Host, finder *discover.Finder, request p2p.AccessRequest,
 ) (p2p.AccessStatus, error) {

@@ -19,10 +19,10 @@ import (
 
 const (
 	renewInterval       = grant.LeaseMillis * time.Millisecond / 4
-	checkInterval       = 30 * time.Second // between two looks at the wall clock, to see whether a renewal is due
+	checkInterval       = 30 * time.Second // between two checks whether a renewal is due
 	renewTimeout        = 5 * time.Second  // for the renewal before a request
 	releaseTimeout      = 3 * time.Second  // a program that stops must not wait long for a region that is down
-	unloggedFailuresMax = 2                // that are not logged: at its start, a node has no connection yet
+	unloggedFailuresMax = 2                // a node that has just started has no connection yet
 )
 
 // VoterSelector chooses the voter for each [Lease] request. It is implemented by discover.Finder.
@@ -84,8 +84,8 @@ func (l *Lease) release(ctx context.Context) error {
 	return err
 }
 
-// submitLeaseProof sends a voter the proof that prove signs. The voter gives the document for it, because a holder whose lease
-// has lapsed could not follow the changes.
+// submitLeaseProof fetches the key's status from a voter. If the key has a lease, it submits the proof that signProof
+// returns. The result is the new status or, on error, the previous one.
 func (l *Lease) submitLeaseProof(
 	ctx context.Context, signProof func(*federation.Document, p2p.AccessResponse) ([]byte, error),
 ) (_ p2p.AccessStatus, err error) {
@@ -100,6 +100,8 @@ func (l *Lease) submitLeaseProof(
 		}
 	}()
 
+	// The voter supplies the document for the proof, because a holder whose lease has lapsed could not follow the
+	// changes.
 	request := p2p.AccessRequest{Document: true}
 	if l.Invitation != nil {
 		request.Known = p2p.Known{l.Invitation.Document}
@@ -136,8 +138,8 @@ type renewer struct {
 	renew func(context.Context) (p2p.AccessStatus, error)
 	log   *slog.Logger
 
-	lock   chan struct{}    // held during a renewal
-	status p2p.AccessStatus // from the last successful one; under turn
+	lock   chan struct{}    // held during a renewal; a channel, so that waiting can be canceled
+	status p2p.AccessStatus // from the last successful one; guarded by lock
 
 	// In Unix milliseconds, because only the wall clock runs while a machine is suspended or a container is frozen.
 	renewedAtMillis atomic.Int64
@@ -148,6 +150,7 @@ func newRenewer(renew func(context.Context) (p2p.AccessStatus, error), log *slog
 	return &renewer{renew: renew, log: log, lock: make(chan struct{}, 1)}
 }
 
+// isWithinPeriodOfNow reports whether a time is less than period before or after the wall clock's time.
 func isWithinPeriodOfNow(period time.Duration, unixMillis int64) bool {
 	return time.Since(time.UnixMilli(unixMillis)).Abs() < period
 }
@@ -180,10 +183,10 @@ func (r *renewer) run(ctx context.Context) (held bool) {
 	return true
 }
 
-// renewBeforeRequest renews the lease if that is due, and fails only if the region refuses. A renewal needs a quorum, but a
-// request for the status must work without one. The voter that gets the request checks the access itself.
+// renewBeforeRequest renews the lease if that is due and has not just failed. It fails only if the region refuses.
 func (r *renewer) renewBeforeRequest(ctx context.Context) error {
-	if isWithinPeriodOfNow(renewInterval, r.renewedAtMillis.Load()) || isWithinPeriodOfNow(checkInterval, r.failedAtMillis.Load()) {
+	if isWithinPeriodOfNow(renewInterval, r.renewedAtMillis.Load()) ||
+		isWithinPeriodOfNow(checkInterval, r.failedAtMillis.Load()) {
 		return nil
 	}
 
@@ -191,6 +194,9 @@ func (r *renewer) renewBeforeRequest(ctx context.Context) error {
 	defer cancel()
 
 	_, err := r.renewIfDue(ctx)
+
+	// A renewal needs a quorum, but a request for the status must work without one. The voter that gets the request
+	// checks the access itself.
 	if err != nil && !errors.Is(err, ErrRefused) {
 		r.failedAtMillis.Store(time.Now().UnixMilli())
 		return nil
@@ -205,7 +211,8 @@ func (r *renewer) renewNow(ctx context.Context) error {
 	return err
 }
 
-// renewIfDue returns a [*RefusedError] if the key has no access.
+// renewIfDue renews the lease unless that was done within renewInterval, and returns the key's status. It returns a
+// [*RefusedError] if the key has no access.
 func (r *renewer) renewIfDue(ctx context.Context) (p2p.AccessStatus, error) {
 	select {
 	case r.lock <- struct{}{}:

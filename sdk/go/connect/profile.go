@@ -160,7 +160,7 @@ func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Doc
 
 	finder := discover.NewFinder(h, p.Document, p.Region, nodes, p.knownVoters())
 	if len(p.Addresses) > 0 {
-		first, _ := p2p.ParseAddress(p.Addresses[0]) // nodes has checked it
+		first, _ := p2p.ParseAddress(p.Addresses[0]) // seedNodes has checked it
 		err = finder.Meet(ctx, first)
 	} else {
 		_, err = finder.Voter(ctx)
@@ -211,7 +211,8 @@ func (p *Profile) knownVoters() []byte {
 	return state
 }
 
-// newVoterSaver returns the function that saves the states of a finder, which began with the state loaded.
+// newVoterSaver returns the function that saves a finder's state next to the profile. loaded is the state with which
+// the finder started.
 func (p *Profile) newVoterSaver(loaded []byte) func(state []byte) error {
 	if p.path == "" {
 		return func([]byte) error { return nil }

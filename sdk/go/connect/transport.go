@@ -54,14 +54,15 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 	return response, nil
 }
 
-// shouldFailOver reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
+// shouldFailOver reports whether a response shows that this voter is busy or unavailable, so that another may do
+// better. A 429 with a receipt is the decision of the whole region.
 func shouldFailOver(response *http.Response) bool {
 	isProblem := response.Header.Get("Content-Type") == wire.MediaProblem
 	busy := response.StatusCode == http.StatusTooManyRequests && isProblem
 	return busy || response.StatusCode == http.StatusServiceUnavailable
 }
 
-// releasingBody keeps the connection open until the response has been read.
+// releasingBody is a response body that calls done when it is closed. Until then, the connection stays open.
 type releasingBody struct {
 	io.ReadCloser
 	done func()
@@ -97,6 +98,7 @@ func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	return t.resend(request)
 }
 
+// resend sends a request a second time. It fails if the body cannot be read again.
 func (t *leasedTransport) resend(request *http.Request) (_ *http.Response, err error) {
 	if request.Body == nil || request.Body == http.NoBody {
 		return t.next.RoundTrip(request)
@@ -112,7 +114,7 @@ func (t *leasedTransport) resend(request *http.Request) (_ *http.Response, err e
 	return t.next.RoundTrip(again)
 }
 
-// closeBody does what a transport must do also for a request that it does not send.
+// closeBody closes the body of a request that is not sent, as [http.RoundTripper] requires.
 func closeBody(request *http.Request) {
 	if request.Body != nil {
 		_ = request.Body.Close()

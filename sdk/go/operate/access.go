@@ -22,8 +22,9 @@ func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*outcome.Re
 
 // Grant admits up to [grant.BatchMax] keys or tokens without an invitation.
 func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*outcome.Receipt, error) {
-	forOperator := slices.ContainsFunc(items, func(i grant.Item) bool { return i.Role == grant.Operator })
-	return o.submitAccessAction(ctx, Action{Name: action.AccessGrant, needsCosigners: forOperator}, grant.Batch{Add: items}.Data)
+	admitsOperator := slices.ContainsFunc(items, func(i grant.Item) bool { return i.Role == grant.Operator })
+	act := Action{Name: action.AccessGrant, needsCosigners: admitsOperator}
+	return o.submitAccessAction(ctx, act, grant.Batch{Add: items}.Data)
 }
 
 // Accept accepts pending grants; see [grant.Batch]. An approver is assigned the teams in its [wire.Grant]. A new voter
@@ -40,8 +41,9 @@ func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.R
 		}
 	}
 
-	forOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.Operator) })
-	return o.submitAccessAction(ctx, Action{Name: action.AccessGrant, needsCosigners: forOperator}, grant.Batch{Accept: refs}.Data)
+	admitsOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.Operator) })
+	act := Action{Name: action.AccessGrant, needsCosigners: admitsOperator}
+	return o.submitAccessAction(ctx, act, grant.Batch{Accept: refs}.Data)
 }
 
 // Revoke permanently revokes grants and all access derived from them. reason may be empty.
@@ -63,7 +65,8 @@ func (o *Operator) Revoke(ctx context.Context, reason string, grants ...wire.Gra
 	return o.submitAccessAction(ctx, Action{Name: action.AccessRevoke, needsCosigners: revokesAnotherOperator}, data)
 }
 
-// submitAccessAction submits an action whose data names the region's ledger.
+// submitAccessAction submits an access action. Its data names the region's ledger, so data builds it from the node's
+// active federation document and region.
 func (o *Operator) submitAccessAction(
 	ctx context.Context, a Action, data func(*federation.Document, string) map[string]any,
 ) (*outcome.Receipt, error) {
@@ -76,6 +79,7 @@ func (o *Operator) submitAccessAction(
 	return o.Do(ctx, a)
 }
 
+// grantRefs returns the name and key by which an action refers to each grant.
 func grantRefs(grants []wire.Grant) ([]grant.Ref, error) {
 	refs := make([]grant.Ref, len(grants))
 	for i := range grants {
@@ -88,15 +92,16 @@ func grantRefs(grants []wire.Grant) ([]grant.Ref, error) {
 	return refs, nil
 }
 
-// NewToken returns a random 256-bit bearer token and the item to pass to [Operator.Grant] to record its hash. valid is
-// the token lifetime; if it is 0, the token is valid until revoked.
+// NewToken returns a random 256-bit bearer token and the item to pass to [Operator.Grant] to record its hash. If
+// lifetime is 0, the token is valid until revoked.
 func (o *Operator) NewToken(name string, role grant.Role, lifetime time.Duration) (token string, item grant.Item) {
 	var secret [32]byte
 	_, _ = rand.Read(secret[:]) // never fails
 	token = "bizra_" + hex.EncodeToString(secret[:])
 
 	item = grant.Item{
-		Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token), ValidMillis: lifetime.Milliseconds(),
+		Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token),
+		ValidMillis: lifetime.Milliseconds(),
 	}
 	if role == grant.Operator {
 		item.Operator = o.Key.Public() // it ends with this operator, even if another one submits it

@@ -71,7 +71,7 @@ func (a Action) leavingVoter() (key string) {
 	return key
 }
 
-// withOptional adds a field to the data, unless it is empty.
+// withOptional sets a field of the action's data unless text is empty, and returns the action.
 func (a Action) withOptional(field, text string) Action {
 	if text != "" {
 		a.Data[field] = text

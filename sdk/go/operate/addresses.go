@@ -45,7 +45,8 @@ func ContactAddresses(status *wire.Status, peers []wire.Peer) []string {
 	return slices.Concat(voters[:min(len(voters), contactVotersMax)]...)
 }
 
-// addObservedAddress adds where a voter was seen to its recorded addresses, because it may have moved. A name moves with it.
+// addObservedAddress returns a voter's recorded addresses plus the first one at which it was observed, because it may
+// have moved. A recorded DNS name needs no such addition, because it follows the voter.
 func addObservedAddress(recorded, observed []string) []string {
 	switch {
 	case len(recorded) == 0:
@@ -57,9 +58,7 @@ func addObservedAddress(recorded, observed []string) []string {
 	}
 }
 
-// bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
-// Loopback addresses are the last resort. An announced localhost, such as a container's published port, takes only the
-// last place, because other machines cannot use it.
+// bestAddresses selects at most addressesPerVoterMax of one node's multiaddrs, and strips their /p2p suffix.
 func bestAddresses(all []string) []string {
 	// TCP comes first, because firewalls drop UDP more often.
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b string) int {
@@ -81,6 +80,7 @@ func bestAddresses(all []string) []string {
 		}
 	}
 
+	// DNS names outlast IP addresses, so they replace them. Loopback addresses are the last resort.
 	best := dnsNames
 	if len(best) == 0 {
 		best = routable
@@ -89,6 +89,8 @@ func bestAddresses(all []string) []string {
 		best = loopback
 	}
 
+	// An announced localhost, such as a container's published port, gets only the last place, because other machines
+	// cannot use it.
 	published = published[:min(len(published), 1)]
 	best = best[:min(len(best), addressesPerVoterMax-len(published))]
 	return append(best, published...)

@@ -68,7 +68,7 @@ func (a *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner,
 	return signer, err
 }
 
-// findAgentID returns the id of the agent with a key, or [wire.ErrNotFound].
+// findAgentID returns the ID under which a key is registered as an agent, or [wire.ErrNotFound].
 func findAgentID(ctx context.Context, region *client.Client, key federation.Key) (string, error) {
 	ctx, cancel := withRegionTimeout(ctx)
 	defer cancel()
@@ -118,11 +118,14 @@ func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) 
 	return receipt, checkReceipt("report", receipt, err)
 }
 
+// reject submits the rejection of a request. If the region denies that proof, the error matches [ErrDenied].
 func (s *ApprovalSigner) reject(ctx context.Context, request *wire.Request, reason string) error {
 	receipt, err := s.region.Reject(ctx, request, reason, s.sender)
 	return checkReceipt("rejection", receipt, err)
 }
 
+// checkReceipt turns the result of a submission into an error for the user, or nil if the region accepted the proof.
+// what names the proof in that error, such as "approval".
 func checkReceipt(what string, receipt *outcome.Receipt, err error) error {
 	switch {
 	case err != nil:

@@ -28,7 +28,7 @@ const (
 	ListCallsMax = 500 // for a table, or a lookup by ID
 )
 
-// localAdditionsMax limits the calls that a machine adds to an incomplete list, because each costs a request.
+// localAdditionsMax limits the local calls that are added to an incomplete list, because each costs a request.
 const localAdditionsMax = 10
 
 // Passphrase prompts the user for a key's passphrase.
@@ -49,7 +49,7 @@ type Approver struct {
 	// Workstation is nil unless the user's own agents run on this machine.
 	Workstation Workstation
 
-	revealed atomic.Pointer[[]wire.Request] // what the key has read last
+	revealed atomic.Pointer[[]wire.Request] // the result of the last [RevealCall], with the hidden fields
 }
 
 // Workstation provides the private details of calls made by agents on the user's own machine.
@@ -87,6 +87,8 @@ func (a *Approver) Pending(ctx context.Context, id string, countMax int) (Pendin
 	return list, err
 }
 
+// parseCallIDPrefix returns the call ID prefix of an approval ID such as 5c1e90ab77d4-17. valid reports whether the
+// prefix is hexadecimal and long enough.
 func parseCallIDPrefix(id string) (digits string, valid bool) {
 	digits, _, _ = strings.Cut(id, "-")
 	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
@@ -108,7 +110,8 @@ func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	return call, nil
 }
 
-// listCalls returns the calls whose ids begin with some digits. With all, it includes those for other keys.
+// listCalls returns the region's and the workstation's calls whose IDs begin with digits, oldest first. With
+// includeOthers, it also lists those that another key must approve.
 func (a *Approver) listCalls(ctx context.Context, digits string, includeOthers bool, countMax int) (PendingCalls, error) {
 	list, err := a.readInbox(ctx, client.InboxQuery{Approver: a.Public, Call: digits}, countMax)
 
@@ -138,6 +141,7 @@ func (a *Approver) listCalls(ctx context.Context, digits string, includeOthers b
 	return list, err
 }
 
+// addCallsForOthers adds the calls of an unfiltered list that l lacks, and marks them as NotYours.
 func (l *PendingCalls) addCallsForOthers(all PendingCalls) {
 	l.More = all.More
 	for _, call := range all.Calls {
@@ -148,6 +152,7 @@ func (l *PendingCalls) addCallsForOthers(all PendingCalls) {
 	}
 }
 
+// addLocalCalls fills in the arguments of the workstation's own calls, and adds those that the list lacks.
 func (l *PendingCalls) addLocalCalls(ctx context.Context, workstation Workstation, digits string) {
 	if !l.More {
 		l.Calls = workstation.Complete(ctx, l.Calls, digits, math.MaxInt)
@@ -162,7 +167,8 @@ func (l *PendingCalls) addLocalCalls(ctx context.Context, workstation Workstatio
 	}
 }
 
-// readInbox reads an inbox. Without a call's id it leaves out the denials of the last day, which may be many.
+// readInbox fetches the requests that match a query from the region. Unless the query names a call, it omits the
+// rejected and expired requests of the last day, which may be many.
 func (a *Approver) readInbox(ctx context.Context, query client.InboxQuery, countMax int) (list PendingCalls, _ error) {
 	// In this order, a call that is approved in between is not listed twice.
 	states := []outcome.RequestState{outcome.RequestApproved, outcome.RequestPending}
@@ -186,7 +192,8 @@ func (a *Approver) readInbox(ctx context.Context, query client.InboxQuery, count
 	return list, nil
 }
 
-// revealArguments reads the attachments of a call, and those of the page's other calls, which then need no passphrase.
+// revealArguments fetches a call's hidden fields with the approver's key, and caches them for later lists. It also
+// fetches a page of other pending calls, which then need no passphrase.
 func (a *Approver) revealArguments(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error {
 	var revealed []wire.Request
 	for _, query := range []client.InboxQuery{{Call: call.Call}, {State: outcome.RequestPending}} {
@@ -203,12 +210,13 @@ func (a *Approver) revealArguments(ctx context.Context, call *PendingCall, signe
 	return nil
 }
 
+// isAccessDenied reports whether a node responded with HTTP 401 or 403.
 func isAccessDenied(err error) bool {
 	problem, isProblem := errors.AsType[*wire.Problem](err)
 	return isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
 }
 
-// fillRevealedFields completes a hidden request, if the key has read it before.
+// fillRevealedFields copies a request's hidden fields from the cache of [Approver.revealArguments], if they are there.
 func (a *Approver) fillRevealedFields(request *wire.Request) {
 	revealed := a.revealed.Load()
 	if revealed == nil || !request.Hidden {
@@ -273,6 +281,7 @@ func (c *PendingCall) Check(choice Choice) error {
 	}
 }
 
+// checkApproval returns an error that says why the user cannot approve the call in the chosen way, or nil.
 func (c *PendingCall) checkApproval(choice Choice) error {
 	switch {
 	case c.Warning != "":
@@ -339,6 +348,8 @@ func (a *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 	return nil
 }
 
+// submitDecision signs and submits a rejection or an approval. For [ApproveAlways], it first submits the standing
+// approval.
 func (a *Approver) submitDecision(ctx context.Context, call *PendingCall, decision Decision, signer *ApprovalSigner) error {
 	if decision.Choice.isRejection() {
 		return signer.reject(ctx, &call.Request, decision.Reason)
@@ -408,6 +419,7 @@ func (all Approvers) Find(ctx context.Context, id string) (foundBy *Approver, fo
 		case err == nil && found == nil:
 			foundBy = approver
 			found = call
+		// Any other error replaces "not pending".
 		case findErr == nil || errors.Is(findErr, ErrNotPending):
 			findErr = err
 		}
@@ -419,6 +431,7 @@ func (all Approvers) Find(ctx context.Context, id string) (foundBy *Approver, fo
 	return foundBy, found, nil
 }
 
+// isMoreApprovableThan reports whether the user can approve c, but not other.
 func (c *PendingCall) isMoreApprovableThan(other *PendingCall) bool {
 	return c.Allows(ApproveOnce) && !other.Allows(ApproveOnce)
 }

@@ -98,12 +98,14 @@ func (f CopyFinder) AttachmentsOfConversation(ctx context.Context, name, agent s
 	return search.finish(ctx, search.addConversation(ctx, name, agent))
 }
 
+// copySearch is the state of one search. It first adds the selected calls, and then [copySearch.finish] adds their
+// other attempts and the decisions about them.
 type copySearch struct {
 	region  *client.Client
 	erasure Erasure
 
-	found               map[string]bool                   // SHA-256
-	conversationDigests map[string]bool                   // those of them that name a conversation
+	found               map[string]bool                   // SHA-256 digests of the attachments to erase
+	conversationDigests map[string]bool                   // digests of the attachments that name a conversation
 	requests            map[int64]bool                    // entries of the requests of the calls that were found
 	matchers            map[agentIdentity]*attemptMatcher // of the calls that were added
 
@@ -115,18 +117,18 @@ type copySearch struct {
 	scan              *ledgerScan     // nil on any other node
 	known             map[string]bool // see [CopyFinder.Copies]
 	agentRegisteredAt outcome.Time    // when the erasure's agent was registered; 0 if it is unknown
-	sawSessionOpen    bool            // the earliest entry read of the erasure's session has opened it
-	isOpenEnded       bool            // nothing shows where the selection begins: a conversation, or the attempts of a call
+	sawSessionOpen    bool            // the earliest entry read of the erasure's session opened it
+	isOpenEnded       bool            // the selection has no known first entry, such as a conversation
 }
 
-// agentIdentity names an agent with its instances.
+// agentIdentity identifies an agent together with all of its instances.
 type agentIdentity struct{ owner, name string }
 
 func identityOf(call *wire.Call) agentIdentity {
 	return agentIdentity{call.Person, cmp.Or(call.Agent, call.AgentID)}
 }
 
-// attemptMatcher holds the fields that all attempts of one call share.
+// attemptMatcher recognizes the other attempts of one agent's selected calls, by the fields that attempts share.
 type attemptMatcher struct {
 	callIDs, commands map[string]bool // call IDs and arguments
 	conversations     map[string]bool
@@ -135,8 +137,8 @@ type attemptMatcher struct {
 	erasedInputs      map[string]bool // digests of the inputs of erased calls, whose keys are unknown
 }
 
-// matches reports whether a call is one of those attempts. A call with the same arguments is a separate one if it has
-// made its own request, or has run, unless it is a retry or a repeat.
+// matches reports whether a call is an attempt of a selected call. A call with the same arguments is a separate one if
+// it has made its own request, or has run, unless it is a retry or a repeat.
 func (m *attemptMatcher) matches(call *wire.Call) bool {
 	if m.keyedInputs[call.InputDigest] || (m.erasedInputs[call.InputDigest] && hasIdempotencyKey(call)) {
 		return true
@@ -158,13 +160,14 @@ func hasIdempotencyKey(call *wire.Call) bool {
 	return call.Key != "" || call.Retries != 0 || call.Repeats != 0
 }
 
-// commandOf returns the tool and the arguments of a call, as a list has them.
+// commandOf returns a call's tool and arguments, truncated as in a list of calls.
 func commandOf(call *wire.Call) string {
 	listed := *call
 	calls.Shorten(&listed)
 	return describe.Command(&listed, 0)
 }
 
+// newSearch prepares a search, which scans the ledger if the node has pruned entries.
 func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch, error) {
 	status, err := f.Region.Status(ctx)
 	if err != nil {
@@ -187,7 +190,8 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 	return search, nil
 }
 
-// finish completes a search that has not failed, and returns the result.
+// finish adds the other attempts and the decisions of the selected calls, unless err shows that the selection failed.
+// It returns the digests found, and an error if they may be incomplete.
 func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 	if err == nil {
 		err = s.addAttempts(ctx)
@@ -343,7 +347,7 @@ func (s *copySearch) addByArguments(ctx context.Context) error {
 	return nil
 }
 
-// addCall adds the attachments of a call, and notes how to find its other attempts.
+// addCall adds the attachments of a selected call, and teaches its agent's matcher to recognize its other attempts.
 func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.Entry == nil || call.IsEvent() {
 		return nil
@@ -426,8 +430,8 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addCallAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the
-// call's request for [copySearch.addDecisions].
+// addCallAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes
+// the call's request for [copySearch.addDecisions].
 func (s *copySearch) addCallAttachments(ctx context.Context, call *wire.Call) error {
 	if call.RequestEntry != 0 {
 		s.requests[call.RequestEntry] = true
@@ -439,6 +443,7 @@ func (s *copySearch) addCallAttachments(ctx context.Context, call *wire.Call) er
 		}
 	}
 
+	// The erasure itself covers the entries of its session or agent.
 	inSession := call.Session != "" && call.Session == s.erasure.Session
 	if inSession || call.AgentID == s.erasure.AgentID || call.Entry == nil {
 		return nil
@@ -482,6 +487,7 @@ func (s *copySearch) addPendingRequest(ctx context.Context, call *wire.Call) err
 // addDecisions adds the reasons of the decisions about the noted requests. They belong to no session and to another
 // agent. Voters store no reason for a decision that ends no request.
 func (s *copySearch) addDecisions(ctx context.Context) error {
+	// A scan has collected the decisions already.
 	if s.scan == nil {
 		err := errors.Join(s.collectDecisions(ctx, action.ApprovalGrant), s.collectDecisions(ctx, action.ApprovalEnd))
 		if err != nil {
@@ -493,7 +499,7 @@ func (s *copySearch) addDecisions(ctx context.Context) error {
 	return s.addEntryAttachments(ctx, slices.Sorted(maps.Keys(s.decisions))...)
 }
 
-// collectDecisions notes the decisions in the index that have one action, and follow the first of the noted requests.
+// collectDecisions records in s.decisions the indexed entries of one action, from the earliest of s.requests onward.
 func (s *copySearch) collectDecisions(ctx context.Context, actionName string) error {
 	first := slices.Min(slices.Collect(maps.Keys(s.requests)))
 	query := wire.EntryQuery{From: first, Action: actionName, OldestFirst: true}
@@ -513,6 +519,7 @@ func (s *copySearch) collectDecisions(ctx context.Context, actionName string) er
 	return nil
 }
 
+// addEntryAttachments adds the digests of all attachments of the given entries.
 func (s *copySearch) addEntryAttachments(ctx context.Context, entries ...int64) error {
 	for _, index := range entries {
 		attachments, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")

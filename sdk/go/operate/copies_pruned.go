@@ -16,7 +16,8 @@ import (
 
 // The functions in this file are the steps of a [copySearch] on a pruned node.
 
-// scanRows visits the rows of all calls, and notes what the other steps need to know about the entries.
+// scanRows visits the rows of all calls. On the way, it records the decisions, and whether the erasure's session occurs
+// and was opened in the scanned entries.
 func (s *copySearch) scanRows(ctx context.Context, visit func(*calls.Row) error) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Accepted(action.ApprovalGrant) || recorded.Accepted(action.ApprovalEnd) {
@@ -58,8 +59,8 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 	})
 }
 
-// scanForArguments is [copySearch.addByArguments]. It adds every call that has signed a digest, because the latest may
-// come from an agent that only copied the digest.
+// scanForArguments is [copySearch.addByArguments] for a pruned node. It adds every call that has signed one of the
+// erasure's digests, because the latest may come from an agent that only copied the digest.
 func (s *copySearch) scanForArguments(ctx context.Context) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Envelope == nil {

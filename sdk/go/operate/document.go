@@ -82,7 +82,7 @@ type Proposal struct {
 func (o *Operator) Propose(
 	ctx context.Context, current, next *federation.Document, removals ...entry.Removal,
 ) (Proposal, error) {
-	// The operator has seen only the changes, and signs all that next takes over from was.
+	// The operator has seen only the changes, and signs all that next takes over from current.
 	if o.Confirm != nil {
 		if err := o.Confirm(ctx, current.Digest()); err != nil {
 			return Proposal{}, err

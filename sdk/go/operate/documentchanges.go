@@ -85,7 +85,7 @@ func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 	for i := range status.Regions {
 		region := &status.Regions[i]
 
-		// A missing one has size 0.
+		// A missing certificate or lock has size 0.
 		certificate, _ := checkpoint.ParseTreeHead(region.Certificate)
 		lock, _ := checkpoint.ParseTreeHead(region.Lock)
 		mirrors[region.Region] = Mirror{Entries: region.Size, Attested: max(certificate.Size, lock.Size)}
@@ -93,7 +93,8 @@ func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 	return mirrors
 }
 
-// describeLosses describes what a region gives up if it keeps only some entries.
+// describeLosses describes the known entries that a readmitted region gives up if it keeps only the first keeps. It
+// returns nil if there are none.
 func (m Mirror) describeLosses(keeps int64) []string {
 	lost := max(m.Entries, m.Attested) - keeps
 	if lost <= 0 {
@@ -103,7 +104,8 @@ func (m Mirror) describeLosses(keeps int64) []string {
 		format.Count(lost, "known entry", "known entries"), max(0, m.Attested-keeps))}
 }
 
-// describeSetAside says what becomes of the mirror when its region begins a new generation.
+// describeSetAside says what happens to the mirror when its region begins a new generation. It returns nil if the
+// mirror is empty.
 func (m Mirror) describeSetAside() []string {
 	if m.Entries == 0 {
 		return nil
@@ -126,7 +128,9 @@ func describeSettingChanges(current, next *federation.Region) (changes []string)
 	needed := max(next.OperatorsNeeded, 1)
 	add(needed != max(current.OperatorsNeeded, 1), "requires %d operators to sign a change", needed)
 	add(next.RecoveryKey != current.RecoveryKey, "sets the recovery key to %.16s…", next.RecoveryKey)
-	add(next.SingleOwner != current.SingleOwner, "sets single_owner (all agents share memories) to %t", next.SingleOwner)
+	add(next.SingleOwner != current.SingleOwner,
+		"sets single_owner (all agents share memories) to %t", next.SingleOwner)
+
 	for _, v := range next.Voters {
 		same := func(old federation.Voter) bool {
 			return old.Name == v.Name && old.NodeKey == v.NodeKey && slices.Equal(old.Addresses, v.Addresses)
@@ -147,7 +151,7 @@ func describeSettingChanges(current, next *federation.Region) (changes []string)
 	return changes
 }
 
-// formatKeysNotIn returns the keys that are not among others, shortened to 16 digits.
+// formatKeysNotIn lists the keys that are not among others, each shortened to 16 digits.
 func formatKeysNotIn(keys, others []federation.Key) string {
 	var list []string
 	for _, k := range keys {

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AwaitInvitees calls arrived once for each invitee of a non-reusable invitation, including those who have already
+// AwaitInvitees calls onJoin once for each invitee of a non-reusable invitation, including those who have already
 // joined. It returns nil when the invitation is used up, or an error if it expires or is revoked first.
 func AwaitInvitees(
 	ctx context.Context, c *client.Client, invitation *wire.Grant, onJoin func(*wire.Grant) error,
@@ -43,7 +43,8 @@ func AwaitInvitees(
 			return nil
 		}
 		if current.State != string(grant.Active) {
-			return fmt.Errorf("invitation %s is %s (%d of %d uses)", current.Name, current.State, current.Uses, current.Max)
+			return fmt.Errorf("invitation %s is %s (%d of %d uses)",
+				current.Name, current.State, current.Uses, current.Max)
 		}
 
 		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
@@ -52,7 +53,7 @@ func AwaitInvitees(
 	}
 }
 
-// reportNewInvitees calls arrived for the invitees of an invitation's key that are not in seen, and adds them.
+// reportNewInvitees calls onJoin for each invitee of an invitation whose key is not in seen, and adds that key to seen.
 func reportNewInvitees(
 	ctx context.Context, c *client.Client, invitationKey string, seen map[string]bool, onJoin func(*wire.Grant) error,
 ) error {

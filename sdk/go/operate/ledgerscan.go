@@ -29,7 +29,7 @@ type ledgerScan struct {
 	size     int64
 
 	oldest       entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
-	erasedBefore map[string]int64 // for each value that an erasure names, the end of the entries that it covers
+	erasedBefore map[string]int64 // by erased digest, session or agent: the index of its last erasure
 
 	// The tile that is being read, and its attachments by entry. Those are nil until one is needed.
 	tileStart, tileEnd int64
@@ -38,7 +38,8 @@ type ledgerScan struct {
 
 // newLedgerScan prepares a scan of size entries, of which those before first are pruned.
 func (f CopyFinder) newLedgerScan(first, size int64) *ledgerScan {
-	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erasedBefore: map[string]int64{}}
+	erased := map[string]int64{}
+	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erasedBefore: erased}
 }
 
 // isPrunedIndex reports whether a call's name is the index of a pruned entry. No index has leading zeros.
@@ -79,9 +80,10 @@ func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, 
 	return nil
 }
 
-// readTile returns the entries from l.start to l.end.
+// readTile returns the entries from l.tileStart up to l.tileEnd.
 func (l *ledgerScan) readTile(ctx context.Context) ([]*entry.Entry, error) {
-	tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: l.tileStart / torchwood.TileWidth, W: int(l.tileEnd - l.tileStart)}
+	width := int(l.tileEnd - l.tileStart)
+	tile := tlog.Tile{H: torchwood.TileHeight, L: -1, N: l.tileStart / torchwood.TileWidth, W: width}
 	data, err := l.region.Tile(ctx, tile, "")
 	if err != nil {
 		return nil, err
@@ -120,7 +122,7 @@ func (l *ledgerScan) buildRow(recorded *entry.Entry, followups map[int64]*calls.
 	return row
 }
 
-// recordErasure follows [entry.Erasure]: an erasure covers only earlier entries.
+// recordErasure remembers what an entry erases, if anything. As in [entry.Erasure], that covers only earlier entries.
 func (l *ledgerScan) recordErasure(recorded *entry.Entry) {
 	erasure, _ := recorded.Erasure()
 	for _, sum := range erasure.Attachments {
@@ -154,6 +156,7 @@ func (l *ledgerScan) attachmentReader(ctx context.Context) calls.ReadFunc {
 	}
 }
 
+// loadAttachments fetches the attachments of the current tile's entries.
 func (l *ledgerScan) loadAttachments(ctx context.Context) error {
 	l.attachments = map[int64][]attachment.Attachment{}
 	for from := &l.tileStart; from != nil && *from < l.tileEnd; {

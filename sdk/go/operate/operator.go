@@ -91,12 +91,13 @@ func (o *Operator) logf(format string, args ...any) {
 	}
 }
 
-// hasEarlierSignatures reports whether other operators have signed before.
+// hasEarlierSignatures reports whether the operator adds to signatures that other operators have collected.
 func (o *Operator) hasEarlierSignatures() bool {
 	return o.Signed != nil && len(o.Signed.Signatures) > 0
 }
 
-// cosign adds the signatures of further operators to an action's data.
+// cosign adds the signatures of further operators to an action's data, if the action and the region require them. It
+// returns a [*MissingSignaturesError] if there are too few, and [ErrCosignature] if one is invalid.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
 	if op, _ := act.Data["op"].(string); !act.needsCosigners && !action.NeedsOperatorQuorum(act.Name, op) {
 		return nil

@@ -34,7 +34,7 @@ type PassageFinder struct {
 	Region *client.Client
 	Sender client.Sender // the agent that publishes; without a key, nothing is published
 
-	lastReportMarker string         // the latest report before the last complete round
+	lastReportMarker string         // from latestReportMarker, before the last complete round
 	republishAt      time.Time      // when published is forgotten
 	published        map[string]int // the number of reports, by statement
 }
@@ -99,6 +99,7 @@ func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
 	return result, nil
 }
 
+// reportQuery returns the query for accepted reports that are at most reportAgeMax old.
 func reportQuery(limit int) wire.EntryQuery {
 	return wire.EntryQuery{
 		Action:  action.PatternReport,
@@ -108,7 +109,8 @@ func reportQuery(limit int) wire.EntryQuery {
 	}
 }
 
-// latestReportMarker identifies the latest report. It returns "" if there is none.
+// latestReportMarker returns a string that changes when a report is added or the latest one is erased. It returns "" if
+// there is no report.
 func (f *PassageFinder) latestReportMarker(ctx context.Context) (string, error) {
 	page, err := f.Region.Entries(ctx, reportQuery(1), "")
 	if err != nil || len(page.Entries) == 0 || page.Entries[0].Receipt == nil {
@@ -124,7 +126,7 @@ func (f *PassageFinder) latestReportMarker(ctx context.Context) (string, error) 
 	return fmt.Sprint(entry.Receipt.Digest, "/", len(attachments)), err
 }
 
-// readReports returns the latest reports that still count.
+// readReports returns the latest reports that are not erased and whose signers are not revoked.
 func (f *PassageFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
 	collector := reportCollector{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
 	query := reportQuery(wire.PageItemsMax)
@@ -156,6 +158,7 @@ type reportCollector struct {
 	reports []pattern.Report
 }
 
+// addReport adds an entry's report, unless it is erased, its signer is revoked, or its owner has reached the limit.
 func (c *reportCollector) addReport(ctx context.Context, entry *wire.Entry) error {
 	if entry.Sent == nil || entry.Receipt == nil {
 		return ErrNoReader
@@ -180,7 +183,8 @@ func (c *reportCollector) addReport(ctx context.Context, entry *wire.Entry) erro
 	return nil
 }
 
-// lookUpOwner asks the region, because a report could claim any owner.
+// lookUpOwner returns a signer's registered owner, or "" if the signer is unknown or revoked. It asks the region,
+// because a report could claim any owner.
 func (c *reportCollector) lookUpOwner(ctx context.Context, signer string) (string, error) {
 	if strings.HasPrefix(signer, outcome.OperatorPrefix) {
 		return operatorsOwner, nil

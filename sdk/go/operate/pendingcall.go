@@ -62,10 +62,12 @@ func Arguments(input pci.Value) (all []Argument) {
 	return all
 }
 
-// formatArgument returns a value that has a line or a block of its own, so a string needs no quotes to show where it ends. It
-// needs them if it could pass for another kind of value.
+// formatArgument returns the display text of an argument. It gets its own line or block, so a string needs no quotes to
+// show where it ends.
 func formatArgument(value pci.Value) string {
 	text := value.String()
+
+	// Quote a string that is empty or could pass for another kind of JSON value.
 	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
 		return action.PlainJSON(value)
 	}
@@ -90,6 +92,7 @@ func NewPendingCall(request *wire.Request) PendingCall {
 	return call
 }
 
+// parseDetails verifies the request's text, and sets the call's tool, directory, arguments and summary from it.
 func (c *PendingCall) parseDetails() error {
 	details, err := c.Details()
 	if err != nil {
@@ -145,6 +148,7 @@ func (c *PendingCall) DescribeEarlier() string {
 // Approved reports whether the call has an approval that can still be used.
 func (c *PendingCall) Approved() bool { return c.State == outcome.RequestApproved }
 
+// isOpen reports whether the call is pending, or has an approval that it has not used yet.
 func (c *PendingCall) isOpen() bool { return c.State == outcome.RequestPending || c.Approved() }
 
 // Agent returns the name that the agent shares with its instances, omitting the local machine's name.

@@ -63,7 +63,7 @@ func (o *Operator) Promote(ctx context.Context, invitees []wire.Grant, replaces 
 	return promotions, nil
 }
 
-// planPromotions returns a change for each invitee.
+// planPromotions returns the resolved voter change for each invitee. replaces is as in [Operator.Promote].
 func (o *Operator) planPromotions(s *wire.Status, invitees []wire.Grant, replaces string) ([]VoterChange, error) {
 	if replaces != "" && len(invitees) != 1 {
 		return nil, usage.Errorf("%s must be replaced by exactly one node, got %d", replaces, len(invitees))
@@ -77,6 +77,8 @@ func (o *Operator) planPromotions(s *wire.Status, invitees []wire.Grant, replace
 	changes := make([]VoterChange, len(invitees))
 	for i := range invitees {
 		g := &invitees[i]
+
+		// In a retry, the invitee may be a voter already, and then replaces nobody.
 		if !hasVoter(s, g.Key) {
 			changes[i].Leaves = replaces
 		}
@@ -89,7 +91,7 @@ func (o *Operator) planPromotions(s *wire.Status, invitees []wire.Grant, replace
 	return changes, nil
 }
 
-// awaitCatchUp lets invitees follow the ledger as read replicas, and waits until each says that it has size entries.
+// awaitCatchUp accepts invitees as read replicas, and waits until each reports at least size entries.
 func (o *Operator) awaitCatchUp(ctx context.Context, invitees []wire.Grant, size int64) error {
 	unaccepted := slices.DeleteFunc(slices.Clone(invitees), func(g wire.Grant) bool { return g.Accepted })
 	if len(unaccepted) > 0 {

@@ -39,7 +39,8 @@ func (o *Operator) SetTeams(ctx context.Context, name string, teams []string) (*
 	return o.Do(ctx, change)
 }
 
-// findTeamMemberKey returns the key of the grant with a name if that can have teams, or else that of the agent with this id.
+// findTeamMemberKey returns the key to which a [SetTeams] action for name applies: that of the grant with this name if
+// it can have teams, or else that of the agent with this ID.
 func findTeamMemberKey(ctx context.Context, c *client.Client, name string) (string, error) {
 	named, err := c.Grant(ctx, name)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {

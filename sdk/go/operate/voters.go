@@ -40,7 +40,7 @@ func (o *Operator) Resolve(change VoterChange, s *wire.Status) (_ VoterChange, e
 		change.Leads, err = findVoterKey(s, change.Leads)
 	case change.Leaves == "" && change.Joins != nil:
 		// A voter only joins, and comes with its key.
-	case parseErr == nil:
+	case parseErr == nil: // Leaves is a key already
 		if !hasVoter(s, change.Leaves) {
 			err = fmt.Errorf("region %s has no voter with key %s: see `bizra status`", s.Region, change.Leaves)
 		}
@@ -95,7 +95,8 @@ func (o *Operator) Await(ctx context.Context, change VoterChange) error {
 	}
 }
 
-// isComplete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.
+// isComplete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching
+// up.
 func (v VoterChange) isComplete(s *wire.Status) bool {
 	isNewVoter := func(voter wire.VoterStatus) bool {
 		return voter.NodeKey == v.Joins.Key.String() && voter.Suffrage == wire.RoleVoter
@@ -144,6 +145,7 @@ func findVoterKey(s *wire.Status, text string) (string, error) {
 	return "", fmt.Errorf("region %s has no voter %q: its voters are %v", s.Region, text, names)
 }
 
+// hasVoter reports whether a status lists a voter with the given key, including one that is still catching up.
 func hasVoter(s *wire.Status, key string) bool {
 	return slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.NodeKey == key })
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Verdict returns the verdict of a call. It says if the call is a retry or a repeat, and if this machine's log
+// Verdict returns the verdict of a call. It notes if the call is a retry or a repeat, and if this machine's log
 // contradicts the ledger about it.
 func Verdict(c *wire.Call) string {
 	verdict := strings.TrimSuffix(string(c.Verdict)+", "+outcome.DescribeEarlier(c.Retries, c.Repeats), ", ")

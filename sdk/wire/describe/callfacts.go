@@ -156,6 +156,7 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	return list
 }
 
+// addEffects adds one fact for each of a call's effects, and then its measured SNR.
 func (f *factList) addEffects(c *wire.Call) {
 	// Only a call from the log of this machine has an id of its own. Its guard has seen the call.
 	source := ""
@@ -191,6 +192,7 @@ func formatCallTimes(c *wire.Call, zone *time.Location) string {
 	return long(c.At)
 }
 
+// approvalDetails describes the state of a call's approval and who gave it. It returns "" if there is nothing to say.
 func approvalDetails(c *wire.Call) string {
 	switch {
 	case c.Approve != "":
@@ -220,6 +222,7 @@ func approvalDetails(c *wire.Call) string {
 	return ""
 }
 
+// resultDetails describes a call's result with its cause or duration, and marks one that only the agent vouches for.
 func resultDetails(c *wire.Call) string {
 	text := ResultOf(c)
 	switch {

@@ -181,6 +181,7 @@ func Owner(owner string) string {
 	return "owner " + owner
 }
 
+// scoreLines returns one line for each of the four FATE scores, or nil if the proof has none.
 func scoreLines(details *outcome.Details) (gates []Gate) {
 	decision := details.Fate
 	if decision == nil {
@@ -213,6 +214,7 @@ func fidelityText(details *outcome.Details) string {
 	return reason.Phrase()
 }
 
+// accountabilityText explains the accountability score, and adds the agent's owner and reputation if they are known.
 func accountabilityText(details *outcome.Details) string {
 	score := details.Fate.Scores.Accountability
 	reason := score.Reason
@@ -236,6 +238,7 @@ func accountabilityText(details *outcome.Details) string {
 	return phrase + "; " + standing
 }
 
+// ethicsText explains the ethics score: the rule, approval or claim that decided it, followed by the measured SNR.
 func ethicsText(details *outcome.Details) string {
 	score := details.Fate.Scores.Ethics
 	ruling := details.Ruling

@@ -35,6 +35,7 @@ func (c *Context) Connect(version string) (*Conn, error) {
 	return &Conn{Conn: conn, login: c}, nil
 }
 
+// explainRefusal tells the user why the region rejected the login, and what to do.
 func (c *Context) explainRefusal(refusal *connect.RefusedError) string {
 	if refusal.Revoked() {
 		return "Context " + c.Name + " is no longer valid: " + refusal.Message
@@ -55,7 +56,7 @@ func (c *Conn) Close() (err error) {
 	return errors.Join(err, c.Conn.Close())
 }
 
-// followIfOutdated follows the region's documents if its voters have shown a later one than the pinned one.
+// followIfOutdated pins the region's later federation documents if its voters report a version after the pinned one.
 func (c *Context) followIfOutdated(ctx context.Context, conn *connect.Conn) error {
 	reportedVersion := conn.DocumentVersion(ctx)
 	pinned, err := c.Document()

@@ -70,6 +70,7 @@ func (c *Context) Abandon() error {
 	return c.store.removeUnchecked(c.Name) // no region has its recovery key
 }
 
+// load reads the context's record and, unless the context is pending, its profile.
 func (c *Context) load() error {
 	text, err := os.ReadFile(c.Path(fileRecord))
 	if err != nil {
@@ -191,6 +192,7 @@ func (c *Context) ApproverKeyPath() string { return c.Path(fileApproverKey) }
 // IsApprover reports whether the context has an approver key.
 func (c *Context) IsApprover() bool { return c.Role == string(grant.Approver) }
 
+// openSigner unlocks the key at path, or uses the SSH agent if that holds it. It caches the result.
 func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	if c.signer != nil {
 		return c.signer, nil
@@ -224,7 +226,7 @@ func (c *Context) SecondKey() (grant.Purpose, string) {
 // IsOperator reports whether the context has an operator key.
 func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
 
-// withLock calls change while no other process changes what the context has learned.
+// withLock calls change while it holds the context's file lock, which excludes other processes.
 func (c *Context) withLock(change func() error) error {
 	lock, err := durable.LockAs(context.Background(), c.Path(fileLock), durable.Exclusive, durable.LockPoll)
 	if err != nil {

@@ -50,6 +50,8 @@ func (c *Context) followSinceInvitation(ctx context.Context, version string) {
 	}
 }
 
+// redeemInvitation joins the region with the context's keys, finishes the context if it is pending, and makes it
+// current.
 func (c *Context) redeemInvitation(ctx context.Context, inv *connect.Invitation, user User) (err error) {
 	opts := connect.JoinOptions{Version: user.Version}
 	if opts.Key, err = c.LoginKey(); err != nil {
@@ -166,8 +168,8 @@ func isOtherGeneration(pinned, shown *federation.Document, region string) bool {
 		return true
 	}
 
-	// A region that is alone numbers its own generations. Two restores of one backup get the same number, but other
-	// keys.
+	// The only region of a federation numbers its own generations. Two restores of one backup get the same number, but
+	// different keys.
 	isRestoredSingleRegion := len(pinned.Regions) == 1 && len(shown.Regions) == 1 && pinned.Regions[0].Generation > 0
 	return isRestoredSingleRegion && pinned.CheckRelated(shown, region) != nil
 }

@@ -38,7 +38,7 @@ func (c *Context) Document() (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// resetPin makes a document that of the login, and forgets the successors of an earlier one.
+// resetPin pins a document as the one from the login, and discards the adoptions that led from an earlier one.
 func (c *Context) resetPin(document *federation.Document) error {
 	if err := c.writeFile(fileAdoptions, nil); err != nil {
 		return err
@@ -131,8 +131,8 @@ func (c *Context) hasPinned(digest [32]byte) bool {
 	return err == nil && pinned.Digest() == digest
 }
 
-// followDocuments pins the successors of the pinned document that the light client verifies. The word of the region's voters and
-// operators is not enough, because a verifier relies on a quorum of the regions.
+// followDocuments pins the successors of the pinned document that the light client verifies. The word of the region's
+// voters and operators is not enough, because a verifier relies on a quorum of the regions.
 func (c *Context) followDocuments(ctx context.Context, region certificate.Source) error {
 	stored, err := c.readAdoptions()
 	if err != nil {
@@ -191,7 +191,8 @@ func (c *Context) newLightClient(stored []byte) (*certificate.Client, error) {
 	return light, nil
 }
 
-// pinLatest pins the documents of a client that began with the stored adoptions, unless another process was faster.
+// pinLatest stores a light client's documents and pins the latest. stored holds the adoptions with which the client
+// started. It does nothing if another process has changed them since.
 func (c *Context) pinLatest(stored []byte, light *certificate.Client) error {
 	current, err := c.readAdoptions()
 	if err != nil || !bytes.Equal(current, stored) || c.hasPinned(light.Latest().Digest()) {

@@ -184,6 +184,7 @@ func (s Store) CheckAllRemovable() error {
 	return err
 }
 
+// removeUnchecked deletes a context, even if it contains a recovery key, and deselects it if it is current.
 func (s Store) removeUnchecked(name string) error {
 	if s.Current() == name {
 		if err := s.Use(None); err != nil {
@@ -246,6 +247,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 	return c, nil
 }
 
+// resume opens an existing context. It returns [ErrExists] if that was created with another invitation.
 func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
 	if err == nil && c.Origin != origin {
@@ -256,7 +258,7 @@ func (s Store) resume(name, origin string) (*Context, error) {
 	return c, err
 }
 
-// create writes the context to a hidden folder, and then gives that its name.
+// create writes the context to a hidden directory and then renames that, so that it appears atomically.
 func (c *Context) create(req Request) (err error) {
 	var passphrase []byte
 	needsKey := (c.IsOperator() || c.IsApprover()) && req.OperatorKey == ""
@@ -295,6 +297,7 @@ func (c *Context) create(req Request) (err error) {
 	return durable.SyncDirs(c.dir, string(c.store), filepath.Dir(string(c.store)))
 }
 
+// createSecondKey saves the operator or approver key, protected by a passphrase. If key is nil, it generates one.
 func (c *Context) createSecondKey(key *pci.PrivateKey, passphrase []byte) (err error) {
 	if key == nil {
 		if key, err = pci.GenerateKey(); err != nil {
