@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func readMeta(t *testing.T, meta string) CallMeta {
@@ -54,9 +55,9 @@ func TestCallMeta_EachFieldIsReadAndDocumented(t *testing.T) {
 
 func TestCallMeta_InvalidFieldAffectsNoOther(t *testing.T) {
 	got := readMeta(t, `{"cli":7,"rule":"r","inference":{"model":[],"tier":"edge","took_ms":5}}`)
-	if got.Rule != "r" || got.Inference.Tier != "edge" || got.Inference.TookMillis != 5 {
-		t.Errorf("got %+v, want the rule, the tier and the time", got)
-	}
+	check.Equal(t, got.Rule, "r")
+	check.Equal(t, got.Inference.Tier, "edge")
+	check.Equal(t, got.Inference.TookMillis, 5)
 }
 
 // FuzzCallMeta checks that whatever an agent writes into meta can be read, and encoded again.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestKeyToken(t *testing.T) {
@@ -23,8 +24,11 @@ func TestKeyToken(t *testing.T) {
 	}
 
 	token := sign(key, now.Add(time.Hour))
-	if got, err := wire.CheckKeyToken(token, "demo/eu", now); err != nil || got != key.Public() || len(token) > wire.KeyTokenBytesMax {
-		t.Fatalf("token %s: key %x: %v", token, got, err)
+	signer, err := wire.CheckKeyToken(token, "demo/eu", now)
+	check.NoError(t, err)
+	check.Equal(t, signer, key.Public())
+	if len(token) > wire.KeyTokenBytesMax {
+		t.Fatalf("the token has %d bytes, want at most %d", len(token), wire.KeyTokenBytesMax)
 	}
 
 	other := sign(pci.NewKeyFromSeed([32]byte{8}), now.Add(time.Hour))
@@ -52,8 +56,12 @@ func TestKeyToken(t *testing.T) {
 		"nothing":                    {"", "demo/eu", now, false},
 		"too long":                   {strings.Repeat("0", wire.KeyTokenBytesMax+1), "demo/eu", now, false},
 	} {
-		if _, err := wire.CheckKeyToken(tt.token, tt.origin, tt.now); (err == nil) != tt.ok || err != nil && !errors.Is(err, wire.ErrKeyToken) {
-			t.Errorf("%s: error %v", name, err)
+		want := wire.ErrKeyToken
+		if tt.ok {
+			want = nil
+		}
+		if _, err := wire.CheckKeyToken(tt.token, tt.origin, tt.now); !errors.Is(err, want) {
+			t.Errorf("%s: got the error %v, want %v", name, err, want)
 		}
 	}
 }
@@ -63,9 +71,9 @@ func TestKeyToken_AcceptsOpenSSLSignature(t *testing.T) {
 	const key, expiry = "974f1424bfe97e12fe2803c2d699c7803d47d22ee7f13ceb830cb50ecfb1ee87", 1795566632
 	token := fmt.Sprintf("%s.%d.%s", key, expiry, "02ab1d9019b4cd308ad70817f456b146b76dde2efe8b739361ff097c588ff50e"+
 		"cfa0a3c0b142f62270a0acf2a2bacd0a8c4c1688cff55a19a42a1a203d611f0a")
-	if got, err := wire.CheckKeyToken(token, "demo/eu", time.Unix(expiry-3600, 0)); err != nil || fmt.Sprintf("%x", got) != key {
-		t.Errorf("key %x: %v", got, err)
-	}
+	got, err := wire.CheckKeyToken(token, "demo/eu", time.Unix(expiry-3600, 0))
+	check.NoError(t, err)
+	check.Equal(t, fmt.Sprintf("%x", got), key)
 }
 
 func FuzzKeyToken(f *testing.F) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fillAllFields gives every field a value, so that a new field fails the tests until it is packed.
@@ -67,9 +68,10 @@ func unpackableFields(r *outcome.Receipt) map[string]func() {
 func TestPackedReceipt_RoundTrips(t *testing.T) {
 	for _, want := range []*outcome.Receipt{fullReceipt(""), {Finality: outcome.FinalityCommitted}} {
 		var got ProofResult
-		err := json.Unmarshal(AppendPacked(nil, want), &got)
-		if err != nil || !CanPack(want) || !reflect.DeepEqual(got.Receipt, want) {
-			t.Errorf("got %+v, %v; want %+v", got.Receipt, err, want)
+		check.NoError(t, json.Unmarshal(AppendPacked(nil, want), &got))
+		check.Equal(t, got.Receipt, want)
+		if !CanPack(want) {
+			t.Errorf("CanPack(%+v) = false, want true", want)
 		}
 	}
 
@@ -97,7 +99,10 @@ func TestPackedReceipt_RejectsDamage(t *testing.T) {
 
 	for _, text := range damaged {
 		var got ProofResult
-		if got.UnmarshalJSON(text) == nil || got.Receipt != nil {
+		if got.UnmarshalJSON(text) == nil {
+			t.Errorf("%s was decoded, want an error", text)
+		}
+		if got.Receipt != nil {
 			t.Errorf("%s was read as %+v", text, got.Receipt)
 		}
 	}
@@ -112,8 +117,7 @@ func FuzzPacked(f *testing.F) {
 		}
 
 		again, err := unpackReceipt(AppendPacked(nil, first)[1:])
-		if err != nil || !reflect.DeepEqual(first, again) {
-			t.Fatalf("%+v became %+v, %v", first, again, err)
-		}
+		check.NoError(t, err)
+		check.Equal(t, again, first)
 	})
 }

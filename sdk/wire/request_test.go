@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func refundWith(text string) wire.Request {
@@ -34,8 +35,10 @@ func TestRequest_DetailsMatchCallID(t *testing.T) {
 		{shownIn("person"), ""},
 	} {
 		got, err := c.request.Details()
-		if (err != nil) != (c.want == "") || (err == nil && string(got.Args) != c.want) {
-			t.Errorf("%+v has the details %s, %v; want %q", c.request, got, err, c.want)
+		if wantErr := c.want == ""; (err != nil) != wantErr {
+			t.Errorf("%+v gives the error %v, want one: %t", c.request, err, wantErr)
+		} else if err == nil {
+			check.Equal(t, string(got.Args), c.want)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package connect_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -46,15 +47,21 @@ func TestClient_ReturnsUndecidedProofForRetry(t *testing.T) {
 
 	_, err = agent.Submit(t.Context(), proof)
 	undecided, isUndecided := errors.AsType[*connect.UndecidedError](err)
-	if !isUndecided || undecided.Proof != proof || !errors.Is(err, connect.ErrUnreachable) {
-		t.Fatalf("got %v, want an UndecidedError with the proof, which matches ErrUnreachable", err)
+	if !isUndecided {
+		t.Fatalf("got %v, want an UndecidedError", err)
 	}
+	if undecided.Proof != proof {
+		t.Errorf("the error has the proof %p, want the submitted one, %p", undecided.Proof, proof)
+	}
+	check.ErrorIs(t, err, connect.ErrUnreachable)
 	if !strings.HasSuffix(err.Error(), "Submit the same proof again") {
 		t.Errorf("the error %q lacks the advice to resubmit", err)
 	}
-	if len(bodies) != 2 || !bytes.Equal(<-bodies, proof.Submission()) || !bytes.Equal(<-bodies, proof.Submission()) {
-		t.Error("the nodes did not get the same bytes twice")
+	if len(bodies) != 2 {
+		t.Fatalf("the nodes got %d requests, want 2", len(bodies))
 	}
+	check.Equal(t, <-bodies, proof.Submission())
+	check.Equal(t, <-bodies, proof.Submission())
 }
 
 func TestNewClient_RejectsInvalidEnvironment(t *testing.T) {
@@ -81,8 +88,8 @@ func TestNewClient_RejectsInvalidEnvironment(t *testing.T) {
 			for name, value := range c.env {
 				t.Setenv(name, value)
 			}
-			if _, err := connect.NewClient(t.Context(), c.opts); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v", err)
+			if _, err := connect.NewClient(t.Context(), c.opts); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want an error with %q", err, want)
 			}
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 type failingTransport struct {
@@ -38,7 +39,7 @@ func TestConn_MapsRefusalsToErrAccessEnded(t *testing.T) {
 		"the lease is refused":   {&RefusedError{Reason: "closed"}, false, true, 1 + retries},
 		"busy":                   {p2p.ErrBusy, true, false, 1 + retries},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		run := func(t *testing.T) {
 			voters := &failingTransport{err: c.cause}
 			opts := Options{FailFast: c.failFast, Explain: func(*RefusedError) string { return "in my words" }}
 			region, err := (&Conn{profile: Profile{Region: "eu"}, opts: opts, transport: voters}).
@@ -48,13 +49,18 @@ func TestConn_MapsRefusalsToErrAccessEnded(t *testing.T) {
 			}
 
 			_, err = region.Status(t.Context())
-			ended := errors.Is(err, wire.ErrAccessEnded)
-			denies := pci.CodeOf(err) == pci.RejectRoleViolation
-			explained := strings.Contains(err.Error(), "in my words")
-			if ended != c.ended || denies != c.ended || explained != c.ended || voters.requests != c.requests {
-				t.Errorf("%s: got %v after %d requests, want ended access: %t, after %d",
-					name, err, voters.requests, c.ended, c.requests)
+			type result struct {
+				ended, denies, explained bool
+				requests                 int
 			}
-		})
+			got := result{
+				ended:     errors.Is(err, wire.ErrAccessEnded),
+				denies:    pci.CodeOf(err) == pci.RejectRoleViolation,
+				explained: strings.Contains(err.Error(), "in my words"),
+				requests:  voters.requests,
+			}
+			check.Equal(t, got, result{ended: c.ended, denies: c.ended, explained: c.ended, requests: c.requests})
+		}
+		t.Run(name, func(t *testing.T) { synctest.Test(t, run) })
 	}
 }

@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +17,7 @@ func TestInstanceDir_OpenNamesUnusableFile(t *testing.T) {
 		obstacle := filepath.Join(dir.Path, "agent-id", name)
 		check.NoError(t, os.MkdirAll(filepath.Join(obstacle, "child"), dirMode))
 
-		if _, err := dir.Open(t.Context(), true); err == nil || !strings.Contains(err.Error(), obstacle) {
+		if _, err := dir.Open(t.Context(), true); !strings.Contains(fmt.Sprint(err), obstacle) {
 			t.Errorf("with a directory in place of %s: got %v, want an error that names it", name, err)
 		}
 		check.NoError(t, os.RemoveAll(obstacle))

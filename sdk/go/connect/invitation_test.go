@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -38,9 +37,11 @@ func TestReadInvitation_AcceptsCodeFileOrEnvironment(t *testing.T) {
 
 	t.Setenv(InvitationEnv, text)
 	for _, given := range []string{text, " " + text[:70] + "\r\n" + text[70:], file, ""} {
-		if got, err := ReadInvitation(given); err != nil || !reflect.DeepEqual(got, sampleInvitation()) {
-			t.Errorf("Read(%q) = %#v, %v; want the example", given, got, err)
+		got, err := ReadInvitation(given)
+		if err != nil {
+			t.Fatalf("ReadInvitation(%q): %v", given, err)
 		}
+		check.Equal(t, got, sampleInvitation())
 	}
 }
 
@@ -54,8 +55,10 @@ func TestReadInvitation_RejectsDamagedCodeWithoutEchoingIt(t *testing.T) {
 	}
 
 	for _, given := range damaged {
-		if _, err := ReadInvitation(given); err == nil || strings.Contains(err.Error(), text[20:40]) {
-			t.Errorf("Read(%q): %v, want an error without the code", given, err)
+		if _, err := ReadInvitation(given); err == nil {
+			t.Errorf("ReadInvitation(%q) succeeded, want an error", given)
+		} else if strings.Contains(err.Error(), text[20:40]) {
+			t.Errorf("ReadInvitation(%q): %v, want an error without the code", given, err)
 		}
 	}
 }
@@ -63,15 +66,19 @@ func TestReadInvitation_RejectsDamagedCodeWithoutEchoingIt(t *testing.T) {
 func TestInvitation_LimitsAddresses(t *testing.T) {
 	invitation := sampleInvitation()
 	invitation.Addresses = slices.Repeat(invitation.Addresses, addressesMax)
-	if got, err := ParseInvitation(invitation.String()); err != nil || !slices.Equal(got.Addresses, invitation.Addresses[:addressesMax]) {
-		t.Errorf("got %#v, %v; want the first %d addresses", got, err, addressesMax)
-	}
+	got, err := ParseInvitation(invitation.String())
+	check.NoError(t, err)
+	check.Equal(t, got.Addresses, invitation.Addresses[:addressesMax])
 }
 
 func TestFingerprint_CoversAllKeys(t *testing.T) {
 	a, b := [32]byte{1}, [32]byte{2}
-	if both := Fingerprint(a, b); both != Fingerprint(b, a) || both == Fingerprint(a) || both == Fingerprint(b) {
-		t.Errorf("the fingerprint %s depends on the order of its keys, or not on both", both)
+	both := Fingerprint(a, b)
+	check.Equal(t, Fingerprint(b, a), both)
+	for _, key := range [][32]byte{a, b} {
+		if Fingerprint(key) == both {
+			t.Errorf("key %x alone has the fingerprint of both keys, %s", key, both)
+		}
 	}
 }
 
@@ -83,9 +90,9 @@ func FuzzParseInvitation(f *testing.F) {
 		if errors.Is(err, ErrInvalidInvitation) {
 			return
 		}
-		if again, err := ParseInvitation(invitation.String()); err != nil || !reflect.DeepEqual(again, invitation) {
-			t.Fatalf("%q is read as %#v, and then as %#v: %v", text, invitation, again, err)
-		}
+		again, err := ParseInvitation(invitation.String())
+		check.NoError(t, err)
+		check.Equal(t, again, invitation)
 	})
 }
 

@@ -148,8 +148,8 @@ type Enrollment struct {
 	host host.Host
 }
 
-// Redeem is a lower-level form of [Join] for nodes, which have their own host. invitee.Key must be the host's key; its Role
-// is set from the invitation. If the region is busy or cannot reach a decision, Redeem retries for one minute.
+// Redeem is a lower-level form of [Join] for nodes, which have their own host. invitee.Key must be the host's key.
+// Its Role is set from the invitation. If the region is busy or cannot decide, Redeem retries for one minute.
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the invitation or a key is unusable.
 func Redeem(ctx context.Context, h host.Host, inv *Invitation, invitee grant.Invitee) (*Enrollment, error) {

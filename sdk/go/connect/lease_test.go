@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeRegion echoes the requests of an agent while that has its lease.
@@ -76,8 +77,12 @@ func TestLease_RenewedWhileIdle(t *testing.T) {
 		defer cancel()
 
 		region.renewer().run(day)
-		if region.joins != 1 || time.Now().After(region.ends) || region.renewals > 4*hours {
-			t.Errorf("after a day: %+v, want one join, a lease, and at most four renewals an hour", region)
+		check.Equal(t, region.joins, 1)
+		if time.Now().After(region.ends) {
+			t.Errorf("the lease ended at %v, want it to last beyond %v", region.ends, time.Now())
+		}
+		if region.renewals > 4*hours {
+			t.Errorf("got %d renewals in a day, want at most four an hour", region.renewals)
 		}
 	})
 }
@@ -87,8 +92,10 @@ func TestLease_RejoinsOrReportsRevocation(t *testing.T) {
 	conn := region.conn()
 	wantResponse := func(when, want string) {
 		t.Helper()
-		if got, err := post(t.Context(), conn); err != nil || !strings.Contains(got, want) {
-			t.Errorf("%s, the response is %q (%v), want %q", when, got, err, want)
+		if got, err := post(t.Context(), conn); err != nil {
+			t.Errorf("%s, the request fails: %v", when, err)
+		} else if !strings.Contains(got, want) {
+			t.Errorf("%s, the response is %q, want %q", when, got, want)
 		}
 	}
 

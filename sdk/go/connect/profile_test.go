@@ -1,7 +1,7 @@
 package connect
 
 import (
-	"bytes"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -44,9 +44,8 @@ func TestProfile_SaveOmitsKeyAndInvitation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Document.Digest() != want.Document.Digest() || string(got.knownVoters()) != "{}" {
-		t.Errorf("loaded document %x and voters %s, want the saved ones", got.Document.Digest(), got.knownVoters())
-	}
+	check.Equal(t, got.Document.Digest(), want.Document.Digest())
+	check.Equal(t, string(got.knownVoters()), "{}")
 
 	want.Key, want.Invitation, want.Document = nil, nil, got.Document
 	if !reflect.DeepEqual(got, want) {
@@ -67,15 +66,14 @@ func TestProfile_StaleSaveKeepsVoterChanges(t *testing.T) {
 
 	// All three commands began before anything was stored.
 	for _, step := range []struct{ saves, want string }{{two, two}, {one, two}, {three, three}} {
-		err := profile.newVoterSaver(nil)([]byte(step.saves))
-		if got := string(profile.knownVoters()); err != nil || got != step.want {
-			t.Errorf("after saving %s: got %s (%v), want %s", step.saves, got, err, step.want)
+		check.NoError(t, profile.newVoterSaver(nil)([]byte(step.saves)))
+		if got := string(profile.knownVoters()); got != step.want {
+			t.Errorf("after saving %s: got %s, want %s", step.saves, got, step.want)
 		}
 	}
 
-	if err := profile.Save(path); err != nil || !bytes.Equal(profile.knownVoters(), []byte(three)) {
-		t.Errorf("after saving the profile again: got %s (%v), want %s", profile.knownVoters(), err, three)
-	}
+	check.NoError(t, profile.Save(path))
+	check.Equal(t, string(profile.knownVoters()), three)
 }
 
 func FuzzProfile(f *testing.F) {
@@ -97,8 +95,10 @@ func FuzzProfile(f *testing.F) {
 		}
 
 		// A connection needs these.
-		if nodes, err := profile.seedNodes(); err != nil || profile.Document.Name == "" {
-			t.Errorf("%d nodes (%v) of federation %q", len(nodes), err, profile.Document.Name)
+		_, err = profile.seedNodes()
+		check.NoError(t, err)
+		if profile.Document.Name == "" {
+			t.Error("the profile's federation has no name")
 		}
 	})
 }
@@ -113,7 +113,7 @@ func TestLoadProfile_RejectsInvalidFields(t *testing.T) {
 		"must be a regular file": {"{", "{" + strings.Repeat(" ", profileBytesMax)},
 	} {
 		check.NoError(t, os.WriteFile(path, []byte(strings.Replace(valid, change[0], change[1], 1)), fileMode))
-		if _, err := LoadProfile(path); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := LoadProfile(path); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

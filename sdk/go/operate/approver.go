@@ -112,7 +112,9 @@ func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 
 // listCalls returns the region's and the workstation's calls whose IDs begin with digits, oldest first. With
 // includeOthers, it also lists those that another key must approve.
-func (a *Approver) listCalls(ctx context.Context, digits string, includeOthers bool, countMax int) (PendingCalls, error) {
+func (a *Approver) listCalls(
+	ctx context.Context, digits string, includeOthers bool, countMax int,
+) (PendingCalls, error) {
 	list, err := a.readInbox(ctx, client.InboxQuery{Approver: a.Public, Call: digits}, countMax)
 
 	// Only a complete list of the person's calls tells which ones are for others.
@@ -350,7 +352,9 @@ func (a *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 
 // submitDecision signs and submits a rejection or an approval. For [ApproveAlways], it first submits the standing
 // approval.
-func (a *Approver) submitDecision(ctx context.Context, call *PendingCall, decision Decision, signer *ApprovalSigner) error {
+func (a *Approver) submitDecision(
+	ctx context.Context, call *PendingCall, decision Decision, signer *ApprovalSigner,
+) error {
 	if decision.Choice.isRejection() {
 		return signer.reject(ctx, &call.Request, decision.Reason)
 	}

@@ -2,12 +2,12 @@ package operate
 
 import (
 	"context"
-	"errors"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestProposedDocument_RequiresUniqueMatchingDigest(t *testing.T) {
@@ -41,7 +41,6 @@ func TestPropose_SendsNothingUnlessConfirmed(t *testing.T) {
 	operator.Confirm = func(context.Context, [32]byte) error { return errInjected }
 
 	_, err := operator.Propose(t.Context(), fed.Document, fed.Document.Next())
-	if !errors.Is(err, errInjected) || node.requests > 0 {
-		t.Errorf("got %v after %d requests, want the error of Confirm and none", err, node.requests)
-	}
+	check.ErrorIs(t, err, errInjected)
+	check.Equal(t, node.requests, 0)
 }

@@ -140,7 +140,7 @@ func describeSettingChanges(current, next *federation.Region) (changes []string)
 	}
 
 	for _, v := range current.Voters {
-		stays := slices.ContainsFunc(next.Voters, func(description federation.Voter) bool { return description.Name == v.Name })
+		stays := slices.ContainsFunc(next.Voters, func(other federation.Voter) bool { return other.Name == v.Name })
 		add(!stays, "no longer lists voter %s", v.Name)
 	}
 

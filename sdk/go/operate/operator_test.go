@@ -1,7 +1,6 @@
 package operate
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -41,9 +40,11 @@ func TestOperator_StopsAtFailedRead(t *testing.T) {
 			return Elevate(ctx, o.Client, client.Operator(o.Key), pattern.Pattern{})
 		},
 	} {
-		node := &scriptedNode{failAt: 1}
-		if _, err := run(&Operator{Client: node.dial(), Key: fsmtest.Key("operator")}); !errors.Is(err, errInjected) || node.requests != 1 {
-			t.Errorf("%s returned %v after %d requests, want the fault of the first one", name, err, node.requests)
-		}
+		t.Run(name, func(t *testing.T) {
+			node := &scriptedNode{failAt: 1}
+			_, err := run(&Operator{Client: node.dial(), Key: fsmtest.Key("operator")})
+			check.ErrorIs(t, err, errInjected)
+			check.Equal(t, node.requests, 1)
+		})
 	}
 }

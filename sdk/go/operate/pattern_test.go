@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // A digest does not cover the signature, so the forged proof has the requested one.
@@ -19,8 +20,10 @@ func TestElevatedPattern_RejectsForgedSignature(t *testing.T) {
 
 	for want, proof := range map[federation.Key]*pci.Envelope{author.Key.Public(): genuine, {}: fsmtest.ForgeProof(genuine)} {
 		node := dialFakeNode(t, map[string]any{"/v1/patterns/" + digest: wire.PatternRecord{Proof: proof.Canonical()}})
-		if _, key, err := ElevatedPattern(t.Context(), node, digest); key != want || (err == nil) != (proof == genuine) {
-			t.Errorf("got the author %v and %v, want %v", key, err, want)
+		_, key, err := ElevatedPattern(t.Context(), node, digest)
+		check.Equal(t, key, want)
+		if isGenuine := proof == genuine; (err == nil) != isGenuine {
+			t.Errorf("got the error %v, want success: %t", err, isGenuine)
 		}
 	}
 }

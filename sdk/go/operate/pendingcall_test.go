@@ -48,7 +48,7 @@ func TestPendingCall_ApprovableOnlyIfTextIsVerified(t *testing.T) {
 		}
 		call := operate.NewPendingCall(request)
 
-		// A desk without a key fails only after all checks of the call.
+		// An approver without a key fails only after all checks of the call.
 		var possible []string
 		for _, choice := range []operate.Choice{operate.ApproveOnce, operate.ApproveFor, operate.ApproveAlways, operate.DenyCall, operate.EndApproval, "yes"} {
 			if errors.Is(new(operate.Approver).Decide(t.Context(), &call, operate.Decision{Choice: choice}, nil), operate.ErrNoApproverKey) {
@@ -67,10 +67,10 @@ func TestPendingCall_ApprovableOnlyIfInputIsShown(t *testing.T) {
 	signed := string(digest.AppendCanonical(nil))
 
 	for name, test := range map[string]struct{ bound, attached, shown string }{
-		"an attachment":      {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
-		"another attachment": {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
-		"private folders":    {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
-		"another tool":       {`{"tool":"transfer","input":{}}`, "", ""},
+		"an attachment":       {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
+		"another attachment":  {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
+		"private directories": {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
+		"another tool":        {`{"tool":"transfer","input":{}}`, "", ""},
 	} {
 		request := requestWith(refund)
 		request.Bound = test.bound
@@ -98,7 +98,10 @@ func TestFindPendingCall_SelectsExactlyOneRequest(t *testing.T) {
 	// Neither the name of a replaced request nor the call ID alone may select the replacement.
 	for _, name := range []string{calls[0].ID, wire.ShortID(calls[1].Call), calls[1].Call} {
 		call, err := operate.FindPendingCall(calls[1:], name)
-		if !errors.Is(err, operate.ErrNotPending) || !strings.Contains(err.Error(), calls[1].ID) {
+		if !errors.Is(err, operate.ErrNotPending) {
+			t.Fatalf("%s gives %v, %v; want ErrNotPending", name, call, err)
+		}
+		if !strings.Contains(err.Error(), calls[1].ID) {
 			t.Errorf("%s gives %v, %v; want an error that names the pending request", name, call, err)
 		}
 	}
@@ -112,7 +115,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(`{"tool":"refund","args":[null],"context":"a"}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		if call := operate.NewPendingCall(requestWith(text)); call.Allows(operate.ApproveOnce) && call.Tool != "refund" {
-			t.Errorf("%q can be approved as a call of %q, which the region has not judged", text, call.Tool)
+			t.Errorf("%q can be approved as a call of %q, which the region has not evaluated", text, call.Tool)
 		}
 	})
 }

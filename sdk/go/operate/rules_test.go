@@ -27,8 +27,12 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 
 	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: fsmtest.ForgeProof(genuine)} {
 		policy.RegionRules = proof.Canonical()
-		if _, own, err := Layers(policy); (err == nil) != isGenuine || (own != nil) != isGenuine {
-			t.Errorf("genuine: %t: Layers returns %v, %v", isGenuine, own, err)
+		_, own, err := Layers(policy)
+		if (err == nil) != isGenuine {
+			t.Errorf("genuine: %t: Layers returns the error %v", isGenuine, err)
+		}
+		if (own != nil) != isGenuine {
+			t.Errorf("genuine: %t: Layers returns the layer %v", isGenuine, own)
 		}
 		if _, err := ReplaceRegionRules(policy, layer); (err == nil) != isGenuine {
 			t.Errorf("genuine: %t: ReplaceRegionRules returns %v", isGenuine, err)

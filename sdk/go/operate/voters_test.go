@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestExplainPendingChange_NamesCause: `bizra status` says why a change of the voters is not finished.
@@ -16,8 +17,8 @@ func TestExplainPendingChange_NamesCause(t *testing.T) {
 		want   string
 	}{
 		{
-			wire.VoterStatus{Name: "eu-2", Suffrage: wire.SuffrageAwaited, Detail: "it does not answer"},
-			"start eu-2 if it is not running (it does not answer)",
+			wire.VoterStatus{Name: "eu-2", Suffrage: wire.SuffrageAwaited, Detail: "it is not responding"},
+			"start eu-2 if it is not running (it is not responding)",
 		},
 		{
 			wire.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"},
@@ -44,7 +45,10 @@ func TestResolve_RequiresKeyWhenCosigning(t *testing.T) {
 		valid  bool
 	}{{first, "eu-1", true}, {first, "eu-2", false}, {first, "", false}, {second, key, true}, {second, "eu-1", false}} {
 		change, err := c.by.Resolve(VoterChange{Leaves: c.leaves}, s)
-		if (err == nil) != c.valid || c.valid && change.Action().leavingVoter() != key {
+		if c.valid {
+			check.Equal(t, change.Action().leavingVoter(), key)
+		}
+		if (err == nil) != c.valid {
 			t.Errorf("removing %q after other signatures (%v) gave %+v and %v, want valid: %v",
 				c.leaves, c.by == second, change, err, c.valid)
 		}
@@ -60,8 +64,12 @@ func TestFindVoterKey_RejectsAmbiguousName(t *testing.T) {
 	}}
 
 	for text, want := range map[string]string{"eu-1": "", "k3": "k3", "eu-4": "k4", "eu-5": ""} {
-		if key, err := findVoterKey(s, text); key != want || (err == nil) != (want != "") {
-			t.Errorf("the key of %s is %q, %v; want %q", text, key, err, want)
-		}
+		t.Run(text, func(t *testing.T) {
+			key, err := findVoterKey(s, text)
+			check.Equal(t, key, want)
+			if wantErr := want == ""; (err != nil) != wantErr {
+				t.Errorf("got the error %v, want one: %t", err, wantErr)
+			}
+		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestEffect(t *testing.T) {
@@ -37,8 +38,7 @@ func TestEffect(t *testing.T) {
 		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "send secrets"},
 		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "deploy code"},
 	} {
-		if does, to := describe.Effect(c.effect), describe.To(c.effect); does != c.does || to != c.to {
-			t.Errorf("%v: %q, %q; want %q, %q", c.effect, does, to, c.does, c.to)
-		}
+		check.Equal(t, describe.Effect(c.effect), c.does)
+		check.Equal(t, describe.To(c.effect), c.to)
 	}
 }

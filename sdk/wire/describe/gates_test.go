@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestGates_CheckMarkOnlyIfMeasured(t *testing.T) {
@@ -117,9 +118,11 @@ func TestGates_NameCauseOfDenial(t *testing.T) {
 		"policy: cause":                            {code: pci.RejectPolicyMismatch},
 	} {
 		gates := describe.Gates(c.code, "cause", &c.details)
-		if len(gates) != 1 || gates[0].Mark != describe.Failed || gates[0].Name+": "+gates[0].Text != want {
-			t.Errorf("got %+v, want only the failed gate %q", gates, want)
+		if len(gates) != 1 {
+			t.Fatalf("got %+v, want only the failed gate %q", gates, want)
 		}
+		check.Equal(t, gates[0].Mark, describe.Failed)
+		check.Equal(t, gates[0].Name+": "+gates[0].Text, want)
 	}
 }
 

@@ -1,7 +1,6 @@
 package login
 
 import (
-	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -26,9 +25,9 @@ func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
 		t.Fatal("Finish succeeded, although it could not save the profile")
 	}
 
-	if got, err := c.readAdoptions(); err != nil || !bytes.Equal(got, adoptions) {
-		t.Errorf("after the failure, the adoptions are %q, %v; want %q", got, err, adoptions)
-	}
+	got, err := c.readAdoptions()
+	check.NoError(t, err)
+	check.Equal(t, got, adoptions)
 }
 
 func TestAbandon_KeepsAdmittedContext(t *testing.T) {

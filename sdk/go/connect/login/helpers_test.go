@@ -35,7 +35,9 @@ func blockFile(t *testing.T, path string) {
 
 func wantError(t *testing.T, err error, text string) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), text) {
+	if err == nil {
+		t.Errorf("got no error, want one with %q", text)
+	} else if !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want an error with %q", err, text)
 	}
 }

@@ -65,7 +65,10 @@ func TestPin_FollowsOnlySignedSuccessors(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if pinned.Version != c.want || (followed == nil) != (c.want == 2) {
+			if follows := c.want == 2; (followed == nil) != follows {
+				t.Errorf("signed by %s: got the error %v, want success: %t", name, followed, follows)
+			}
+			if pinned.Version != c.want {
 				t.Errorf("signed by %s: pinned version %d (%v), want %d", name, pinned.Version, followed, c.want)
 			}
 		}
@@ -91,7 +94,10 @@ func TestPin_RejectsForgedHistories(t *testing.T) {
 		if c.Fails == histories.Document {
 			want = c.Trusted
 		}
-		if (err != nil) != (c.Fails == histories.Document) || !mine.hasPinned(want.Digest()) {
+		if wantErr := c.Fails == histories.Document; (err != nil) != wantErr {
+			t.Errorf("%s: got the error %v, want one: %t", c.Name, err, wantErr)
+		}
+		if !mine.hasPinned(want.Digest()) {
 			t.Errorf("%s: got %v, want version %d with digest %x to be pinned", c.Name, err, want.Version, want.Digest())
 		}
 	}
@@ -172,8 +178,11 @@ func TestPin_RejectsForgedAdoption(t *testing.T) {
 		forged := (&entry.Adoption{Document: step.next.Canonical(), Proof: fsmtest.ForgeProof(step.proof)}).AppendCanonical(nil)
 		digest, name := step.next.Digest(), step.proof.Payload.Action
 
-		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil || mine.hasPinned(digest) {
-			t.Fatalf("a forged %s gives %v, want an error and no new pin", name, err)
+		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil {
+			t.Fatalf("a forged %s is confirmed, want an error", name)
+		}
+		if mine.hasPinned(digest) {
+			t.Fatalf("a forged %s has moved the pin", name)
 		}
 		check.NoError(t, mine.Confirm(t.Context(), adoptionSource{genuine}, digest))
 

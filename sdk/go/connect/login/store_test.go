@@ -25,8 +25,10 @@ func TestBegin_SharesKeysForSameInvitation(t *testing.T) {
 	logins.Wait()
 
 	for i, key := range keys {
-		if len(key) == 0 || !bytes.Equal(key, keys[0]) {
-			t.Errorf("login %d failed or got a key of its own, want that of the first", i)
+		if len(key) == 0 {
+			t.Errorf("login %d failed", i)
+		} else if !bytes.Equal(key, keys[0]) {
+			t.Errorf("login %d got a key of its own, want that of the first", i)
 		}
 	}
 
@@ -54,8 +56,10 @@ func TestBegin_LeavesNothingOnFailure(t *testing.T) {
 		}
 	}
 
-	if left, err := os.ReadDir(string(store)); err != nil || len(left) > 0 {
-		t.Errorf("the store has %v (%v), want nothing", left, err)
+	left, err := os.ReadDir(string(store))
+	check.NoError(t, err)
+	if len(left) > 0 {
+		t.Errorf("the store has %v, want nothing", left)
 	}
 }
 
@@ -70,8 +74,10 @@ func TestStore_ListReturnsIntactContextsBesideCorruptOne(t *testing.T) {
 		listed, err := intact.store.List()
 		wantError(t, err, want)
 		wantError(t, intact.store.Use("corrupt"), want)
-		if len(listed) != 1 || listed[0].Name != intact.Name || intact.store.Current() != intact.Name {
-			t.Errorf("got %d contexts and the current one %q, want only %s", len(listed), intact.store.Current(), intact.Name)
+		if len(listed) != 1 {
+			t.Fatalf("got %d contexts, want only %s", len(listed), intact.Name)
 		}
+		check.Equal(t, listed[0].Name, intact.Name)
+		check.Equal(t, intact.store.Current(), intact.Name)
 	}
 }
