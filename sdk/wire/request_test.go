@@ -56,3 +56,33 @@ func FuzzRequestDetails(f *testing.F) {
 		}
 	})
 }
+
+func TestRequest_VerifyRejectsMalformedSalt(t *testing.T) {
+	request := refundWith(`{"tool":"refund"}`)
+	check.NoError(t, request.Verify())
+
+	request.Salt = ""
+	if request.Verify() == nil {
+		t.Error("a request without a salt is verified, want an error")
+	}
+}
+
+func TestRequest_DetailsShowOnlySignedInput(t *testing.T) {
+	input := attachment.Attachment{Text: `{"amount":90000}`}
+	digest, _ := input.Digest()
+	details := func(signedTool, attached string) (*wire.RequestText, error) {
+		request := refundWith(`{"tool":"refund","args":{"amount":5}}`)
+		request.Bound = fmt.Sprintf(`{"tool":%q,"input":%s}`, signedTool, digest.AppendCanonical(nil))
+		request.Attachments = []wire.Attachment{{Salt: request.Salt, Text: attached}}
+		return request.Details()
+	}
+
+	check.Equal(t, string(check.Must(details("refund", input.Text)).Args), input.Text)
+
+	if got, err := details("transfer", input.Text); err == nil {
+		t.Errorf("the input of another tool is shown as %s, want an error", got.Args)
+	}
+	if got, err := details("refund", `{"amount":5}`); err == nil {
+		t.Errorf("an attachment that nobody signed is shown as %s, want an error", got.Args)
+	}
+}

@@ -25,3 +25,24 @@ func TestInstanceDir_OpenNamesUnusableFile(t *testing.T) {
 		check.ErrorIs(t, err, ErrNotJoined)
 	}
 }
+
+func TestNewInstanceDir_RejectsSharedTemporaryDirectory(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	t.Setenv(OutboxEnv, "")
+	dir, err := NewInstanceDir(Withhold("code"))
+	check.NoError(t, err)
+
+	check.NoError(t, os.Chmod(dir.Path, 0o777))
+	if _, err := NewInstanceDir(Withhold("code")); !strings.Contains(fmt.Sprint(err), "writable by other users") {
+		t.Errorf("got %v, want an error about the directory's permissions", err)
+	}
+}
+
+func TestIsPrivateDir_RejectsFile(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "dir")
+	file := filepath.Join(dir, "file")
+	check.NoError(t, os.Mkdir(dir, dirMode), os.WriteFile(file, nil, dirMode))
+
+	check.Equal(t, isPrivateDir(dir), true)
+	check.Equal(t, isPrivateDir(file), false)
+}

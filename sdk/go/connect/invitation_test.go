@@ -136,3 +136,21 @@ func TestInvitation_IsMaskedBySecretScanner(t *testing.T) {
 		}
 	}
 }
+
+func TestInvitation_CheckRoleAcceptsOnlyListedRoles(t *testing.T) {
+	invitation := sampleInvitation()
+	check.NoError(t, invitation.CheckRole(grant.ReadReplica, grant.Voter))
+
+	if invitation.CheckRole(grant.Agent) == nil {
+		t.Error("a voter's invitation passes for an agent's, want an error")
+	}
+}
+
+func TestParseInvitation_RejectsUnknownRole(t *testing.T) {
+	invitation := sampleInvitation()
+	check.Must(ParseInvitation(invitation.String()))
+
+	invitation.Role = "root"
+	_, err := ParseInvitation(invitation.String())
+	check.ErrorIs(t, err, ErrInvalidInvitation)
+}

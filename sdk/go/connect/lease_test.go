@@ -130,3 +130,17 @@ func TestLease_RequestsNeedNoQuorumUntilExpiry(t *testing.T) {
 		}
 	})
 }
+
+func TestRenewer_StopsOnlyWhenRevoked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, revoked := range []bool{false, true} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			held := (&fakeRegion{revoked: revoked}).renewer().run(ctx)
+			cancel()
+
+			if held == revoked {
+				t.Errorf("revoked: %t: got held = %t, want %t", revoked, held, !revoked)
+			}
+		}
+	})
+}

@@ -8,8 +8,10 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -131,4 +133,19 @@ func TestProfile_SaveWritesNothingWithoutVoters(t *testing.T) {
 	}
 	_, err := LoadProfile(path)
 	check.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestRediscover_RejectsRevokedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := startFakeVoter(t, p2p.AccessStatus{State: grant.Active})
+		profile := &Profile{
+			Key: voter.clientKey, Document: voter.document, Region: "a", Addresses: voter.invitation.Addresses,
+		}
+		_, err := profile.Rediscover(t.Context(), Options{Host: voter.clientHost})
+		check.NoError(t, err)
+
+		voter.status.Store(&p2p.AccessStatus{State: grant.Revoked, Reason: grant.ReasonRevoked})
+		_, err = profile.Rediscover(t.Context(), Options{Host: voter.clientHost})
+		check.ErrorIs(t, err, ErrRefused)
+	})
 }

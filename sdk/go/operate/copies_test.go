@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // nodeWithApprovedCall has a call of ada in entry 1, with its result in entry 2 and its approval in entry 3. Each has
@@ -92,4 +93,42 @@ func TestCopies_PrunedIndexIsNoDigestPrefix(t *testing.T) {
 	if len(digests) > 0 {
 		t.Errorf("for entry 123456, the search finds the attachments %q of another call", digests)
 	}
+}
+
+// The index also returns the calls of a program that has the agent's ID as its name.
+func TestCopies_SelectsAgentOnlyByID(t *testing.T) {
+	responses, _ := nodeWithApprovedCall()
+	copiesOf := func(agentID string) []string {
+		copies, _, err := CopyFinder{Region: dialScriptedNode(responses)}.Copies(t.Context(), Erasure{AgentID: agentID})
+		check.NoError(t, err)
+		return copies
+	}
+
+	check.Equal(t, len(copiesOf("ada")), 1)
+	check.Equal(t, len(copiesOf("bob")), 0)
+}
+
+func TestCopies_RejectsConversationOfSeveralAgents(t *testing.T) {
+	search := func(calls ...wire.Call) error {
+		region := dialScriptedNode(map[string]any{"/v1/status": wire.Status{}, "/v1/calls": wire.CallPage{Calls: calls}})
+		_, _, err := CopyFinder{Region: region}.Copies(t.Context(), Erasure{Session: "chat"})
+		return err
+	}
+	ada := wire.Call{AgentID: "ada", Session: "s1", Conversation: "chat"}
+	bob := wire.Call{AgentID: "bob", Session: "s2", Conversation: "chat"}
+
+	check.NoError(t, search(ada))
+	check.ErrorIs(t, search(ada, bob), ErrSeveralAgents)
+}
+
+// An agent can sign the digest of someone else's attachment as its call ID.
+func TestAddPendingRequest_RequiresTextOfRequest(t *testing.T) {
+	responses, digests := nodeWithApprovedCall()
+	sent, foreign := digests[0], digests[1]
+	search := check.Must(CopyFinder{Region: dialScriptedNode(responses)}.newSearch(t.Context(), Erasure{}))
+
+	for _, callID := range []string{sent, foreign} {
+		check.NoError(t, search.addPendingRequest(t.Context(), &wire.Call{Entry: new(int64(1)), Request: callID}))
+	}
+	check.Equal(t, search.found, map[string]bool{sent: true})
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -105,3 +108,10 @@ func wantError(t *testing.T, err error, text string) {
 		t.Errorf("got %v, want an error with %q", err, text)
 	}
 }
+
+// federationResponses are those of a node of region "a".
+func federationResponses(fed *fsmtest.Federation) map[string]any {
+	return map[string]any{"/v1/federation": wire.Federation{Region: "a", Document: fed.Document.Canonical()}}
+}
+
+func hexKey(key pci.Signer) string { return federation.Key(key.Public()).String() }

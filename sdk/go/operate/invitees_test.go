@@ -3,6 +3,8 @@ package operate
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
@@ -57,4 +59,28 @@ func TestOperator_RejectsGrantWithMalformedKey(t *testing.T) {
 	for _, err := range []error{acceptErr, revokeErr, promoteErr, keyErr, keysErr} {
 		wantError(t, err, `invalid record for "ada"`)
 	}
+}
+
+func TestAwaitInvitees_ReportsOwnInviteesUntilRevoked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		invitation := wire.Grant{Name: "team", Key: "key", State: string(grant.Revoked), Uses: 1, Max: 2}
+		region := dialScriptedNode(map[string]any{
+			"/v1/access/team": invitation,
+			"/v1/access": wire.Grants{Grants: []wire.Grant{
+				{Name: "ada", Key: "a", Via: "key"},
+				{Name: "bob", Key: "b", Via: "another key"},
+			}},
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		var joined []string
+		err := AwaitInvitees(ctx, region, &invitation, func(invitee *wire.Grant) error {
+			joined = append(joined, invitee.Name)
+			return nil
+		})
+
+		check.Equal(t, joined, []string{"ada"})
+		wantError(t, err, "invitation team is revoked")
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -47,4 +48,20 @@ func TestOperator_StopsAtFailedRead(t *testing.T) {
 			check.Equal(t, node.requests, 1)
 		})
 	}
+}
+
+func TestCosign_CountsOnlyOperatorsOfRegion(t *testing.T) {
+	fed := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	cosign := func(key pci.Signer, cosigners ...pci.Signer) error {
+		operator := &Operator{Client: dialScriptedNode(federationResponses(fed)), Key: key, Cosigners: cosigners}
+		return operator.cosign(t.Context(), Erase(Erasure{AgentID: "ada"}))
+	}
+	first := fed.Operators["a"]
+
+	check.NoError(t, cosign(first, fsmtest.Key("a-bob")))
+	check.NoError(t, cosign(fsmtest.Key("a-recovery")))
+
+	wantError(t, cosign(first), "requires 2 operator signatures for this change and has 1")
+	wantError(t, cosign(first, first), "requires 2 operator signatures for this change and has 1")
+	wantError(t, cosign(first, fsmtest.Key("stranger")), "does not belong to an operator of region a")
 }

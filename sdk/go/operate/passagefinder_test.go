@@ -3,6 +3,7 @@ package operate
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,4 +61,24 @@ func TestPassageFinder_FailsUnlessItReadsAllReports(t *testing.T) {
 	// Only readers get what an agent has sent.
 	responses["/v1/entries"] = wire.Entries{Entries: []wire.Entry{{Receipt: &outcome.Receipt{}}}}
 	check.ErrorIs(t, round(dialScriptedNode(responses)), ErrNoReader)
+}
+
+func TestReportCollector_CountsOnlyActiveSignersUpToLimit(t *testing.T) {
+	report := map[string]string{"salt": strings.Repeat("0", 64), "text": "an injection"}
+	region := dialScriptedNode(map[string]any{
+		"/v1/agents/active":        wire.AgentRecord{Agent: wire.Agent{Owner: "acme"}},
+		"/v1/agents/revoked":       wire.AgentRecord{Agent: wire.Agent{Owner: "acme", Revoked: 1000}},
+		"/v1/proofs/d/attachments": map[string]any{"attachments": []any{report}},
+	})
+
+	for signer, want := range map[string]int{"active": reportsPerOwnerMax, "revoked": 0, "unknown": 0} {
+		t.Run(signer, func(t *testing.T) {
+			collector := reportCollector{region: region, owners: map[string]string{}, counts: map[string]int{}}
+			entry := &wire.Entry{AgentID: signer, Sent: &wire.Sent{}, Receipt: &outcome.Receipt{Digest: "d"}}
+			for range reportsPerOwnerMax + 1 {
+				check.NoError(t, collector.addReport(t.Context(), entry))
+			}
+			check.Equal(t, len(collector.reports), want)
+		})
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -87,4 +88,13 @@ func TestContext_ReportsMissingFiles(t *testing.T) {
 	check.NoError(t, os.Remove(c.Path(fileDocument)))
 	_, err = c.Document()
 	check.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestOperatorKey_RequiresOperatorRole(t *testing.T) {
+	c := &Context{Record: Record{Role: string(grant.Operator)}, signer: fsmtest.Key("unlocked")}
+	check.Equal(t, check.Must(c.OperatorKey(nil)).Public(), c.signer.Public())
+
+	c.Role = string(grant.Approver)
+	_, err := c.OperatorKey(nil)
+	wantError(t, err, "requires the operator role")
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 func TestIsOtherGeneration(t *testing.T) {
@@ -33,4 +34,10 @@ func TestIsOtherGeneration(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
+}
+
+func TestImport_RejectsUnlistedLoginKey(t *testing.T) {
+	profile := &connect.Profile{Key: fsmtest.Key("stranger"), Document: fsmtest.New(1, 1).Document}
+	_, err := Store(t.TempDir()).Import(t.Context(), profile, Request{}, "test")
+	wantError(t, err, "recognizes this login key")
 }
