@@ -47,4 +47,3 @@ func TestNewInvitation_NamesOnlyConfirmedDocument(t *testing.T) {
 	_, err := invite(trusted.Next(fsmtest.Stricter).Document)
 	check.ErrorIs(t, err, errUntrusted)
 }
-

@@ -110,16 +110,14 @@ func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	return call, nil
 }
 
-// listCalls returns the region's and the workstation's calls whose IDs begin with digits, oldest first. With
-// includeOthers, it also lists those that another key must approve.
-func (a *Approver) listCalls(
-	ctx context.Context, digits string, includeOthers bool, countMax int,
-) (PendingCalls, error) {
+// listCalls returns the region's and the workstation's calls whose IDs begin with digits, oldest first. If withOthers
+// is set, it also lists those that another key must approve.
+func (a *Approver) listCalls(ctx context.Context, digits string, withOthers bool, countMax int) (PendingCalls, error) {
 	list, err := a.readInbox(ctx, client.InboxQuery{Approver: a.Public, Call: digits}, countMax)
 
 	// Only a complete list of the person's calls tells which ones are for others.
 	hasAllOwn := err == nil && !list.More
-	if hasAllOwn && includeOthers && a.Public != nil {
+	if hasAllOwn && withOthers && a.Public != nil {
 		var others PendingCalls
 		others, err = a.readInbox(ctx, client.InboxQuery{Call: digits}, countMax)
 		list.addCallsForOthers(others)
