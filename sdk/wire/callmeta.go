@@ -119,16 +119,17 @@ func CallMetaOf(value pci.Value) CallMeta {
 	var meta CallMeta
 	for _, field := range value.AppendFields(make([]pci.Field, 0, usualFields)) {
 		if field.Value.Kind() == pci.StringKind {
-			meta.setString(field.Name, field.Value.String())
+			meta.setStringField(field.Name, field.Value.String())
 		} else {
-			meta.setOther(field.Name, field.Value)
+			meta.setNonStringField(field.Name, field.Value)
 		}
 	}
 	return meta
 }
 
-// setString avoids reflection, because a node reads the meta of each entry for its index.
-func (m *CallMeta) setString(name, value string) {
+// setStringField sets the field with a JSON name, if it is a string field. It avoids reflection, because a node reads
+// the meta of each entry for its index.
+func (m *CallMeta) setStringField(name, value string) {
 	switch name {
 	case "description":
 		m.Description = value
@@ -183,7 +184,8 @@ func (m *CallMeta) setString(name, value string) {
 	}
 }
 
-func (m *CallMeta) setOther(name string, value pci.Value) {
+// setNonStringField sets the field with a JSON name from a value that is not a string. It ignores unknown names.
+func (m *CallMeta) setNonStringField(name string, value pci.Value) {
 	switch name {
 	case "log":
 		m.Log = LogRef{ID: value.At("id").String(), Digest: value.At("digest").String()}
@@ -214,6 +216,7 @@ func (m *CallMeta) setOther(name string, value pci.Value) {
 	}
 }
 
+// readModelMeta decodes meta.inference, or returns nil if that is not an object.
 func readModelMeta(value pci.Value) *ModelMeta {
 	if value.Kind() != pci.ObjectKind {
 		return nil
@@ -223,6 +226,7 @@ func readModelMeta(value pci.Value) *ModelMeta {
 	model := ModelMeta{ModelResponse: &ModelResponse{}}
 	_ = json.Unmarshal(value.AppendCanonical(nil), &model)
 
+	// Only the step that ends the call has a duration, and with it a response.
 	if _, endsCall := value.Get("took_ms"); !endsCall {
 		model.ModelResponse = nil
 		return &model

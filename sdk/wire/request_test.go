@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func refundWith(text string) wire.Request {
@@ -34,8 +35,10 @@ func TestRequest_DetailsMatchCallID(t *testing.T) {
 		{shownIn("person"), ""},
 	} {
 		got, err := c.request.Details()
-		if (err != nil) != (c.want == "") || (err == nil && string(got.Args) != c.want) {
-			t.Errorf("%+v has the details %s, %v; want %q", c.request, got, err, c.want)
+		if wantErr := c.want == ""; (err != nil) != wantErr {
+			t.Errorf("%+v gives the error %v, want one: %t", c.request, err, wantErr)
+		} else if err == nil {
+			check.Equal(t, string(got.Args), c.want)
 		}
 	}
 }
@@ -52,4 +55,34 @@ func FuzzRequestDetails(f *testing.F) {
 			t.Errorf("%q passes for the text %q", r.Text, text)
 		}
 	})
+}
+
+func TestRequest_VerifyRejectsMalformedSalt(t *testing.T) {
+	request := refundWith(`{"tool":"refund"}`)
+	check.NoError(t, request.Verify())
+
+	request.Salt = ""
+	if request.Verify() == nil {
+		t.Error("a request without a salt is verified, want an error")
+	}
+}
+
+func TestRequest_DetailsShowOnlySignedInput(t *testing.T) {
+	input := attachment.Attachment{Text: `{"amount":90000}`}
+	digest, _ := input.Digest()
+	details := func(signedTool, attached string) (*wire.RequestText, error) {
+		request := refundWith(`{"tool":"refund","args":{"amount":5}}`)
+		request.Bound = fmt.Sprintf(`{"tool":%q,"input":%s}`, signedTool, digest.AppendCanonical(nil))
+		request.Attachments = []wire.Attachment{{Salt: request.Salt, Text: attached}}
+		return request.Details()
+	}
+
+	check.Equal(t, string(check.Must(details("refund", input.Text)).Args), input.Text)
+
+	if got, err := details("transfer", input.Text); err == nil {
+		t.Errorf("the input of another tool is shown as %s, want an error", got.Args)
+	}
+	if got, err := details("refund", `{"amount":5}`); err == nil {
+		t.Errorf("an attachment that nobody signed is shown as %s, want an error", got.Args)
+	}
 }

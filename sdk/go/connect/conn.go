@@ -40,7 +40,8 @@ type Options struct {
 	FailFast bool
 }
 
-// openHost returns o.Host, or else a host that only makes outgoing connections. If key is nil, that gets a new one.
+// openHost returns o.Host, or else a new host that only makes outgoing connections. If key is nil, the new host gets a
+// random key. closeHost does not close o.Host.
 func (o Options) openHost(key *pci.PrivateKey) (h host.Host, closeHost func() error, err error) {
 	if o.Host != nil {
 		return o.Host, func() error { return nil }, nil
@@ -79,7 +80,7 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	if p.Key == nil {
 		return nil, errors.New("the profile has no key: set Key after LoadProfile")
 	}
-	nodes, err := p.nodes()
+	nodes, err := p.seedNodes()
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +102,7 @@ func (p *Profile) Connect(opts Options) (*Conn, error) {
 	}
 
 	log := cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
-	saveVoters := p.voterSaver(known)
+	saveVoters := p.newVoterSaver(known)
 	c.running.Go(func() { finder.Run(ctx, saveVoters, log) })
 
 	// For an agent without a lease, a renewal only checks its status, and joins again if a restore has lost it.
@@ -146,15 +147,15 @@ func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
 		c.responded.Store(err == nil)
 	}
 
-	if refusal := refusalIn(err); refusal != nil {
-		return c.accessEnded(request, refusal), nil
+	if refusal := asRefusedError(err); refusal != nil {
+		return c.accessEndedResponse(request, refusal), nil
 	}
 	return response, err
 }
 
-// accessEnded returns the response for a key without access. Its code makes a governor deny calls. Its status makes a
-// client try another voter first, because one that lags behind may be wrong.
-func (c *Conn) accessEnded(request *http.Request, refusal *RefusedError) *http.Response {
+// accessEndedResponse returns the problem response for a key without access. Its code makes a governor deny calls.
+func (c *Conn) accessEndedResponse(request *http.Request, refusal *RefusedError) *http.Response {
+	// This status makes a client try another voter first, because one that lags behind may be wrong.
 	status := http.StatusServiceUnavailable
 	if c.opts.FailFast && refusal.Revoked() {
 		status = http.StatusForbidden

@@ -29,27 +29,28 @@ const (
 	fileAgentKey = "agent.key"
 	fileProfile  = "profile.json"
 	lockJoin     = "join.lock"  // held while a process redeems the invitation
-	lockUsers    = "users.lock" // shared by all processes; held alone while the last one releases the lease
+	lockUsers    = "users.lock" // shared by all processes; exclusive while the last one releases the lease
 )
 
 const (
-	dirMode      = 0o700
-	lockPoll     = 20 * time.Millisecond
-	agentVersion = "agent" // what the voters see in place of a program's version
+	dirMode          = 0o700
+	lockPollInterval = 20 * time.Millisecond
+	agentVersion     = "agent" // what the voters see in place of a program's version
 )
 
 // ErrNotJoined means that the invitation was withheld from this process and no other process has redeemed it yet.
 var ErrNotJoined = errors.New("this process has no invitation, and the invited process has not joined yet")
 
-// withheld matches the result of [Withhold].
-var withheld = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
+// withheldPattern matches the result of [Withhold].
+var withheldPattern = regexp.MustCompile(`^withheld-([0-9a-f]{16})$`)
 
 // Withhold returns a placeholder to pass to a child process instead of an invitation. It contains the invitation ID,
 // which the child uses to find the instance its parent created. The Python and TypeScript SDKs use the same format.
-func Withhold(line string) string { return "withheld-" + lineID(line) }
+func Withhold(code string) string { return "withheld-" + hashCode(code) }
 
-func lineID(line string) string {
-	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(line))))
+// hashCode returns the short hash of an invitation code that names the instance's directories.
+func hashCode(code string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.TrimSpace(code))))
 }
 
 // InstanceDir is the directory where an invited agent stores its key and profile. All processes that share a directory
@@ -57,21 +58,21 @@ func lineID(line string) string {
 type InstanceDir struct {
 	Path string
 
-	line   *Invitation // nil if the parent process has withheld it
-	lineID string
+	invitation *Invitation // nil if the parent process has withheld it
+	codeID     string
 }
 
 // NewInstanceDir validates a value of [InvitationEnv] and creates the directory. It uses [OutboxEnv] if set, and
 // otherwise a private directory under the temporary directory.
-func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
+func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 	dir := &InstanceDir{}
-	if err := dir.readLine(lineOrFile); err != nil {
+	if err := dir.loadInvitation(codeOrFile); err != nil {
 		return nil, fmt.Errorf("%s: %w", InvitationEnv, err)
 	}
 
-	chosen := os.Getenv(OutboxEnv)
-	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.lineID))
-	if dir.Path, err = filepath.Abs(cmp.Or(chosen, temporary)); err != nil {
+	configured := os.Getenv(OutboxEnv)
+	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.codeID))
+	if dir.Path, err = filepath.Abs(cmp.Or(configured, temporary)); err != nil {
 		return nil, err
 	}
 
@@ -84,29 +85,32 @@ func NewInstanceDir(lineOrFile string) (_ *InstanceDir, err error) {
 	}
 
 	// Every user can create files in the temporary directory, and could put a key or weaker rules there.
-	if chosen == "" && !isPrivate(dir.Path) {
+	if configured == "" && !isPrivateDir(dir.Path) {
 		return nil, fmt.Errorf("%s is writable by other users: delete it, or change %s", dir.Path, OutboxEnv)
 	}
 	return dir, nil
 }
 
-func (d *InstanceDir) readLine(value string) (err error) {
-	if match := withheld.FindStringSubmatch(value); match != nil {
-		d.lineID = match[1]
+// loadInvitation sets the directory's invitation and code ID from a value of [InvitationEnv]: an agent's code, the path
+// of a file with one, or a result of [Withhold].
+func (d *InstanceDir) loadInvitation(value string) (err error) {
+	if match := withheldPattern.FindStringSubmatch(value); match != nil {
+		d.codeID = match[1]
 		return nil
 	}
 
-	if d.line, err = ReadInvitation(value); err != nil {
+	if d.invitation, err = ReadInvitation(value); err != nil {
 		return err
 	}
-	if !IsInvitation(value) { // it names a file, which may get another line
-		value = d.line.String()
+	if !IsInvitation(value) { // it names a file, whose code may be replaced
+		value = d.invitation.String()
 	}
-	d.lineID = lineID(value)
-	return d.line.CheckRole(grant.Agent)
+	d.codeID = hashCode(value)
+	return d.invitation.CheckRole(grant.Agent)
 }
 
-func isPrivate(dir string) bool {
+// isPrivateDir reports whether dir is a real directory that the current user owns and nobody else can access.
+func isPrivateDir(dir string) bool {
 	info, err := os.Lstat(dir)
 	if err != nil {
 		return false
@@ -122,7 +126,7 @@ type Instance struct {
 	Conn    *Conn
 	KeyPath string // path to the profile's key file
 
-	users *os.File // lockUsers
+	usersLock *os.File // lockUsers
 }
 
 // Open connects using the directory's profile. Only the first process joins and waits for the region, in which case
@@ -130,18 +134,18 @@ type Instance struct {
 //
 // A process from which the invitation was withheld can renew the lease but cannot join.
 func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error) {
-	dir := filepath.Join(d.Path, "agent-"+d.lineID)
+	dir := filepath.Join(d.Path, "agent-"+d.codeID)
 	if err := durable.MkdirAll(dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create agent key directory: %w", err)
 	}
 
-	profile, err := loadOrJoin(ctx, dir, d.line)
+	profile, err := loadOrJoin(ctx, dir, d.invitation)
 	if err != nil {
 		return nil, err
 	}
 
 	// This lock keeps other processes from releasing the lease, until it is closed or this process is killed.
-	users, err := durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPoll)
+	usersLock, err := durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPollInterval)
 	if err != nil {
 		return nil, err
 	}
@@ -149,9 +153,9 @@ func (d *InstanceDir) Open(ctx context.Context, failFast bool) (*Instance, error
 	opts := Options{Version: agentVersion, Explain: explainToAgent, FailFast: failFast}
 	conn, err := profile.Connect(opts) //nolint:contextcheck // it outlives ctx
 	if err != nil {
-		return nil, errors.Join(err, users.Close())
+		return nil, errors.Join(err, usersLock.Close())
 	}
-	return &Instance{Profile: profile, Conn: conn, KeyPath: filepath.Join(dir, fileAgentKey), users: users}, nil
+	return &Instance{Profile: profile, Conn: conn, KeyPath: filepath.Join(dir, fileAgentKey), usersLock: usersLock}, nil
 }
 
 func explainToAgent(refusal *RefusedError) string {
@@ -160,27 +164,27 @@ func explainToAgent(refusal *RefusedError) string {
 
 // loadOrJoin returns the profile in a directory. If there is none, it redeems the invitation, which may be nil.
 func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, error) {
-	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
+	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPollInterval)
 	if err != nil {
 		return nil, fmt.Errorf("wait for another process to join the region: %w", err)
 	}
 	defer lock.Close()
 
 	// The key is on disk before the ledger can name it. Otherwise a crash would spend the invitation.
-	key, err := loadOrMakeKey(filepath.Join(dir, fileAgentKey))
+	key, err := loadOrCreateKey(filepath.Join(dir, fileAgentKey))
 	if err != nil {
 		return nil, err
 	}
 
 	path := filepath.Join(dir, fileProfile)
 	profile, err := LoadProfile(path)
-	_, torn := errors.AsType[*json.SyntaxError](err)
+	_, isTorn := errors.AsType[*json.SyntaxError](err)
 	switch {
 	case err == nil:
 		profile.Key = key
 		profile.Invitation = inv
 		return profile, nil
-	case !errors.Is(err, fs.ErrNotExist) && !torn:
+	case !errors.Is(err, fs.ErrNotExist) && !isTorn:
 		return nil, err
 	case inv == nil:
 		return nil, ErrNotJoined
@@ -195,8 +199,8 @@ func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, err
 	return profile, nil
 }
 
-// loadOrMakeKey returns the key in a file, which it creates if there is none. The caller holds lockJoin.
-func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
+// loadOrCreateKey returns the key in a file, which it creates if there is none. The caller holds lockJoin.
+func loadOrCreateKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.LoadKey(path)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return key, err
@@ -221,9 +225,9 @@ func loadOrMakeKey(path string) (*pci.PrivateKey, error) {
 
 // Close closes the connection and releases the lease, unless another process is using the same directory.
 func (i *Instance) Close() error {
-	defer i.users.Close()
+	defer i.usersLock.Close()
 
-	if isLast := durable.TryUpgrade(i.users); isLast {
+	if isLast := durable.TryUpgrade(i.usersLock); isLast {
 		return i.Conn.Leave()
 	}
 	return i.Conn.Close()

@@ -35,14 +35,14 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 	}
 
 	// The service reads these while its user does nothing.
-	polled := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
-	done := t.finder.Use(voter, !polled)
+	isBackgroundPoll := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
+	done := t.finder.Use(voter, !isBackgroundPoll)
 
 	request = request.Clone(request.Context())
 	request.Host = t.region
 	request.URL.Host = voter.String()
 	response, err := t.streams.RoundTrip(request)
-	if err != nil || cannotServe(response) {
+	if err != nil || shouldFailOver(response) {
 		t.finder.Failed(voter)
 	}
 	if err != nil {
@@ -50,24 +50,25 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 		return nil, err
 	}
 
-	response.Body = heldBody{response.Body, done}
+	response.Body = releasingBody{response.Body, done}
 	return response, nil
 }
 
-// cannotServe reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
-func cannotServe(response *http.Response) bool {
+// shouldFailOver reports whether a response shows that this voter is busy or unavailable, so that another may do
+// better. A 429 with a receipt is the decision of the whole region.
+func shouldFailOver(response *http.Response) bool {
 	isProblem := response.Header.Get("Content-Type") == wire.MediaProblem
 	busy := response.StatusCode == http.StatusTooManyRequests && isProblem
 	return busy || response.StatusCode == http.StatusServiceUnavailable
 }
 
-// heldBody keeps the connection open until the response has been read.
-type heldBody struct {
+// releasingBody is a response body that calls done when it is closed. Until then, the connection stays open.
+type releasingBody struct {
 	io.ReadCloser
 	done func()
 }
 
-func (b heldBody) Close() error {
+func (b releasingBody) Close() error {
 	defer b.done()
 	return b.ReadCloser.Close()
 }
@@ -80,7 +81,7 @@ type leasedTransport struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	if err := t.renewals.tryRenew(request.Context()); err != nil {
+	if err := t.renewals.renewBeforeRequest(request.Context()); err != nil {
 		closeBody(request)
 		return nil, err
 	}
@@ -94,10 +95,11 @@ func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	if err := t.renewals.renewNow(request.Context()); err != nil {
 		return nil, err
 	}
-	return t.sendAgain(request)
+	return t.resend(request)
 }
 
-func (t *leasedTransport) sendAgain(request *http.Request) (_ *http.Response, err error) {
+// resend sends a request a second time. It fails if the body cannot be read again.
+func (t *leasedTransport) resend(request *http.Request) (_ *http.Response, err error) {
 	if request.Body == nil || request.Body == http.NoBody {
 		return t.next.RoundTrip(request)
 	}
@@ -112,7 +114,7 @@ func (t *leasedTransport) sendAgain(request *http.Request) (_ *http.Response, er
 	return t.next.RoundTrip(again)
 }
 
-// closeBody does what a transport must do also for a request that it does not send.
+// closeBody closes the body of a request that is not sent, as [http.RoundTripper] requires.
 func closeBody(request *http.Request) {
 	if request.Body != nil {
 		_ = request.Body.Close()

@@ -17,17 +17,17 @@ const (
 
 // ContactAddresses returns /p2p multiaddrs for up to three voters, responsive voters first. It uses both the addresses
 // recorded in the ledger and those that the node has observed.
-func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
-	seenAt := map[string][]string{s.PeerID: s.Addresses}
+func ContactAddresses(status *wire.Status, peers []wire.Peer) []string {
+	observed := map[string][]string{status.PeerID: status.Addresses}
 	for i := range peers {
-		if peers[i].PeerID != s.PeerID {
-			seenAt[peers[i].PeerID] = peers[i].Addresses
+		if peers[i].PeerID != status.PeerID {
+			observed[peers[i].PeerID] = peers[i].Addresses
 		}
 	}
 
-	var answering, silent [][]string
-	for _, v := range s.Voters {
-		addresses := withSeen(bestAddresses(v.Addresses), bestAddresses(seenAt[v.PeerID]))
+	var responsive, silent [][]string
+	for _, v := range status.Voters {
+		addresses := addObservedAddress(bestAddresses(v.Addresses), bestAddresses(observed[v.PeerID]))
 		for i := range addresses {
 			addresses[i] += "/p2p/" + v.PeerID
 		}
@@ -37,64 +37,68 @@ func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
 		case v.Silent:
 			silent = append(silent, addresses)
 		default:
-			answering = append(answering, addresses)
+			responsive = append(responsive, addresses)
 		}
 	}
 
-	voters := slices.Concat(answering, silent)
+	voters := slices.Concat(responsive, silent)
 	return slices.Concat(voters[:min(len(voters), contactVotersMax)]...)
 }
 
-// withSeen adds where a voter was seen to its recorded addresses, because it may have moved. A name moves with it.
-func withSeen(recorded, seen []string) []string {
+// addObservedAddress returns a voter's recorded addresses plus the first one at which it was observed, because it may
+// have moved. A recorded DNS name needs no such addition, because it follows the voter.
+func addObservedAddress(recorded, observed []string) []string {
 	switch {
 	case len(recorded) == 0:
-		return seen
-	case len(seen) == 0 || isName(recorded[0]) || slices.Contains(recorded, seen[0]):
+		return observed
+	case len(observed) == 0 || hasDNSName(recorded[0]) || slices.Contains(recorded, observed[0]):
 		return recorded
 	default:
-		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], seen[0])
+		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], observed[0])
 	}
 }
 
-// bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
-// Loopback addresses are the last resort. An announced localhost, such as a container's published port, takes only the
-// last place, because other machines cannot use it.
+// bestAddresses selects at most addressesPerVoterMax of one node's multiaddrs, and strips their /p2p suffix.
 func bestAddresses(all []string) []string {
 	// TCP comes first, because firewalls drop UDP more often.
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b string) int {
 		return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
 	})
 
-	var names, routed, local, published []string
+	var dnsNames, routable, loopback, published []string
 	for _, address := range all {
 		address, _, _ = strings.Cut(address, "/p2p/")
 		switch {
 		case isLocalhost(address):
 			published = append(published, address)
-		case isName(address):
-			names = append(names, address)
+		case hasDNSName(address):
+			dnsNames = append(dnsNames, address)
 		case strings.HasPrefix(address, "/ip4/127."), strings.HasPrefix(address, "/ip6/::1/"):
-			local = append(local, address)
+			loopback = append(loopback, address)
 		default:
-			routed = append(routed, address)
+			routable = append(routable, address)
 		}
 	}
 
-	best := names
+	// DNS names outlast IP addresses, so they replace them. Loopback addresses are the last resort.
+	best := dnsNames
 	if len(best) == 0 {
-		best = routed
+		best = routable
 	}
 	if len(best) == 0 {
-		best = local
+		best = loopback
 	}
 
+	// An announced localhost, such as a container's published port, gets only the last place, because other machines
+	// cannot use it.
 	published = published[:min(len(published), 1)]
 	best = best[:min(len(best), addressesPerVoterMax-len(published))]
 	return append(best, published...)
 }
 
-// isName reports whether a multiaddr has a DNS name that other machines can resolve.
-func isName(address string) bool { return strings.HasPrefix(address, "/dns") && !isLocalhost(address) }
+// hasDNSName reports whether a multiaddr has a DNS name that other machines can resolve.
+func hasDNSName(address string) bool {
+	return strings.HasPrefix(address, "/dns") && !isLocalhost(address)
+}
 
 func isLocalhost(address string) bool { return strings.Contains(address, "/localhost/") }

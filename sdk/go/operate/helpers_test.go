@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -99,7 +102,16 @@ func failEachRequest(t *testing.T, responses map[string]any, run func(*client.Cl
 
 func wantError(t *testing.T, err error, text string) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), text) {
+	if err == nil {
+		t.Errorf("got no error, want one with %q", text)
+	} else if !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want an error with %q", err, text)
 	}
 }
+
+// federationResponses are those of a node of region "a".
+func federationResponses(fed *fsmtest.Federation) map[string]any {
+	return map[string]any{"/v1/federation": wire.Federation{Region: "a", Document: fed.Document.Canonical()}}
+}
+
+func hexKey(key pci.Signer) string { return federation.Key(key.Public()).String() }

@@ -1,11 +1,11 @@
 package operate
 
 import (
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -41,9 +41,27 @@ func TestOperator_StopsAtFailedRead(t *testing.T) {
 			return Elevate(ctx, o.Client, client.Operator(o.Key), pattern.Pattern{})
 		},
 	} {
-		node := &scriptedNode{failAt: 1}
-		if _, err := run(&Operator{Client: node.dial(), Key: fsmtest.Key("operator")}); !errors.Is(err, errInjected) || node.requests != 1 {
-			t.Errorf("%s returned %v after %d requests, want the fault of the first one", name, err, node.requests)
-		}
+		t.Run(name, func(t *testing.T) {
+			node := &scriptedNode{failAt: 1}
+			_, err := run(&Operator{Client: node.dial(), Key: fsmtest.Key("operator")})
+			check.ErrorIs(t, err, errInjected)
+			check.Equal(t, node.requests, 1)
+		})
 	}
+}
+
+func TestCosign_CountsOnlyOperatorsOfRegion(t *testing.T) {
+	fed := fsmtest.New(1, 1, fsmtest.TwoOperators)
+	cosign := func(key pci.Signer, cosigners ...pci.Signer) error {
+		operator := &Operator{Client: dialScriptedNode(federationResponses(fed)), Key: key, Cosigners: cosigners}
+		return operator.cosign(t.Context(), Erase(Erasure{AgentID: "ada"}))
+	}
+	first := fed.Operators["a"]
+
+	check.NoError(t, cosign(first, fsmtest.Key("a-bob")))
+	check.NoError(t, cosign(fsmtest.Key("a-recovery")))
+
+	wantError(t, cosign(first), "requires 2 operator signatures for this change and has 1")
+	wantError(t, cosign(first, first), "requires 2 operator signatures for this change and has 1")
+	wantError(t, cosign(first, fsmtest.Key("stranger")), "does not belong to an operator of region a")
 }

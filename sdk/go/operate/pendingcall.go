@@ -57,15 +57,17 @@ func Arguments(input pci.Value) (all []Argument) {
 	}
 
 	for _, field := range fields {
-		all = append(all, Argument{Name: action.Word(field.Name), Text: textOf(field.Value)})
+		all = append(all, Argument{Name: action.Word(field.Name), Text: formatArgument(field.Value)})
 	}
 	return all
 }
 
-// textOf returns a value that has a line or a block of its own, so a string needs no quotes to show where it ends. It
-// needs them if it could pass for another kind of value.
-func textOf(value pci.Value) string {
+// formatArgument returns the display text of an argument. It gets its own line or block, so a string needs no quotes to
+// show where it ends.
+func formatArgument(value pci.Value) string {
 	text := value.String()
+
+	// Quote a string that is empty or could pass for another kind of JSON value.
 	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
 		return action.PlainJSON(value)
 	}
@@ -80,7 +82,7 @@ func NewPendingCall(request *wire.Request) PendingCall {
 		return call
 	}
 
-	switch err := call.readText(); {
+	switch err := call.parseDetails(); {
 	case errors.Is(err, wire.ErrNoText):
 		call.Warning = "this node does not have the arguments of this call: if they were erased, reject it; " +
 			"if this is a read replica, use a voter; otherwise approve the call on the agent's machine"
@@ -90,7 +92,8 @@ func NewPendingCall(request *wire.Request) PendingCall {
 	return call
 }
 
-func (c *PendingCall) readText() error {
+// parseDetails verifies the request's text, and sets the call's tool, directory, arguments and summary from it.
+func (c *PendingCall) parseDetails() error {
 	details, err := c.Details()
 	if err != nil {
 		return err
@@ -145,6 +148,7 @@ func (c *PendingCall) DescribeEarlier() string {
 // Approved reports whether the call has an approval that can still be used.
 func (c *PendingCall) Approved() bool { return c.State == outcome.RequestApproved }
 
+// isOpen reports whether the call is pending, or has an approval that it has not used yet.
 func (c *PendingCall) isOpen() bool { return c.State == outcome.RequestPending || c.Approved() }
 
 // Agent returns the name that the agent shares with its instances, omitting the local machine's name.
@@ -191,7 +195,7 @@ var ErrNotPending = errors.New("no pending approval")
 // another request under the same call ID, which may have other arguments than those that the approver has seen.
 func FindPendingCall(calls []PendingCall, name string) (*PendingCall, error) {
 	var others []string
-	digits, _ := digitsOf(name)
+	digits, _ := parseCallIDPrefix(name)
 	for i := range calls {
 		call := &calls[i]
 		if call.ID == name {

@@ -27,8 +27,12 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 
 	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: fsmtest.ForgeProof(genuine)} {
 		policy.RegionRules = proof.Canonical()
-		if _, own, err := Layers(policy); (err == nil) != isGenuine || (own != nil) != isGenuine {
-			t.Errorf("genuine: %t: Layers returns %v, %v", isGenuine, own, err)
+		_, own, err := Layers(policy)
+		if (err == nil) != isGenuine {
+			t.Errorf("genuine: %t: Layers returns the error %v", isGenuine, err)
+		}
+		if (own != nil) != isGenuine {
+			t.Errorf("genuine: %t: Layers returns the layer %v", isGenuine, own)
 		}
 		if _, err := ReplaceRegionRules(policy, layer); (err == nil) != isGenuine {
 			t.Errorf("genuine: %t: ReplaceRegionRules returns %v", isGenuine, err)
@@ -36,10 +40,10 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 	}
 }
 
-func TestKeyOfMember_FallsBackToAgent(t *testing.T) {
+func TestFindTeamMemberKey_FallsBackToAgent(t *testing.T) {
 	responses := map[string]any{"/v1/agents/ada": wire.AgentRecord{Agent: wire.Agent{PublicKey: "key"}}}
 	failEachRequest(t, responses, func(c *client.Client) error {
-		key, err := keyOfMember(t.Context(), c, "ada")
+		key, err := findTeamMemberKey(t.Context(), c, "ada")
 		if err == nil && key != "key" {
 			t.Errorf("got %q, want the agent's key", key)
 		}

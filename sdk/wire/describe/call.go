@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Verdict returns the verdict of a call. It says if the call is a retry or a repeat, and if this machine's log
+// Verdict returns the verdict of a call. It notes if the call is a retry or a repeat, and if this machine's log
 // contradicts the ledger about it.
 func Verdict(c *wire.Call) string {
 	verdict := strings.TrimSuffix(string(c.Verdict)+", "+outcome.DescribeEarlier(c.Retries, c.Repeats), ", ")
@@ -34,7 +34,7 @@ func MainEffect(c *wire.Call) string {
 	// A sender can call any tool "model", so the usage never takes the place of another effect.
 	isOnlyPrompt := c.Main == nil || strings.HasPrefix(string(c.Main.Labels), "model-") && c.Main.What != effect.Money
 	if c.Inference != nil && c.Response != nil && c.Rule == "" && c.Established == nil && isOnlyPrompt {
-		return nameOf(c.Inference.Tier) + ": " + Usage(c.Response)
+		return quoteName(c.Inference.Tier) + ": " + Usage(c.Response)
 	}
 	if c.IsEvent() {
 		return ""

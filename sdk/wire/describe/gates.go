@@ -121,9 +121,9 @@ func EntryGates(entry *wire.Entry) []Gate {
 	gates := Gates(receipt.Code, receipt.Reason, &receipt.Details)
 
 	// A code does not say which kind of action it denied.
-	stop := wire.GateOf(receipt)
-	if stop != "" && stop != wire.GateFATE && stop != wire.GateStep && stop != wire.GateClaims {
-		gates[len(gates)-1].Name = string(stop)
+	deniedBy := wire.GateOf(receipt)
+	if deniedBy != "" && deniedBy != wire.GateFATE && deniedBy != wire.GateStep && deniedBy != wire.GateClaims {
+		gates[len(gates)-1].Name = string(deniedBy)
 	}
 
 	claims := entry.Claims
@@ -132,15 +132,15 @@ func EntryGates(entry *wire.Entry) []Gate {
 		gates = append(gates, Gate{"license", Passed, text, fate.ByRegion})
 	}
 
-	var lower []string
+	var lowClaims []string
 	if claims.SNR < 1 {
-		lower = append(lower, "SNR "+Score(claims.SNR))
+		lowClaims = append(lowClaims, "SNR "+Score(claims.SNR))
 	}
 	if claims.Ihsan < 1 {
-		lower = append(lower, "Ihsan "+Score(claims.Ihsan))
+		lowClaims = append(lowClaims, "Ihsan "+Score(claims.Ihsan))
 	}
-	if len(lower) > 0 {
-		gates = append(gates, Gate{"claimed", NotMeasured, strings.Join(lower, ", "), fate.BySender})
+	if len(lowClaims) > 0 {
+		gates = append(gates, Gate{"claimed", NotMeasured, strings.Join(lowClaims, ", "), fate.BySender})
 	}
 	return gates
 }
@@ -181,6 +181,7 @@ func Owner(owner string) string {
 	return "owner " + owner
 }
 
+// scoreLines returns one line for each of the four FATE scores, or nil if the proof has none.
 func scoreLines(details *outcome.Details) (gates []Gate) {
 	decision := details.Fate
 	if decision == nil {
@@ -213,6 +214,7 @@ func fidelityText(details *outcome.Details) string {
 	return reason.Phrase()
 }
 
+// accountabilityText explains the accountability score, and adds the agent's owner and reputation if they are known.
 func accountabilityText(details *outcome.Details) string {
 	score := details.Fate.Scores.Accountability
 	reason := score.Reason
@@ -236,6 +238,7 @@ func accountabilityText(details *outcome.Details) string {
 	return phrase + "; " + standing
 }
 
+// ethicsText explains the ethics score: the rule, approval or claim that decided it, followed by the measured SNR.
 func ethicsText(details *outcome.Details) string {
 	score := details.Fate.Scores.Ethics
 	ruling := details.Ruling

@@ -67,9 +67,10 @@ func (c *Context) Abandon() error {
 	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return c.store.remove(c.Name) // no region has its recovery key
+	return c.store.removeUnchecked(c.Name) // no region has its recovery key
 }
 
+// load reads the context's record and, unless the context is pending, its profile.
 func (c *Context) load() error {
 	text, err := os.ReadFile(c.Path(fileRecord))
 	if err != nil {
@@ -89,15 +90,15 @@ func (c *Context) load() error {
 	return err
 }
 
-func (c *Context) save() error {
+func (c *Context) saveRecord() error {
 	text, err := json.MarshalIndent(c.Record, "", "  ")
 	if err != nil {
 		return err
 	}
-	return c.write(fileRecord, append(text, '\n'))
+	return c.writeFile(fileRecord, append(text, '\n'))
 }
 
-func (c *Context) write(file string, content []byte) error {
+func (c *Context) writeFile(file string, content []byte) error {
 	if err := durable.Swap(c.Path(file), content, fileMode, true); err != nil {
 		return fmt.Errorf("save context %s: %w", c.Name, err)
 	}
@@ -149,11 +150,11 @@ func (c *Context) Finish(profile *connect.Profile) error {
 		if err := c.saveProfile(profile); err != nil {
 			return err
 		}
-		return c.pinFirst(profile.Document)
+		return c.resetPin(profile.Document)
 	}
 
 	// The profile comes last, so that a context is pending until it has all its files.
-	if err := c.pinFirst(profile.Document); err != nil {
+	if err := c.resetPin(profile.Document); err != nil {
 		return err
 	}
 	return c.saveProfile(profile)
@@ -191,6 +192,7 @@ func (c *Context) ApproverKeyPath() string { return c.Path(fileApproverKey) }
 // IsApprover reports whether the context has an approver key.
 func (c *Context) IsApprover() bool { return c.Role == string(grant.Approver) }
 
+// openSigner unlocks the key at path, or uses the SSH agent if that holds it. It caches the result.
 func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	if c.signer != nil {
 		return c.signer, nil
@@ -224,8 +226,8 @@ func (c *Context) SecondKey() (grant.Purpose, string) {
 // IsOperator reports whether the context has an operator key.
 func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
 
-// locked calls change while no other process changes what the context has learned.
-func (c *Context) locked(change func() error) error {
+// withLock calls change while it holds the context's file lock, which excludes other processes.
+func (c *Context) withLock(change func() error) error {
 	lock, err := durable.LockAs(context.Background(), c.Path(fileLock), durable.Exclusive, durable.LockPoll)
 	if err != nil {
 		return fmt.Errorf("lock context %s: %w", c.Name, err)
@@ -236,6 +238,8 @@ func (c *Context) locked(change func() error) error {
 }
 
 // BeganWith reports whether the context was created with the given [Request.Invitation].
-func (c *Context) BeganWith(invitation string) bool { return c.Origin == originOf(invitation) }
+func (c *Context) BeganWith(invitation string) bool { return c.Origin == hashInvitation(invitation) }
 
-func originOf(invitation string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation))) }
+func hashInvitation(invitation string) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation)))
+}

@@ -1,13 +1,13 @@
 package login
 
 import (
-	"bytes"
 	"errors"
 	"io/fs"
 	"os"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -18,7 +18,7 @@ func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
 	document := fsmtest.New(1, 1).Document
 	c := newLoggedInContext(t, document)
 	adoptions := []byte("an adoption\n")
-	check.NoError(t, c.write(fileAdoptions, adoptions))
+	check.NoError(t, c.writeFile(fileAdoptions, adoptions))
 
 	// A directory in its place keeps the profile from being saved.
 	check.NoError(t, os.Remove(c.Path(fileProfile)), os.MkdirAll(c.Path(fileProfile)+"/blocked", 0o700))
@@ -26,9 +26,9 @@ func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
 		t.Fatal("Finish succeeded, although it could not save the profile")
 	}
 
-	if got, err := c.readAdoptions(); err != nil || !bytes.Equal(got, adoptions) {
-		t.Errorf("after the failure, the adoptions are %q, %v; want %q", got, err, adoptions)
-	}
+	got, err := c.readAdoptions()
+	check.NoError(t, err)
+	check.Equal(t, got, adoptions)
 }
 
 func TestAbandon_KeepsAdmittedContext(t *testing.T) {
@@ -88,4 +88,13 @@ func TestContext_ReportsMissingFiles(t *testing.T) {
 	check.NoError(t, os.Remove(c.Path(fileDocument)))
 	_, err = c.Document()
 	check.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestOperatorKey_RequiresOperatorRole(t *testing.T) {
+	c := &Context{Record: Record{Role: string(grant.Operator)}, signer: fsmtest.Key("unlocked")}
+	check.Equal(t, check.Must(c.OperatorKey(nil)).Public(), c.signer.Public())
+
+	c.Role = string(grant.Approver)
+	_, err := c.OperatorKey(nil)
+	wantError(t, err, "requires the operator role")
 }

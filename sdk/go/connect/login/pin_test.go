@@ -60,12 +60,15 @@ func TestPin_FollowsOnlySignedSuccessors(t *testing.T) {
 
 		mine := newLoggedInContext(t, c.was.Document)
 		for range 2 { // the second time begins from the new pin
-			followed := mine.follow(t.Context(), region)
+			followed := mine.followDocuments(t.Context(), region)
 			pinned, err := mine.Document()
 			if err != nil {
 				t.Fatal(err)
 			}
-			if pinned.Version != c.want || (followed == nil) != (c.want == 2) {
+			if follows := c.want == 2; (followed == nil) != follows {
+				t.Errorf("signed by %s: got the error %v, want success: %t", name, followed, follows)
+			}
+			if pinned.Version != c.want {
 				t.Errorf("signed by %s: pinned version %d (%v), want %d", name, pinned.Version, followed, c.want)
 			}
 		}
@@ -91,7 +94,10 @@ func TestPin_RejectsForgedHistories(t *testing.T) {
 		if c.Fails == histories.Document {
 			want = c.Trusted
 		}
-		if (err != nil) != (c.Fails == histories.Document) || !mine.hasPinned(want.Digest()) {
+		if wantErr := c.Fails == histories.Document; (err != nil) != wantErr {
+			t.Errorf("%s: got the error %v, want one: %t", c.Name, err, wantErr)
+		}
+		if !mine.hasPinned(want.Digest()) {
 			t.Errorf("%s: got %v, want version %d with digest %x to be pinned", c.Name, err, want.Version, want.Digest())
 		}
 	}
@@ -172,15 +178,18 @@ func TestPin_RejectsForgedAdoption(t *testing.T) {
 		forged := (&entry.Adoption{Document: step.next.Canonical(), Proof: fsmtest.ForgeProof(step.proof)}).AppendCanonical(nil)
 		digest, name := step.next.Digest(), step.proof.Payload.Action
 
-		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil || mine.hasPinned(digest) {
-			t.Fatalf("a forged %s gives %v, want an error and no new pin", name, err)
+		if err := mine.Confirm(t.Context(), adoptionSource{forged}, digest); err == nil {
+			t.Fatalf("a forged %s is confirmed, want an error", name)
+		}
+		if mine.hasPinned(digest) {
+			t.Fatalf("a forged %s has moved the pin", name)
 		}
 		check.NoError(t, mine.Confirm(t.Context(), adoptionSource{genuine}, digest))
 
 		edited := newLoggedInContext(t, first.Document)
 		for want, stored := range map[error][]byte{nil: genuine, certificate.ErrAdoption: forged} {
 			check.NoError(t, os.WriteFile(edited.Path(fileAdoptions), stored, 0o600))
-			if err := edited.follow(t.Context(), adoptionSource{}); !errors.Is(err, want) {
+			if err := edited.followDocuments(t.Context(), adoptionSource{}); !errors.Is(err, want) {
 				t.Errorf("a stored %s gives %v, want %v", name, err, want)
 			}
 		}
@@ -237,7 +246,7 @@ func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
 		return c.Valid() && c.Last.Version > c.Trusted.Version
 	})]
 
-	for _, file := range []string{fileAdoptions, fileLock, fileOfVersion(history.Last.Version)} {
+	for _, file := range []string{fileAdoptions, fileLock, documentFileName(history.Last.Version)} {
 		mine := newLoggedInContext(t, history.Trusted)
 		blockFile(t, mine.Path(file))
 		wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), mine.Path(file))
@@ -250,6 +259,6 @@ func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
 	}
 
 	mine := newLoggedInContext(t, history.Trusted)
-	check.NoError(t, mine.write(fileAdoptions, []byte("{\n")))
+	check.NoError(t, mine.writeFile(fileAdoptions, []byte("{\n")))
 	wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), "is corrupt; log in again")
 }

@@ -80,8 +80,8 @@ func (s Store) checkExists(name string) error {
 	return err
 }
 
-// names returns the names of the contexts, sorted.
-func (s Store) names() (names []string, err error) {
+// listNames returns the names of the contexts, sorted.
+func (s Store) listNames() (names []string, err error) {
 	entries, err := os.ReadDir(string(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list contexts: %w", err)
@@ -97,7 +97,7 @@ func (s Store) names() (names []string, err error) {
 
 // List returns the contexts, sorted by name. If some are corrupt, it returns the others along with an error.
 func (s Store) List() ([]*Context, error) {
-	names, err := s.names()
+	names, err := s.listNames()
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (s Store) Remove(name string) error {
 	if err := s.CheckRemovable(name); err != nil {
 		return err
 	}
-	return s.remove(name)
+	return s.removeUnchecked(name)
 }
 
 // CheckRemovable returns [ErrRecoveryKey] if a context contains a recovery key, which may be the only copy.
@@ -177,14 +177,15 @@ func (s Store) CheckRemovable(name string) error {
 
 // CheckAllRemovable is like [Store.CheckRemovable] but checks all contexts, including corrupt ones.
 func (s Store) CheckAllRemovable() error {
-	names, err := s.names()
+	names, err := s.listNames()
 	for _, name := range names {
 		err = errors.Join(err, s.CheckRemovable(name))
 	}
 	return err
 }
 
-func (s Store) remove(name string) error {
+// removeUnchecked deletes a context, even if it contains a recovery key, and deselects it if it is current.
+func (s Store) removeUnchecked(name string) error {
 	if s.Current() == name {
 		if err := s.Use(None); err != nil {
 			return err
@@ -224,7 +225,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 			name, None)
 	}
 
-	origin := originOf(req.Invitation)
+	origin := hashInvitation(req.Invitation)
 	if c, err := s.resume(name, origin); !errors.Is(err, ErrNotFound) {
 		return c, err
 	}
@@ -246,6 +247,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 	return c, nil
 }
 
+// resume opens an existing context. It returns [ErrExists] if that was created with another invitation.
 func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
 	if err == nil && c.Origin != origin {
@@ -256,7 +258,7 @@ func (s Store) resume(name, origin string) (*Context, error) {
 	return c, err
 }
 
-// create writes the context to a hidden folder, and then gives that its name.
+// create writes the context to a hidden directory and then renames that, so that it appears atomically.
 func (c *Context) create(req Request) (err error) {
 	var passphrase []byte
 	needsKey := (c.IsOperator() || c.IsApprover()) && req.OperatorKey == ""
@@ -283,7 +285,7 @@ func (c *Context) create(req Request) (err error) {
 		return err
 	}
 
-	if err := errors.Join(c.createKeys(req.LoginKey), c.save()); err != nil {
+	if err := errors.Join(c.createLoginKey(req.LoginKey), c.saveRecord()); err != nil {
 		return err
 	}
 	if err := os.Rename(c.dir, c.store.path(c.Name)); err != nil {
@@ -295,6 +297,7 @@ func (c *Context) create(req Request) (err error) {
 	return durable.SyncDirs(c.dir, string(c.store), filepath.Dir(string(c.store)))
 }
 
+// createSecondKey saves the operator or approver key, protected by a passphrase. If key is nil, it generates one.
 func (c *Context) createSecondKey(key *pci.PrivateKey, passphrase []byte) (err error) {
 	if key == nil {
 		if key, err = pci.GenerateKey(); err != nil {
@@ -307,7 +310,7 @@ func (c *Context) createSecondKey(key *pci.PrivateKey, passphrase []byte) (err e
 	return keyfile.SaveProtected(key, path, passphrase)
 }
 
-func (c *Context) createKeys(loginKey *pci.PrivateKey) (err error) {
+func (c *Context) createLoginKey(loginKey *pci.PrivateKey) (err error) {
 	if loginKey == nil {
 		if loginKey, err = pci.GenerateKey(); err != nil {
 			return err

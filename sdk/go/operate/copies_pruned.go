@@ -16,7 +16,8 @@ import (
 
 // The functions in this file are the steps of a [copySearch] on a pruned node.
 
-// scanRows visits the rows of all calls, and notes what the other steps need to know about the entries.
+// scanRows visits the rows of all calls. On the way, it records the decisions, and whether the erasure's session occurs
+// and was opened in the scanned entries.
 func (s *copySearch) scanRows(ctx context.Context, visit func(*calls.Row) error) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Accepted(action.ApprovalGrant) || recorded.Accepted(action.ApprovalEnd) {
@@ -24,7 +25,7 @@ func (s *copySearch) scanRows(ctx context.Context, visit func(*calls.Row) error)
 		}
 		if name := s.erasure.Session; name != "" && name == recorded.Outcome.Session {
 			s.known[name] = true
-			s.hasOpening = recorded.OpensSession()
+			s.sawSessionOpen = recorded.OpensSession()
 		}
 
 		if row == nil {
@@ -58,8 +59,8 @@ func (s *copySearch) scanCalls(ctx context.Context, queries []wire.CallQuery, vi
 	})
 }
 
-// scanForArguments is [copySearch.addByArguments]. It adds every call that has signed a digest, because the latest may
-// come from an agent that only copied the digest.
+// scanForArguments is [copySearch.addByArguments] for a pruned node. It adds every call that has signed one of the
+// erasure's digests, because the latest may come from an agent that only copied the digest.
 func (s *copySearch) scanForArguments(ctx context.Context) error {
 	return s.scan.visitEntries(ctx, func(recorded *entry.Entry, row *calls.Row) error {
 		if recorded.Envelope == nil {
@@ -123,9 +124,9 @@ func (s *copySearch) mayMissCopies() bool {
 	case s.isOpenEnded:
 		return true
 	case s.erasure.AgentID != "":
-		return int64(s.registered) <= s.scan.oldest.TimeMillis
+		return int64(s.agentRegisteredAt) <= s.scan.oldest.TimeMillis
 	case s.erasure.Session != "":
-		return !s.hasOpening
+		return !s.sawSessionOpen
 	default:
 		return slices.ContainsFunc(s.erasure.Attachments, func(digest string) bool { return !s.known[digest] })
 	}
