@@ -39,29 +39,29 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 		}
 	}()
 
-	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
+	return g.runLogged(ctx, call, func(ctx context.Context, p *pipeline) error {
 		hasSettings = true
 		declared := p.evaluator.Declare(call)
-		examined := g.examined.take(call)
-		err := p.finish(ctx, declared, result)
+		analysis := g.analyses.take(call)
+		err := p.recordResult(ctx, declared, result)
 
 		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway
 		// has no input here, and calls [Governor.Read].
 		if call.Event != policy.EventGateway {
-			err = cmp.Or(err, p.track(ctx, declared, examined.traced, result))
+			err = cmp.Or(err, p.trackResult(ctx, declared, analysis.traced, result))
 		}
 		if err != nil {
 			return err
 		}
 
-		if examined.isRead {
+		if analysis.isRead {
 			return p.home.Outbox().SubmitSoon(ctx)
 		}
 		return p.home.Outbox().SubmitNow(ctx)
 	})
 }
 
-func (p *pipeline) finish(ctx context.Context, call *policy.Call, result Result) error {
+func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result Result) error {
 	if call.ID != "" {
 		p.gate.Finished(call.Session, call.ID)
 	}
@@ -72,8 +72,8 @@ func (p *pipeline) finish(ctx context.Context, call *policy.Call, result Result)
 	return err
 }
 
-// track notes the untrusted input in a result. traced is what the guard found before the call ran, or nil.
-func (p *pipeline) track(ctx context.Context, call *policy.Call, traced *origin.Call, result Result) error {
+// trackResult notes the untrusted input in a result. traced is what the guard found before the call ran, or nil.
+func (p *pipeline) trackResult(ctx context.Context, call *policy.Call, traced *origin.Call, result Result) error {
 	if traced == nil {
 		traced = p.evaluator.Trace(call, p.home.Dir)
 	}
@@ -96,7 +96,7 @@ func (r *Result) warn(text string) {
 // AfterPassed is [Governor.After] for the gateway, which knows only the id of the call; it has no Tool and no Input. It
 // does nothing unless the gateway has passed the call and no integration has reported its result.
 func (g *Governor) AfterPassed(ctx context.Context, call policy.Call, result Result) error {
-	pending, err := g.recorder.PassedByGateway(&call)
+	pending, err := g.recorder.FindGatewayCall(&call)
 	if pending == nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (g *Governor) Read(ctx context.Context, call *policy.Call, output []byte) e
 	if err := call.Validate(); err != nil {
 		return err
 	}
-	return g.tryTracking(ctx, call, func(ctx context.Context, p *pipeline) error {
-		return p.track(ctx, p.evaluator.Declare(call), nil, Result{Output: output})
+	return g.runTracked(ctx, call, func(ctx context.Context, p *pipeline) error {
+		return p.trackResult(ctx, p.evaluator.Declare(call), nil, Result{Output: output})
 	})
 }

@@ -31,7 +31,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		return Decision{Verdict: effect.Deny, Reason: "bizra failed to parse this call: " + err.Error()}
 	}
 
-	steps, err := g.currentFor(ctx, call.Agent)
+	pipe, err := g.refreshedPipeline(ctx, call.Agent)
 	if err != nil {
 		return WithoutHome(call, g.home.Dir, err)
 	}
@@ -39,24 +39,24 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()
 
-	own := *call // newAttempt may clear its key and conversation, and the caller may share the original
-	call = steps.evaluator.Declare(&own)
-	if steps.evaluator.ReadsEarlier(call.Tool) {
-		lock, err := steps.recorder.LockConversation(ctx, call)
+	callCopy := *call // newAttempt may clear its key and conversation, and the caller may share the original
+	call = pipe.evaluator.Declare(&callCopy)
+	if pipe.evaluator.ReadsEarlier(call.Tool) {
+		lock, err := pipe.recorder.LockConversation(ctx, call)
 		if err != nil {
-			return steps.afterFault(ctx, steps.newAttempt(call, began), err)
+			return pipe.handleFault(ctx, pipe.newAttempt(call, began), err)
 		}
 		defer lock.Close()
 	}
 
-	att := steps.newAttempt(call, began)
+	att := pipe.newAttempt(call, began)
 	if call.Rejected {
-		return steps.reject(ctx, att)
+		return pipe.denyRejected(ctx, att)
 	}
-	att = steps.recallOrigin(ctx, att)
+	att = pipe.matchRequestedOrigin(ctx, att)
 
 	if call.CheckOnly {
-		switch steps.forecast(ctx, att) {
+		switch pipe.forecastDecision(ctx, att) {
 		case approval.Ready:
 			return Decision{Verdict: effect.Allow}
 		case approval.Undecided:
@@ -65,10 +65,10 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		}
 	}
 
-	steps.recorder.StoreLateDenials(ctx)
-	decision := steps.before(ctx, att)
+	pipe.recorder.StoreLateDenials(ctx)
+	decision := pipe.decideAttempt(ctx, att)
 	if decision.Verdict != effect.Deny {
-		g.examined.add(call, att.Ruling)
+		g.analyses.add(call, att.Ruling)
 		decision.Key = call.Key
 		decision.Ticket = att.Ticket
 	}
@@ -80,17 +80,17 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 
 // newAttempt evaluates a tool call. It stores nothing.
 func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attempt {
-	return p.newAttemptWith(call, p.factsOf(call), began)
+	return p.newAttemptWithFacts(call, p.factsOf(call), began)
 }
 
-func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began time.Time) *record.Attempt {
+func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, began time.Time) *record.Attempt {
 	ruled, line := p.evaluate(call, facts, began)
-	line.Observed = p.observes() && ruled.Verdict != effect.Allow
+	line.Observed = p.isObserveMode() && ruled.Verdict != effect.Allow
 
 	// Equal payments in one conversation are one payment, and so are the calls of an idempotent tool. Any other call
 	// may be repeated on purpose, so it has a key only if the application names a step.
-	isRemembered := effect.MovesMoney(ruled.Effects) || (call.Declared != nil && call.Declared.IdempotentMillis > 0)
-	if call.Step == "" && !isRemembered {
+	keepsKey := effect.MovesMoney(ruled.Effects) || (call.Declared != nil && call.Declared.IdempotentMillis > 0)
+	if call.Step == "" && !keepsKey {
 		call.Key = ""
 		line.Key = ""
 
@@ -102,11 +102,11 @@ func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began 
 	}
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
-	needsProof := p.needsProof(att)
-	if needsProof && isRemembered {
+	needsReceipt := p.needsReceipt(att)
+	if needsReceipt && keepsKey {
 		ruled.Repeat = p.evaluator.RepeatRule(effect.Call{Who: facts.Who, Tool: call.Tool, Effects: ruled.Effects})
 	}
-	att.WriteAhead = needsProof || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
+	att.WriteAhead = needsReceipt || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
 	return att
 }
@@ -114,42 +114,42 @@ func (p *pipeline) newAttemptWith(call *policy.Call, facts *policy.Facts, began 
 // earlierAlarm marks an attempt as one with an untrusted target.
 const earlierAlarm = "In an earlier attempt, a target of this call did not come from you."
 
-// recallOrigin returns an attempt with an untrusted target, if a call with a key has requested approval only with one.
+// matchRequestedOrigin returns an attempt with an untrusted target, if a call with a key has requested approval only with one.
 // Otherwise it returns att. An approval covers the origin of the targets. But a new instance does not know it, and the
 // first one trusts an approved target. Without this, a retry would require a second approval.
-func (p *pipeline) recallOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
+func (p *pipeline) matchRequestedOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
 	ruled := att.Ruling
-	asks := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
-	mayBeHeld := slices.ContainsFunc(ruled.RegionalRules(), asks)
-	if ruled.Repeat == nil || !mayBeHeld || isMarked(att) || ruled.RatingErr != nil {
+	requiresApproval := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
+	mayBeHeld := slices.ContainsFunc(ruled.RegionalRules(), requiresApproval)
+	if ruled.Repeat == nil || !mayBeHeld || hasUntrustedTarget(att) || ruled.RatingErr != nil {
 		return att
 	}
 
-	marked := p.flipOrigin(att)
-	if p.gate.Inquiry(marked).HasRequest(ctx) && !p.gate.Inquiry(att).HasRequest(ctx) {
-		return marked
+	untrusted := p.withOppositeOrigin(att)
+	if p.gate.Inquiry(untrusted).HasRequest(ctx) && !p.gate.Inquiry(att).HasRequest(ctx) {
+		return untrusted
 	}
 	return att
 }
 
-func isMarked(att *record.Attempt) bool {
+func hasUntrustedTarget(att *record.Attempt) bool {
 	return len(att.Ruling.Rating.Noise) > 0 || att.Ruling.Rating.Alarm != ""
 }
 
-// flipOrigin evaluates an attempt again: without its untrusted targets if it has any, and otherwise with one.
-func (p *pipeline) flipOrigin(att *record.Attempt) *record.Attempt {
+// withOppositeOrigin evaluates an attempt again: without its untrusted targets if it has any, and otherwise with one.
+func (p *pipeline) withOppositeOrigin(att *record.Attempt) *record.Attempt {
 	var rating origin.Rating
-	if !isMarked(att) {
+	if !hasUntrustedTarget(att) {
 		rating.Alarm = earlierAlarm
 	}
 
 	facts := p.factsOf(att.Call)
 	facts.Rate = func([]origin.Target) (origin.Rating, error) { return rating, nil }
-	return p.newAttemptWith(att.Call, facts, att.Began)
+	return p.newAttemptWithFacts(att.Call, facts, att.Began)
 }
 
-// needsProof reports whether a call has a key, and may run only with the region's receipt.
-func (p *pipeline) needsProof(att *record.Attempt) bool {
+// needsReceipt reports whether a call has a key, and may run only with the region's receipt.
+func (p *pipeline) needsReceipt(att *record.Attempt) bool {
 	if att.Call.Key == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
 		return false
 	}
@@ -165,16 +165,16 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 	return ruled.ClearedByTime && !p.home.IsLocal()
 }
 
-// reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat
+// denyRejected denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat
 // the call, which would then run with the person's signature and without a question to the application. That does not
 // stop the retry of a call that has been allowed, because its approval is spent and has no request.
-func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
+func (p *pipeline) denyRejected(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
 	err := p.gate.Inquiry(att).Withdraw(ctx)
 
-	// A call with a key may have a request for each origin; see [pipeline.recallOrigin].
+	// A call with a key may have a request for each origin; see [pipeline.matchRequestedOrigin].
 	if att.Ruling.Repeat != nil {
-		err = cmp.Or(p.gate.Inquiry(p.flipOrigin(att)).Withdraw(ctx), err)
+		err = cmp.Or(p.gate.Inquiry(p.withOppositeOrigin(att)).Withdraw(ctx), err)
 	}
 	if err != nil {
 		denied.Warning = record.Explain(err)
@@ -182,44 +182,44 @@ func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
 	return denied
 }
 
-func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
+func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decision {
 	// This comes before any approval is used, and before a repeat gets its earlier decision.
 	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
-	refused := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
-	if refused != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
-		p.recorder.StoreNotAdmitted(ctx, att, refused)
+	admissionErr := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
+	if admissionErr != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
+		p.recorder.StoreNotAdmitted(ctx, att, admissionErr)
 		return Decision{
 			Verdict: effect.Deny,
-			Reason:  "bizra blocked this call because it can't be recorded. Tell the user: " + refused.Error(),
-			Warning: "bizra is denying all calls from this agent: " + refused.Error(),
+			Reason:  "bizra blocked this call because it can't be recorded. Tell the user: " + admissionErr.Error(),
+			Warning: "bizra is denying all calls from this agent: " + admissionErr.Error(),
 		}
 	}
 
 	// The region may confirm or end a false alarm, so the call is evaluated again.
 	falseAlarmHint := ""
-	if refused == nil && len(att.Ruling.Secrets) > 0 {
+	if admissionErr == nil && len(att.Ruling.Secrets) > 0 {
 		falseAlarmHint = p.gate.SettleFalseAlarms(ctx, att)
-		*att = *p.recallOrigin(ctx, p.newAttempt(att.Call, att.Began))
+		*att = *p.matchRequestedOrigin(ctx, p.newAttempt(att.Call, att.Began))
 	}
 
 	inquiry := p.gate.Inquiry(att)
-	decision, err := p.decideOnce(ctx, att, inquiry)
+	decision, err := p.decideWithRetry(ctx, att, inquiry)
 	if err != nil {
-		return p.afterFault(ctx, att, err)
+		return p.handleFault(ctx, att, err)
 	}
 	if decision.Verdict == effect.Allow {
 		return decision
 	}
 
 	if decision.Verdict == effect.Deny {
-		decision = deliver(ctx, inquiry, decision)
+		decision = deliverDenial(ctx, inquiry, decision)
 	}
-	decision.advise(falseAlarmHint)
+	decision.addAdvice(falseAlarmHint)
 	if p.tracker.KeepExcerpt(att.Call.ConversationName(), att.Line, att.Began, att.Ruling.Rating.Noise) {
-		decision.advise(reportHint)
+		decision.addAdvice(reportHint)
 	}
 	if rules, _ := p.home.PolicyOrDefault(); len(p.home.Unsigned(rules)) > 0 {
-		decision.advise(unsignedHint)
+		decision.addAdvice(unsignedHint)
 	}
 	return decision
 }
@@ -231,8 +231,8 @@ const reportHint = "If that text is a prompt injection, the user can report it w
 const unsignedHint = "Also tell the user that changes to bizra's rules or settings are waiting for their signature. " +
 	"`bizra status` lists the changes."
 
-// decideOnce decides about a tool call, and stores all that follows from the decision in one transaction.
-func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
+// decideWithRetry decides about a tool call, and stores all that follows from the decision in one transaction.
+func (p *pipeline) decideWithRetry(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
 	// A call is submitted ahead outside of the transaction. A repeat waits for that, or it would be submitted too.
 	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
 	if needsRegion && att.Call.ID != "" {
@@ -255,11 +255,11 @@ func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry 
 func (p *pipeline) decideAndStore(
 	ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry,
 ) (Decision, error) {
-	if err := p.checkBudget(att); err != nil {
+	if err := p.enforceTurnBudget(att); err != nil {
 		return Decision{}, err
 	}
 
-	decision, err := p.enforce(ctx, att, inquiry)
+	decision, err := p.enforceRuling(ctx, att, inquiry)
 	if err != nil {
 		return decision, err
 	}
@@ -274,15 +274,15 @@ func (p *pipeline) decideAndStore(
 // ruleBudget takes the place of a rule's name if a call is denied because its turn has used the budget.
 const ruleBudget = "budget"
 
-// checkBudget denies an attempt for which its turn has no budget left. It comes before any approval is used. The region
+// enforceTurnBudget denies an attempt for which its turn has no budget left. It comes before any approval is used. The region
 // learns of most calls after they have run, so it cannot enforce the budget of a turn.
-func (p *pipeline) checkBudget(att *record.Attempt) error {
-	if !att.Call.PerTurn || att.Ruling.Verdict == effect.Deny || p.observes() {
+func (p *pipeline) enforceTurnBudget(att *record.Attempt) error {
+	if !att.Call.PerTurn || att.Ruling.Verdict == effect.Deny || p.isObserveMode() {
 		return nil
 	}
 
-	used, err := p.recorder.BudgetIsUsed(att)
-	if used {
+	exhausted, err := p.recorder.IsBudgetExhausted(att)
+	if exhausted {
 		tier := att.Ruling.Tier
 		att.Overrule(effect.Deny, ruleBudget, fmt.Sprintf("This turn has used up its budget of %d calls (tier %v). "+
 			"Stop and tell the user. Their next prompt resets the budget.", tier.Calls(), tier))
@@ -290,13 +290,13 @@ func (p *pipeline) checkBudget(att *record.Attempt) error {
 	return err
 }
 
-// enforce turns a ruling into the decision for the agent. It may use an approval or a limit in the region.
-func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
+// enforceRuling turns a ruling into the decision for the agent. It may use an approval or a limit in the region.
+func (p *pipeline) enforceRuling(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
 	ruled := att.Ruling
 	switch {
 	case ruled.RatingErr != nil:
 		return Decision{}, ruled.RatingErr
-	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.WriteAhead:
+	case p.isObserveMode(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.WriteAhead:
 		inquiry.EndBreakerWait(ctx)
 		return p.decisionOf(approval.Response{Verdict: effect.Allow}), nil
 	case ruled.Verdict == effect.Deny:
@@ -307,8 +307,8 @@ func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *ap
 	return p.decisionOf(response), err
 }
 
-// deliver submits a stored denial. The region names its approval request, or makes the denial final.
-func deliver(ctx context.Context, inquiry *approval.Inquiry, denial Decision) Decision {
+// deliverDenial submits a stored denial. The region names its approval request, or makes the denial final.
+func deliverDenial(ctx context.Context, inquiry *approval.Inquiry, denial Decision) Decision {
 	if final, isChanged := inquiry.Deliver(ctx); isChanged {
 		denial.Reason = final.Reason
 		denial.Advice = final.Advice

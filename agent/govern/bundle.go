@@ -10,7 +10,7 @@ import (
 // Bundle waits until an allowed call is attested, and returns its bundle with the arguments and the idempotency key. It
 // has neither the conversation nor the context, because it is meant for the server behind the tool.
 func (g *Governor) Bundle(ctx context.Context, ticket *record.Ticket) ([]byte, error) {
-	steps, err := g.current()
+	p, err := g.currentPipeline()
 	if err != nil {
 		return nil, err
 	}
@@ -20,5 +20,5 @@ func (g *Governor) Bundle(ctx context.Context, ticket *record.Ticket) ([]byte, e
 			"or if the gateway has recorded them first")
 	}
 
-	return steps.home.Outbox().FetchBundle(ctx, ticket.Entry, ticket.Digest, ticket.Attachments)
+	return p.home.Outbox().FetchBundle(ctx, ticket.Entry, ticket.Digest, ticket.Attachments)
 }

@@ -42,8 +42,8 @@ func (d Decision) Message() string {
 	return d.Reason + " " + d.Advice
 }
 
-// advise appends sentences to the advice. They may be "".
-func (d *Decision) advise(sentences string) {
+// addAdvice appends sentences to the advice. They may be "".
+func (d *Decision) addAdvice(sentences string) {
 	d.Advice = strings.TrimSpace(d.Advice + " " + sentences)
 }
 

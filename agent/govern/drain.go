@@ -20,7 +20,7 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 			g.endAbandoned(ctx)
 			g.recorder.StoreOverdue(ctx, time.Now())
 			g.tracker.ForgetIdle(ctx)
-			g.sweep()
+			g.deleteExpiredFiles()
 		},
 		Report: report,
 	})
@@ -29,12 +29,12 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 // Flush tidies the home, and submits all records now; see [outbox.Outbox.Flush].
 func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	g.recorder.StoreLateDenials(ctx)
-	g.sweep()
+	g.deleteExpiredFiles()
 	return g.home.Outbox().Flush(ctx)
 }
 
-// sweep deletes expired requests and excerpts, and the unfinished files of killed processes.
-func (g *Governor) sweep() {
+// deleteExpiredFiles deletes expired requests and excerpts, and the unfinished files of killed processes.
+func (g *Governor) deleteExpiredFiles() {
 	approval.NewManager(g.home).ForgetExpired()
 	injection.ExcerptsOf(g.home).ForgetExpired()
 

@@ -18,7 +18,7 @@ func DecideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decisio
 
 func (g *Governor) mustCurrent(t testing.TB) *pipeline {
 	t.Helper()
-	p, err := g.current()
+	p, err := g.currentPipeline()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func (g *Governor) NewAttempt(t testing.TB, call *policy.Call) *record.Attempt {
 	return p.newAttempt(p.evaluator.Declare(call), time.Now())
 }
 
-func (g *Governor) AfterFault(t testing.TB, att *record.Attempt, fault error) Decision {
+func (g *Governor) HandleFault(t testing.TB, att *record.Attempt, fault error) Decision {
 	t.Helper()
-	return g.mustCurrent(t).afterFault(t.Context(), att, fault)
+	return g.mustCurrent(t).handleFault(t.Context(), att, fault)
 }

@@ -16,15 +16,15 @@ import (
 // not run. But the agent must still be able to work, because it often finds the fault. So a call that only reads and
 // that no rule forbids runs without a record. All other calls are denied, with an explanation.
 
-// afterFault decides about a tool call whose attempt could not be stored, and tries to log that decision. This succeeds
+// handleFault decides about a tool call whose attempt could not be stored, and tries to log that decision. This succeeds
 // if only the outbox is full.
-func (p *pipeline) afterFault(ctx context.Context, att *record.Attempt, fault error) Decision {
+func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault error) Decision {
 	if errors.Is(fault, outbox.ErrFull) && p.home.IsLocal() {
 		fault = fmt.Errorf("%w: local mode stores at most %d records: run `bizra up`", outbox.ErrFull, outbox.ItemsMax)
 	}
 
 	decision := decideOnFault(att.Call, att.Ruling, fault)
-	if p.observes() {
+	if p.isObserveMode() {
 		warning := "bizra could not record this call: " + record.Explain(fault)
 		decision = Decision{Verdict: effect.Allow, Warning: warning}
 	}
@@ -34,7 +34,7 @@ func (p *pipeline) afterFault(ctx context.Context, att *record.Attempt, fault er
 		decision.Retryable = isBusy && !att.Ruling.Forbidden
 	}
 	if decision.Verdict == effect.Deny && att.Pending.InLedger() && att.Pending.Data.Approval != "" {
-		decision.advise("The call did not run, but the region has already consumed its approval, " +
+		decision.addAdvice("The call did not run, but the region has already consumed its approval, " +
 			"so it may require a new one.")
 	}
 

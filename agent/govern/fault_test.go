@@ -119,7 +119,7 @@ func TestFault_DeniesReadThatLaterRulesMustSee(t *testing.T) {
 	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
 	current := governtest.NewOfflineHomeWithRules(t, rule)
 	read := current.NewAttempt(t, governtest.CallWithID(t, "1", "Read", `{"file_path":"inbox.txt"}`))
-	if got := current.AfterFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {
+	if got := current.HandleFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {
 		t.Errorf("a read that cannot be stored: %+v, want a denial", got)
 	}
 }
@@ -128,7 +128,7 @@ func TestFault_AdvisesFreeingDiskSpace(t *testing.T) {
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	e := governtest.CallFromEvent(t, governtest.BashBefore("s", "t", "touch a"))
 	h := governtest.NewHome(t)
-	a := h.AfterFault(t, h.NewAttempt(t, e), fault)
+	a := h.HandleFault(t, h.NewAttempt(t, e), fault)
 	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free up disk space") || strings.Contains(a.Warning, "observe") {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}

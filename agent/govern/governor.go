@@ -25,11 +25,11 @@ type Governor struct {
 
 	// These have what the process remembers between calls.
 	confirmed approval.Confirmed
-	examined  examinedCalls
+	analyses  analysisCache
 	recorder  *record.Recorder
 	tracker   *injection.Tracker
 
-	latest atomic.Pointer[pipeline] // the last result of [Governor.current]
+	latest atomic.Pointer[pipeline] // the last result of [Governor.currentPipeline]
 }
 
 // New returns the governor of a home.
@@ -48,8 +48,8 @@ type pipeline struct {
 	rulesErr error // why the evaluator has the built-in rules in place of the region's
 }
 
-// current returns the pipeline for the settings and rules that are active now.
-func (g *Governor) current() (*pipeline, error) {
+// currentPipeline returns the pipeline for the settings and rules that are active now.
+func (g *Governor) currentPipeline() (*pipeline, error) {
 	active, err := g.home.Settings.Current()
 	if err != nil {
 		return nil, err
@@ -60,8 +60,8 @@ func (g *Governor) current() (*pipeline, error) {
 		return last, nil
 	}
 
-	current := g.home.With(active)
-	p := &pipeline{home: current, recorder: g.recorder.With(current), tracker: g.tracker.With(current)}
+	home := g.home.With(active)
+	p := &pipeline{home: home, recorder: g.recorder.With(home), tracker: g.tracker.With(home)}
 
 	rules, rulesErr := active.PolicyOrDefault()
 	p.rulesErr = rulesErr
@@ -71,8 +71,8 @@ func (g *Governor) current() (*pipeline, error) {
 		p.evaluator = last.evaluator.With(rules)
 	}
 
-	again := approval.Rules{Evaluator: p.evaluator, FactsOf: p.factsOf}
-	p.gate = approval.NewGate(current, &g.confirmed, p.recorder, again)
+	reevaluation := approval.Rules{Evaluator: p.evaluator, FactsOf: p.factsOf}
+	p.gate = approval.NewGate(home, &g.confirmed, p.recorder, reevaluation)
 
 	// After an error, the next call tries to read the rules again.
 	if rulesErr == nil {
@@ -81,9 +81,9 @@ func (g *Governor) current() (*pipeline, error) {
 	return p, nil
 }
 
-// currentFor is [Governor.current] before a call of an agent is evaluated; see [outbox.Outbox.RefreshIdentity].
-func (g *Governor) currentFor(ctx context.Context, agent string) (*pipeline, error) {
-	p, err := g.current()
+// refreshedPipeline is [Governor.currentPipeline] before a call of an agent is evaluated; see [outbox.Outbox.RefreshIdentity].
+func (g *Governor) refreshedPipeline(ctx context.Context, agent string) (*pipeline, error) {
+	p, err := g.currentPipeline()
 	if err != nil {
 		return nil, err
 	}
@@ -91,18 +91,18 @@ func (g *Governor) currentFor(ctx context.Context, agent string) (*pipeline, err
 	agentID := p.home.AgentID(agent)
 	p.home.Outbox().RefreshBreaker(ctx, agentID)
 	if p.home.Outbox().RefreshIdentity(ctx, agentID) {
-		return g.current()
+		return g.currentPipeline()
 	}
 	return p, nil
 }
 
-// try calls do with the current pipeline; see [record.Recorder.Try].
-func (g *Governor) try(ctx context.Context, event *policy.Call, do func(context.Context, *pipeline) error) error {
-	p, err := g.current()
+// runLogged calls do with the current pipeline; see [record.Recorder.Try].
+func (g *Governor) runLogged(ctx context.Context, event *policy.Call, work func(context.Context, *pipeline) error) error {
+	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
-	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return do(ctx, p) })
+	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return work(ctx, p) })
 }
 
 // factsOf returns what the rules know about a call that an agent makes now.
@@ -114,7 +114,7 @@ func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
 		Who:          p.home.Outbox().Who(agentID),
 		BreakerOpen:  p.home.Outbox().BreakerOpen(agentID),
 		Now:          time.Now(),
-		Earlier:      sync.OnceValues(func() ([]condition.EarlierCall, error) { return p.recorder.Earlier(call) }),
+		Earlier:      sync.OnceValues(func() ([]condition.EarlierCall, error) { return p.recorder.EarlierCalls(call) }),
 		IsFalseAlarm: p.gate.FalseAlarmsOf(call),
 		Rate: func(targets []origin.Target) (origin.Rating, error) {
 			return p.tracker.Rate(p.recorder.ConversationOf(call), targets)
@@ -132,5 +132,5 @@ func (p *pipeline) evaluate(call *policy.Call, facts *policy.Facts, at time.Time
 	return ruled, line
 }
 
-// observes reports whether all calls run, and the log only has the decisions.
-func (p *pipeline) observes() bool { return p.home.Config.Mode == settings.Observe }
+// isObserveMode reports whether all calls run, and the log only has the decisions.
+func (p *pipeline) isObserveMode() bool { return p.home.Config.Mode == settings.Observe }

@@ -24,7 +24,7 @@ type PastText struct {
 // ExpectHistory notes that a session continues an earlier one, so that [Governor.Recall] must find a history.
 func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) error {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
-	return g.tryTracking(ctx, event, func(ctx context.Context, p *pipeline) error {
+	return g.runTracked(ctx, event, func(ctx context.Context, p *pipeline) error {
 		return p.tracker.ExpectHistory(ctx, session.ID)
 	})
 }
@@ -41,7 +41,7 @@ func (g *Governor) Recall(
 	defer cancel()
 
 	// The failure is logged, and has left a gap.
-	_ = g.tryTracking(ctx, call, func(ctx context.Context, p *pipeline) error {
+	_ = g.runTracked(ctx, call, func(ctx context.Context, p *pipeline) error {
 		history, err := p.tracker.NewHistory(call.ConversationName())
 		if history == nil {
 			return err
@@ -61,11 +61,11 @@ func (g *Governor) Recall(
 	})
 }
 
-// tryTracking is [Governor.try] for work whose failure hides a text from the tracker.
-func (g *Governor) tryTracking(
-	ctx context.Context, event *policy.Call, do func(context.Context, *pipeline) error,
+// runTracked is [Governor.runLogged] for work whose failure hides a text from the tracker.
+func (g *Governor) runTracked(
+	ctx context.Context, event *policy.Call, work func(context.Context, *pipeline) error,
 ) error {
-	err := g.try(ctx, event, do)
+	err := g.runLogged(ctx, event, work)
 	if err != nil {
 		g.tracker.NoteGap(event.ConversationName())
 	}

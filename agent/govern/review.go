@@ -20,35 +20,35 @@ import (
 //
 // A Review has the settings and rules that were active when it began. It is not safe for concurrent use.
 type Review struct {
-	steps *pipeline
-	call  *policy.Call
-	facts *policy.Facts
-	began time.Time
+	pipeline *pipeline
+	call     *policy.Call
+	facts    *policy.Facts
+	began    time.Time
 
-	hint    string // about secrets that a person could declare false alarms
-	att     *record.Attempt
-	inquiry *approval.Inquiry
+	falseAlarmHint string // about secrets that a person could declare false alarms
+	att            *record.Attempt
+	inquiry        *approval.Inquiry
 }
 
 // Review begins the review of an operation, which the rules and the log see as a call. It fails if the settings cannot
 // be read.
 func (g *Governor) Review(ctx context.Context, call *policy.Call) (*Review, error) {
 	began := time.Now()
-	p, err := g.currentFor(ctx, call.Agent)
+	p, err := g.refreshedPipeline(ctx, call.Agent)
 	if err != nil {
 		return nil, err
 	}
-	return &Review{steps: p, call: call, facts: p.factsOf(call), began: began}, nil
+	return &Review{pipeline: p, call: call, facts: p.factsOf(call), began: began}, nil
 }
 
 // Settings returns the settings of the review, and the limits on spending in its rules.
 func (r *Review) Settings() (*settings.Settings, budget.Limits) {
-	return r.steps.home.Settings, r.steps.evaluator.Limits()
+	return r.pipeline.home.Settings, r.pipeline.evaluator.Limits()
 }
 
 // Evaluate returns what the rules say about the operation, if it has some effects. It changes nothing.
 func (r *Review) Evaluate(effects ...effect.Effect) *policy.Ruling {
-	return r.steps.evaluator.EvaluateEffects(r.call, r.facts, effects...)
+	return r.pipeline.evaluator.EvaluateEffects(r.call, r.facts, effects...)
 }
 
 // ClearSecrets reports whether a person has declared all secrets in a request to a tier false alarms. If not, it asks
@@ -56,7 +56,7 @@ func (r *Review) Evaluate(effects ...effect.Effect) *policy.Ruling {
 func (r *Review) ClearSecrets(
 	ctx context.Context, tier string, secrets []secret.Credential, placeOf func(value string) string,
 ) (cleared bool) {
-	r.hint, cleared = r.steps.gate.ClearForTier(ctx, r.call, tier, secrets, placeOf)
+	r.falseAlarmHint, cleared = r.pipeline.gate.ClearForTier(ctx, r.call, tier, secrets, placeOf)
 	return cleared
 }
 
@@ -66,9 +66,9 @@ func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *r
 	line := record.NewLine(r.call, ruled, r.began)
 	describe(line)
 
-	r.att = r.steps.recorder.NewAttempt(r.call, ruled, line, r.began)
-	r.att.WriteAhead = r.steps.dependsOnTime(ruled)
-	r.inquiry = r.steps.gate.Inquiry(r.att)
+	r.att = r.pipeline.recorder.NewAttempt(r.call, ruled, line, r.began)
+	r.att.WriteAhead = r.pipeline.dependsOnTime(ruled)
+	r.inquiry = r.pipeline.gate.Inquiry(r.att)
 	return r.att
 }
 
@@ -77,16 +77,16 @@ func (r *Review) Inquiry() *approval.Inquiry { return r.inquiry }
 
 // Admit returns an error if the region takes no records of the agent. It has then recorded the denial.
 func (r *Review) Admit(ctx context.Context) error {
-	refused := r.steps.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
-	if refused != nil {
-		r.steps.recorder.StoreNotAdmitted(ctx, r.att, refused)
+	admissionErr := r.pipeline.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
+	if admissionErr != nil {
+		r.pipeline.recorder.StoreNotAdmitted(ctx, r.att, admissionErr)
 	}
-	return refused
+	return admissionErr
 }
 
 // Fail ends the review with a denial, because a check of the caller could not be made.
 func (r *Review) Fail(ctx context.Context, fault error) Decision {
-	r.steps.recorder.StoreFault(ctx, r.att, effect.Deny, fault)
+	r.pipeline.recorder.StoreFault(ctx, r.att, effect.Deny, fault)
 	return Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(fault)}
 }
 
@@ -96,7 +96,7 @@ func (r *Review) Deny(ctx context.Context, rule, reason, summary string) Decisio
 	decision := Decision{Verdict: effect.Deny, Reason: reason, Rule: rule}
 	r.att.Line.Rule = rule
 	r.att.Line.Message = reason
-	if err := r.steps.recorder.Withhold(ctx, r.att, summary); err == nil {
+	if err := r.pipeline.recorder.Withhold(ctx, r.att, summary); err == nil {
 		decision.Record = r.att.Line.ID
 	}
 	return decision
@@ -106,17 +106,17 @@ func (r *Review) Deny(ctx context.Context, rule, reason, summary string) Decisio
 // region. With Allow, the attempt's call is pending. Any other decision must go through [Review.Deliver].
 func (r *Review) Decide(ctx context.Context) Decision {
 	att := r.att
-	decision, err := r.steps.enforce(ctx, att, r.inquiry)
+	decision, err := r.pipeline.enforceRuling(ctx, att, r.inquiry)
 	if err == nil {
-		err = r.steps.recorder.Store(ctx, att, decision.Verdict)
+		err = r.pipeline.recorder.Store(ctx, att, decision.Verdict)
 	}
 
 	switch {
 	case err != nil:
-		if decision.Verdict != effect.Deny && !r.steps.observes() {
+		if decision.Verdict != effect.Deny && !r.pipeline.isObserveMode() {
 			decision = Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(err)}
 		}
-		r.steps.recorder.StoreFault(ctx, att, decision.Verdict, err)
+		r.pipeline.recorder.StoreFault(ctx, att, decision.Verdict, err)
 	case att.Awaits != nil:
 		decision.Record = r.inquiry.RequestRecord()
 	case decision.Verdict == effect.Deny:
@@ -130,7 +130,7 @@ func (r *Review) Decide(ctx context.Context) Decision {
 
 // Deliver submits a denial of [Review.Decide], and returns it as the agent gets it. It may wait for the region.
 func (r *Review) Deliver(ctx context.Context, denial Decision) Decision {
-	denial = deliver(ctx, r.inquiry, denial)
-	denial.advise(r.hint)
+	denial = deliverDenial(ctx, r.inquiry, denial)
+	denial.addAdvice(r.falseAlarmHint)
 	return denial
 }

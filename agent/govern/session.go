@@ -14,7 +14,7 @@ import (
 // call it.
 func (g *Governor) Begin(ctx context.Context, session record.Session) (warning string, err error) {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
-	err = g.try(ctx, event, func(ctx context.Context, p *pipeline) error {
+	err = g.runLogged(ctx, event, func(ctx context.Context, p *pipeline) error {
 		p.recorder.StoreOverdue(ctx, time.Now()) // there may be no service to do it
 		if err := p.home.Outbox().SubmitNow(ctx); err != nil {
 			return err
@@ -38,7 +38,7 @@ func (g *Governor) Prompt(ctx context.Context, session record.Session, text stri
 	}
 
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
-	return g.tryTracking(ctx, event, func(ctx context.Context, p *pipeline) error {
+	return g.runTracked(ctx, event, func(ctx context.Context, p *pipeline) error {
 		return p.tracker.AddPrompt(ctx, session.ID, text)
 	})
 }
@@ -46,7 +46,7 @@ func (g *Governor) Prompt(ctx context.Context, session record.Session, text stri
 // NextTurn begins a new turn with a new budget, after a person's prompt. An agent CLI does not report the end of a turn
 // that was interrupted. Unlike [Governor.End], it leaves running calls alone.
 func (g *Governor) NextTurn(ctx context.Context, session record.Session) error {
-	p, err := g.current()
+	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (g *Governor) NextTurn(ctx context.Context, session record.Session) error {
 
 // End ends the turn of a session, and records its calls that have no result. The session's next call begins a new turn.
 func (g *Governor) End(ctx context.Context, session record.Session) error {
-	p, err := g.current()
+	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (g *Governor) End(ctx context.Context, session record.Session) error {
 
 // ResolveRefused records the calls that were refused without a report; see [record.Recorder.ResolveRefused].
 func (g *Governor) ResolveRefused(ctx context.Context, refused record.RefusalFinder) error {
-	p, err := g.current()
+	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 
 // endAbandoned records the calls of killed processes. After an error, the next attempt finds them again.
 func (g *Governor) endAbandoned(ctx context.Context) {
-	if p, err := g.current(); err == nil {
+	if p, err := g.currentPipeline(); err == nil {
 		p.recorder.EndAbandoned(ctx)
 	}
 }

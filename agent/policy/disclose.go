@@ -27,8 +27,8 @@ const RecordedBytesMax = 32 << 10
 // ruleDisclose takes the place of a rule's name if a call is denied because its input cannot be sent.
 const ruleDisclose = "fate/disclose"
 
-// folders is data.folders of a call.
-type folders struct {
+// directories is data.folders of a call.
+type directories struct {
 	Dir     string `json:"dir"`
 	Home    string `json:"home"`
 	Project string `json:"project"`
@@ -40,28 +40,28 @@ type Disclosure struct {
 	Masked             bool   // Input has placeholders for secrets
 	Obstacle           string // why the input cannot be sent
 
-	demanded bool              // the constitution's disclose selects the call
+	required bool              // the constitution's disclose selects the call
 	analysis *outcome.Analysis // as the leader will make it; nil for a private input
 }
 
-// asRegion decides whether the input of a call is sent, and returns the findings that the region will add.
-func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Disclosure, added []guard.Finding) {
+// predictRegionView decides whether the input of a call is sent, and returns the findings that the region will add.
+func (e *Evaluator) predictRegionView(about *subject, findings []guard.Finding) (sent Disclosure, added []guard.Finding) {
 	if about.isMemory {
 		return Disclosure{}, nil
 	}
 
-	declared := e.inRegion.Tools.Find(about.Tool)
+	declared := e.regionPolicy.Tools.Find(about.Tool)
 	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
-	evidence.Rules = e.inRegion.Rules
+	evidence.Rules = e.regionPolicy.Rules
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
-	demanded := effect.AnySelects(e.disclosuresFor(about.who), ifPrivate)
+	required := effect.AnySelects(e.disclosureMatchesFor(about.who), ifPrivate)
 
 	// A dry run counts only if the leader sees it.
-	needed := demanded || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
+	needed := required || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
 	if needed || (e.policy.SendsInput && about.Tool != effect.ModelTool) {
-		sent = e.disclose(about, evidence.Signed, needed)
+		sent = e.prepareDisclosure(about, evidence.Signed, needed)
 	}
-	sent.demanded = demanded
+	sent.required = required
 
 	if sent.analysis != nil {
 		evidence.Found = sent.analysis.Effects
@@ -73,8 +73,8 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	return sent, added
 }
 
-// disclosuresFor returns the matches of the constitution's disclose that can select an agent, which may be unknown.
-func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
+// disclosureMatchesFor returns the matches of the constitution's disclose that can select an agent, which may be unknown.
+func (e *Evaluator) disclosureMatchesFor(who *effect.Who) []effect.Match {
 	if who != nil || e.policy.Standalone {
 		return e.policy.Disclose
 	}
@@ -85,23 +85,23 @@ func (e *Evaluator) disclosuresFor(who *effect.Who) []effect.Match {
 	})
 }
 
-// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret or a
+// prepareDisclosure prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret or a
 // memory is sent only if it is needed, and then masked.
-func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
+func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
 	if needed && !isExactPayment(sent.Input, signed) && len(sent.Input) <= attachment.TextBytesMax {
 		masked, _ := ParseInput(MaskInput(about.Tool, about.Args)) // it was valid before
 		sent.Masked = masked.Canonical() != sent.Input
 		sent.Input = masked.Canonical()
 	}
-	if obstacle := obstacleToInput(about, sent.Input, needed); obstacle != "" {
+	if obstacle := findInputObstacle(about, sent.Input, needed); obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
 	}
 
-	if about.folders != (folders{}) {
-		places, _ := ParseInput(homefile.Marshal(about.folders)) // it has only strings
-		if ObstacleTo(places.Canonical(), RecordedBytesMax/2, false) == "" {
-			sent.Directories = places.Canonical()
+	if about.directories != (directories{}) {
+		dirs, _ := ParseInput(homefile.Marshal(about.directories)) // it has only strings
+		if FindObstacle(dirs.Canonical(), RecordedBytesMax/2, false) == "" {
+			sent.Directories = dirs.Canonical()
 		}
 	}
 
@@ -110,7 +110,7 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 		return Disclosure{Obstacle: "looks like a digest"}
 	}
 
-	sent.analysis = e.analyze(about, signed, &sent)
+	sent.analysis = e.analyzeAsLeader(about, signed, &sent)
 	switch {
 	case needed && sent.analysis.Gap == outcome.GapUnreadable:
 		return Disclosure{Obstacle: "is empty or unreadable"}
@@ -122,17 +122,17 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	return sent
 }
 
-// obstacleToInput is [ObstacleTo] for the input of a call, which is masked if it is needed.
-func obstacleToInput(about *subject, text string, needed bool) string {
+// findInputObstacle is [FindObstacle] for the input of a call, which is masked if it is needed.
+func findInputObstacle(about *subject, text string, needed bool) string {
 	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
 	switch {
 	case !needed:
-		return ObstacleTo(text, RecordedBytesMax, isAboutMemories)
+		return FindObstacle(text, RecordedBytesMax, isAboutMemories)
 	case isAboutMemories:
 		// The masked text may still name the command, but no longer has the memory.
-		return findObstacle(text, attachment.TextBytesMax)
+		return findSizeOrSecretObstacle(text, attachment.TextBytesMax)
 	default:
-		return ObstacleTo(text, attachment.TextBytesMax, false)
+		return FindObstacle(text, attachment.TextBytesMax, false)
 	}
 }
 
@@ -156,7 +156,7 @@ func MaskContext(text []byte, effects []effect.Effect) json.RawMessage {
 // isExactPayment reports whether a text belongs to a payment, and has no certain secret. It is then never masked,
 // because an approver must see which payment it is, and a server that requires proof compares the arguments.
 func isExactPayment(text string, effects []effect.Effect) bool {
-	return effect.MovesMoney(effects) && findObstacle(text, attachment.TextBytesMax) == ""
+	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
@@ -167,9 +167,9 @@ func MaskInput(tool string, input pci.Value) []byte {
 	return redact.MaskedInFull([]byte(input.Canonical()))
 }
 
-// analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
+// analyzeAsLeader returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
 // reads.
-func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
+func (e *Evaluator) analyzeAsLeader(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
 	var attachments []attachment.Attachment
 	attach := func(text string) json.RawMessage {
 		salted := attachment.Attachment{Text: text}
@@ -202,7 +202,7 @@ func (e *Evaluator) masksCondition(about *subject, signed []effect.Effect, sent 
 		return false
 	}
 
-	unmasked := e.analyze(about, signed, &Disclosure{Input: about.Args.Canonical(), Directories: sent.Directories})
+	unmasked := e.analyzeAsLeader(about, signed, &Disclosure{Input: about.Args.Canonical(), Directories: sent.Directories})
 	return unmasked == nil || slices.ContainsFunc(sent.analysis.Cleared, func(id string) bool {
 		return slices.Contains(unmasked.Held, id)
 	})
@@ -216,23 +216,23 @@ func masksAmount(args pci.Value, analyzed []outcome.Amount) bool {
 	})
 }
 
-// Results of [ObstacleTo]. Each continues the words "the text".
+// Results of [FindObstacle]. Each continues the words "the text".
 const (
 	ObstacleSize   = "does not fit in a proof"
 	ObstacleSecret = "contains a secret" //nolint:gosec // a message, not a credential
 	obstacleMemory = "may contain a memory"
 )
 
-// ObstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
-func ObstacleTo(text string, bytesMax int, private bool) string {
+// FindObstacle says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
+func FindObstacle(text string, bytesMax int, private bool) string {
 	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory
 	}
-	return findObstacle(text, bytesMax)
+	return findSizeOrSecretObstacle(text, bytesMax)
 }
 
-// findObstacle is [ObstacleTo] for a text without the words of memories.
-func findObstacle(text string, bytesMax int) string {
+// findSizeOrSecretObstacle is [FindObstacle] for a text without the words of memories.
+func findSizeOrSecretObstacle(text string, bytesMax int) string {
 	switch {
 	case len(text) > bytesMax:
 		return ObstacleSize

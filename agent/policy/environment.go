@@ -40,7 +40,7 @@ func (e *Evaluator) Simulate(c *Call, env Environment) Ruling {
 	earlier := func() ([]condition.EarlierCall, error) { return env.Earlier, nil }
 
 	about := &subject{
-		Facts:   c.facts(cmp.Or(env.Now, time.Now()), earlier),
+		Facts:   c.conditionFacts(cmp.Or(env.Now, time.Now()), earlier),
 		who:     env.Who,
 		project: call.Project,
 		fits:    env.Fits,
@@ -48,7 +48,7 @@ func (e *Evaluator) Simulate(c *Call, env Environment) Ruling {
 	if env.Rate != nil {
 		about.rate = func(targets []origin.Target) (origin.Rating, error) { return env.Rate(targets), nil }
 	}
-	return e.evaluate(about, call)
+	return e.evaluateToolCall(about, call)
 }
 
 // SimulateTrace is [Evaluator.Trace] for a call of [Evaluator.Simulate].
@@ -75,14 +75,14 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 	}
 }
 
-// liveCall returns what the guard needs to know about a call on this machine. dir is [Facts.Own].
-func liveCall(c *Call, dir string) guard.Call {
-	own, _ := filepath.Abs(dir) // without a working directory, the guard knows only ~/.bizra
-	return Environment{Own: own}.GuardCall(c)
+// localGuardCall returns what the guard needs to know about a call on this machine. dir is [Facts.Own].
+func localGuardCall(c *Call, bizraHome string) guard.Call {
+	absolute, _ := filepath.Abs(bizraHome) // without a working directory, the guard knows only ~/.bizra
+	return Environment{Own: absolute}.GuardCall(c)
 }
 
 // EvaluateByDefault evaluates a tool call against the built-in rules, for a machine whose own cannot be read. own is
 // [Facts.Own].
-func EvaluateByDefault(call *Call, own string) *Ruling {
-	return new(NewEvaluator(settings.DefaultPolicy()).EvaluateAnonymous(liveCall(call, own)))
+func EvaluateByDefault(call *Call, bizraHome string) *Ruling {
+	return new(NewEvaluator(settings.DefaultPolicy()).EvaluateAnonymous(localGuardCall(call, bizraHome)))
 }

@@ -23,13 +23,13 @@ import (
 
 // Evaluator evaluates calls against one policy. It is safe for concurrent use.
 type Evaluator struct {
-	policy         *settings.Policy
-	guard          *guard.Guard // with the labels of the federation and the region
-	conditions     *condition.Cache
-	earlierReaders []effect.Rule
+	policy       *settings.Policy
+	guard        *guard.Guard // with the labels of the federation and the region
+	conditions   *condition.Cache
+	historyRules []effect.Rule
 
-	inRegion *constitution.Policy
-	analyzer func() *leaderanalysis.Analyzer // most calls need none
+	regionPolicy *constitution.Policy
+	analyzer     func() *leaderanalysis.Analyzer // most calls need none
 }
 
 // NewEvaluator returns an evaluator for a policy. In doubtful cases it reads files, for example to find out whether
@@ -42,14 +42,14 @@ func NewEvaluator(p *settings.Policy) *Evaluator { return newEvaluator(p, condit
 func (e *Evaluator) With(p *settings.Policy) *Evaluator { return newEvaluator(p, e.conditions) }
 
 func newEvaluator(p *settings.Policy, conditions *condition.Cache) *Evaluator {
-	inRegion := p.InRegion()
+	regionPolicy := p.InRegion()
 	return &Evaluator{
-		policy:         p,
-		guard:          newGuard(p.Labels),
-		conditions:     conditions,
-		earlierReaders: earlierReaders(p),
-		inRegion:       inRegion,
-		analyzer:       sync.OnceValue(func() *leaderanalysis.Analyzer { return leaderanalysis.New(inRegion) }),
+		policy:       p,
+		guard:        newGuard(p.Labels),
+		conditions:   conditions,
+		historyRules: findHistoryRules(p),
+		regionPolicy: regionPolicy,
+		analyzer:     sync.OnceValue(func() *leaderanalysis.Analyzer { return leaderanalysis.New(regionPolicy) }),
 	}
 }
 
@@ -113,19 +113,19 @@ type Facts struct {
 	IsFalseAlarm func(secret.Credential) bool
 }
 
-func (f *Facts) subjectOf(call *Call) *subject {
+func (f *Facts) newSubject(call *Call) *subject {
 	return &subject{
-		Facts:       call.facts(f.Now, f.Earlier),
+		Facts:       call.conditionFacts(f.Now, f.Earlier),
 		who:         f.Who,
 		project:     f.Project,
-		ofSDK:       call.FromSDK(),
+		fromSDK:     call.FromSDK(),
 		perTurn:     call.PerTurn,
 		breakerOpen: f.BreakerOpen,
 		rate:        f.Rate,
 	}
 }
 
-func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
+func (c *Call) conditionFacts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
 	return condition.Facts{Tool: c.Tool, Args: c.Input, Context: c.Context, Now: now, Earlier: earlier}
 }
 
@@ -134,8 +134,8 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 	var secrets []secret.Credential
 	seen := map[string]bool{}
 
-	live := liveCall(call, facts.Own)
-	live.FalseAlarm = func(found secret.Credential) bool {
+	guardCall := localGuardCall(call, facts.Own)
+	guardCall.FalseAlarm = func(found secret.Credential) bool {
 		if !seen[found.Value] {
 			seen[found.Value] = true
 			secrets = append(secrets, found)
@@ -143,15 +143,15 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 		return facts.IsFalseAlarm != nil && facts.IsFalseAlarm(found)
 	}
 
-	ruled := e.evaluate(facts.subjectOf(call), live)
+	ruled := e.evaluateToolCall(facts.newSubject(call), guardCall)
 	ruled.Secrets = secrets
 
-	ruled.Arguments, ruled.Private = redact.WithoutMemories(call.Tool, live.Input)
+	ruled.Arguments, ruled.Private = redact.WithoutMemories(call.Tool, guardCall.Input)
 	if ruled.Private {
 		ruled.withholdMemories()
 	}
 
-	if len(e.earlierReaders) > 0 {
+	if len(e.historyRules) > 0 {
 		ruled.Keep = true
 		if args := e.AsEarlier(call, facts.Now).Args; !ruled.Private && args.Kind() == pci.ObjectKind {
 			ruled.KeptArguments = args.Canonical()
@@ -162,7 +162,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 
 // EvaluateEffects evaluates an operation whose effects are known without the guard, such as a request to a model.
 func (e *Evaluator) EvaluateEffects(call *Call, facts *Facts, effects ...effect.Effect) *Ruling {
-	about := facts.subjectOf(call)
+	about := facts.newSubject(call)
 	if call.Tool == effect.MemoryTool {
 		about.isMemory = true
 		about.Earlier = func() ([]condition.EarlierCall, error) {
@@ -175,30 +175,30 @@ func (e *Evaluator) EvaluateEffects(call *Call, facts *Facts, effects ...effect.
 		findings[i].Effect = effects[i]
 	}
 	examine := func(*guard.Guard) []guard.Finding { return findings }
-	return new(e.byAllLayers(about, findings, effect.Targets{}, examine))
+	return new(e.applyAllLayers(about, findings, effect.Targets{}, examine))
 }
 
 // EvaluateAnonymous evaluates a tool call of an unknown agent, without a context or earlier calls.
 func (e *Evaluator) EvaluateAnonymous(call guard.Call) Ruling {
 	args, _ := ParseInput(homefile.Marshal(call.Input)) // they were decoded from JSON
 	facts := condition.Facts{Tool: call.Tool, Args: args, Now: time.Now()}
-	return e.evaluate(&subject{Facts: facts, project: call.Project}, call)
+	return e.evaluateToolCall(&subject{Facts: facts, project: call.Project}, call)
 }
 
 // Trace follows a tool call on this machine to the places that it reads and reaches. own is [Facts.Own].
-func (e *Evaluator) Trace(call *Call, own string) *origin.Call {
-	return e.trace(liveCall(call, own), call.FromSDK())
+func (e *Evaluator) Trace(call *Call, bizraHome string) *origin.Call {
+	return e.trace(localGuardCall(call, bizraHome), call.FromSDK())
 }
 
-func (e *Evaluator) trace(call guard.Call, ofSDK bool) *origin.Call {
-	return &origin.Call{Call: call, Trace: e.guard.Trace(call), FromSDK: ofSDK}
+func (e *Evaluator) trace(call guard.Call, fromSDK bool) *origin.Call {
+	return &origin.Call{Call: call, Trace: e.guard.Trace(call), FromSDK: fromSDK}
 }
 
-// evaluate decides about a tool call.
-func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
-	traced := e.trace(call, about.ofSDK)
-	asFound := *traced
-	about.folders = folders{Dir: call.Dir, Home: call.Home, Project: call.Project}
+// evaluateToolCall decides about a tool call.
+func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
+	traced := e.trace(call, about.fromSDK)
+	original := *traced
+	about.directories = directories{Dir: call.Dir, Home: call.Home, Project: call.Project}
 	about.Programs = func() ([]string, error) {
 		if !traced.Complete {
 			return nil, errors.New("can't determine which programs the call runs: use literal program names")
@@ -214,40 +214,40 @@ func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 		traced.Findings = []guard.Finding{{Effect: read}}
 	}
 
-	rating, err := about.ratingOf(traced)
-	ruled := e.evaluateRated(about, traced, rating)
+	rating, err := about.rateTargets(traced)
+	ruled := e.evaluateWithRating(about, traced, rating)
 
 	// Others make the patterns, so one must not deny a call, even under a rule that denies outside targets.
 	if ruled.Verdict == effect.Deny && rating.Alarm != "" && len(rating.Noise) == 0 {
-		ruled = e.evaluateWithoutDenialByPattern(about, traced, rating)
+		ruled = e.softenPatternDenial(about, traced, rating)
 	}
 
 	ruled.RatingErr = err
-	ruled.Traced = &asFound
+	ruled.Traced = &original
 	return ruled
 }
 
-// evaluateWithoutDenialByPattern decides again about a denied call whose only noise is a pattern.
-func (e *Evaluator) evaluateWithoutDenialByPattern(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
-	calm := rating
-	calm.Alarm = ""
-	plain := e.evaluateRated(about, traced, calm)
-	if plain.Verdict == effect.Deny {
-		return plain
+// softenPatternDenial decides again about a denied call whose only noise is a pattern.
+func (e *Evaluator) softenPatternDenial(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
+	withoutAlarm := rating
+	withoutAlarm.Alarm = ""
+	ruledWithoutAlarm := e.evaluateWithRating(about, traced, withoutAlarm)
+	if ruledWithoutAlarm.Verdict == effect.Deny {
+		return ruledWithoutAlarm
 	}
 
 	// A stranger may have written the project's rules, so their denial must not take the question away.
 	withoutProject := *about
 	withoutProject.project = ""
-	if asked := e.evaluateRated(&withoutProject, traced, rating); asked.Verdict == effect.Ask {
+	if asked := e.evaluateWithRating(&withoutProject, traced, rating); asked.Verdict == effect.Ask {
 		asked.Project = about.project
 		return asked
 	}
-	return plain
+	return ruledWithoutAlarm
 }
 
-func (e *Evaluator) evaluateRated(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
-	counts := countsOf(rating)
+func (e *Evaluator) evaluateWithRating(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
+	counts := countTargets(rating)
 	withOrigin := func(findings []guard.Finding) []guard.Finding {
 		if counts.Noise == 0 {
 			return findings
@@ -256,13 +256,13 @@ func (e *Evaluator) evaluateRated(about *subject, traced *origin.Call, rating or
 	}
 
 	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(traced.Call)) }
-	ruled := e.byAllLayers(about, withOrigin(traced.Findings), counts, examine)
+	ruled := e.applyAllLayers(about, withOrigin(traced.Findings), counts, examine)
 	ruled.Rating = rating
 	return ruled
 }
 
-// ratingOf rates a call that acts or opens a link. Most calls do neither, and need no store.
-func (s *subject) ratingOf(call *origin.Call) (origin.Rating, error) {
+// rateTargets rates a call that acts or opens a link. Most calls do neither, and need no store.
+func (s *subject) rateTargets(call *origin.Call) (origin.Rating, error) {
 	if s.rate == nil {
 		return origin.Rating{}, nil
 	}
@@ -273,8 +273,8 @@ func (s *subject) ratingOf(call *origin.Call) (origin.Rating, error) {
 	return s.rate(targets)
 }
 
-// countsOf returns the counts of a rating for a proof. An alarm counts as one more target.
-func countsOf(rating origin.Rating) effect.Targets {
+// countTargets returns the counts of a rating for a proof. An alarm counts as one more target.
+func countTargets(rating origin.Rating) effect.Targets {
 	noise := int64(len(rating.Noise))
 	if rating.Alarm != "" {
 		noise++

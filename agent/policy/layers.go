@@ -30,14 +30,14 @@ type subject struct {
 	project string                         // root folder; "" has no layer
 	fits    func(*effect.Rule, int64) bool // see [Environment.Fits]
 
-	folders       folders // zero for a model call
-	perTurn       bool    // see [Call.PerTurn]
+	directories   directories // zero for a model call
+	perTurn       bool        // see [Call.PerTurn]
 	breakerOpen   bool
 	passesBreaker bool // the breaker is open, but the call only reads
 	isMemory      bool // the region does not analyze memory.store
 
-	ofSDK bool                                         // see [origin.Call.FromSDK]
-	rate  func([]origin.Target) (origin.Rating, error) // may be nil
+	fromSDK bool                                         // see [origin.Call.FromSDK]
+	rate    func([]origin.Target) (origin.Rating, error) // may be nil
 }
 
 // evaluation is the work on one decision.
@@ -47,26 +47,26 @@ type evaluation struct {
 	examine   func(*guard.Guard) []guard.Finding
 	ruled     Ruling
 
-	evaluations map[condition.Share]*condition.Evaluation
-	holds       map[effect.Condition]bool
-	problems    map[string]string // by the name of a rule
+	conditionRuns    map[condition.Share]*condition.Evaluation
+	conditionResults map[effect.Condition]bool
+	problems         map[string]string // by the name of a rule
 }
 
-// byAllLayers decides about a call. examine returns its findings again, with the labels of another guard.
-func (e *Evaluator) byAllLayers(
+// applyAllLayers decides about a call. examine returns its findings again, with the labels of another guard.
+func (e *Evaluator) applyAllLayers(
 	about *subject, findings []guard.Finding, targets effect.Targets, examine func(*guard.Guard) []guard.Finding,
 ) Ruling {
-	work := &evaluation{
-		evaluator:   e,
-		about:       about,
-		examine:     examine,
-		evaluations: map[condition.Share]*condition.Evaluation{},
-		holds:       map[effect.Condition]bool{},
-		problems:    map[string]string{},
+	ev := &evaluation{
+		evaluator:        e,
+		about:            about,
+		examine:          examine,
+		conditionRuns:    map[condition.Share]*condition.Evaluation{},
+		conditionResults: map[effect.Condition]bool{},
+		problems:         map[string]string{},
 	}
 
-	sent, added := e.asRegion(about, findings)
-	work.ruled = Ruling{
+	sent, added := e.predictRegionView(about, findings)
+	ev.ruled = Ruling{
 		Verdict: effect.Allow,
 		Policy:  e.policy.Hash,
 		Targets: targets,
@@ -74,28 +74,28 @@ func (e *Evaluator) byAllLayers(
 		Project: about.project,
 		Tier:    e.tierFor(about.perTurn),
 	}
-	work.ruled.NeedsLicense = !about.isMemory && e.inRegion.Tools.FindResource(about.Tool).Quantity > 0
-	work.applyShared(append(slices.Clip(findings), added...))
+	ev.ruled.NeedsLicense = !about.isMemory && e.regionPolicy.Tools.FindResource(about.Tool).Quantity > 0
+	ev.applySharedRules(append(slices.Clip(findings), added...))
 
 	if floor := e.policy.Floor; floor != nil {
-		before := work.ruled.Verdict
-		work.apply(floor.Rules, examine(newGuard(floor.Labels)), effect.Ask)
-		if work.ruled.Verdict != before {
-			work.ruled.Policy = floor.Hash
+		before := ev.ruled.Verdict
+		ev.applyRules(floor.Rules, examine(newGuard(floor.Labels)), effect.Ask)
+		if ev.ruled.Verdict != before {
+			ev.ruled.Policy = floor.Hash
 		}
 	}
-	work.applyLocal(e.policy.Person, effect.Ask)
+	ev.applyLocalLayer(e.policy.Person, effect.Ask)
 
-	if work.ruled.Verdict != effect.Deny {
-		work.applyLocal(e.policy.ProjectLayer(about.project), effect.Deny)
+	if ev.ruled.Verdict != effect.Deny {
+		ev.applyLocalLayer(e.policy.ProjectLayer(about.project), effect.Deny)
 	}
 
-	work.applyFate()
-	return work.ruled
+	ev.applyFateGate()
+	return ev.ruled
 }
 
-// applyShared applies the rules of the federation and the region.
-func (ev *evaluation) applyShared(findings []guard.Finding) {
+// applySharedRules applies the rules of the federation and the region.
+func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 	rules := ev.evaluator.policy.Rules
 	ruled := &ev.ruled
 	ruled.Effects = guard.Effects(findings)
@@ -103,11 +103,11 @@ func (ev *evaluation) applyShared(findings []guard.Finding) {
 	if len(findings) > 0 {
 		ruled.Main = &findings[0].Effect
 	}
-	ev.apply(rules, findings, effect.Ask)
+	ev.applyRules(rules, findings, effect.Ask)
 
 	// A proof has room for a limited number of effects, and the region decides by those. That may be stricter.
-	inProof := ev.decide(rules, ruled.Effects)
-	ev.tighten(rules, &inProof, nil)
+	inProof := ev.matchRules(rules, ruled.Effects)
+	ev.tightenRuling(rules, &inProof, nil)
 	ruled.Shared = inProof.Verdict
 	ruled.Forbidden = inProof.Forbidden
 
@@ -121,9 +121,9 @@ func (ev *evaluation) applyShared(findings []guard.Finding) {
 			rule = new(rules[i])
 			rule.Decision = effect.Ask
 		}
-		ev.count(rule)
+		ev.countTowardLimit(rule)
 	}
-	for when, holds := range ev.holds {
+	for when, holds := range ev.conditionResults {
 		if !holds {
 			ruled.Cleared = append(ruled.Cleared, when.ID)
 		}
@@ -145,8 +145,8 @@ func (ev *evaluation) isClearedByTime(rule effect.Rule) bool {
 	return isClearedByBoth && ev.evaluator.conditions.ReadsNow(rule.When.Text)
 }
 
-// count notes that the call counts toward the limit of a rule.
-func (ev *evaluation) count(rule *effect.Rule) {
+// countTowardLimit notes that the call counts toward the limit of a rule.
+func (ev *evaluation) countTowardLimit(rule *effect.Rule) {
 	ev.ruled.Counted = append(ev.ruled.Counted, rule)
 
 	amount, err := ev.amountFor(&rule.Above)
@@ -159,8 +159,8 @@ func (ev *evaluation) count(rule *effect.Rule) {
 	ev.ruled.Amounts[rule.Above.Sum] = amount
 }
 
-// applyLocal applies the layer of a person or a project, which may be nil.
-func (ev *evaluation) applyLocal(layer *constitution.Layer, mildest effect.Verdict) {
+// applyLocalLayer applies the layer of a person or a project, which may be nil.
+func (ev *evaluation) applyLocalLayer(layer *constitution.Layer, mildest effect.Verdict) {
 	if layer == nil {
 		return
 	}
@@ -170,35 +170,35 @@ func (ev *evaluation) applyLocal(layer *constitution.Layer, mildest effect.Verdi
 		addsPatterns = addsPatterns || len(patterns) > 0
 	}
 	if !addsPatterns {
-		ev.apply(layer.Rules, ev.ruled.Findings, mildest)
+		ev.applyRules(layer.Rules, ev.ruled.Findings, mildest)
 		return
 	}
 
 	// A further pattern of a label also counts for the rules of the federation and the region.
 	shared := ev.evaluator.policy
 	all := constitution.Stack(&constitution.Layer{Labels: shared.Labels, Rules: shared.Rules}, layer)
-	ev.apply(all.Rules, ev.examine(newGuard(all.Labels)), mildest)
+	ev.applyRules(all.Rules, ev.examine(newGuard(all.Labels)), mildest)
 }
 
-// apply applies rules to findings. It ignores a verdict below mildest.
-func (ev *evaluation) apply(rules []effect.Rule, findings []guard.Finding, mildest effect.Verdict) {
+// applyRules applies rules to findings. It ignores a verdict below mildest.
+func (ev *evaluation) applyRules(rules []effect.Rule, findings []guard.Finding, mildest effect.Verdict) {
 	effects := make([]effect.Effect, len(findings))
 	for i := range findings {
 		effects[i] = findings[i].Effect
 	}
 
-	if decision := ev.decide(rules, effects); !mildest.Stricter(decision.Verdict) {
-		ev.tighten(rules, &decision, findings)
+	if decision := ev.matchRules(rules, effects); !mildest.Stricter(decision.Verdict) {
+		ev.tightenRuling(rules, &decision, findings)
 	}
 }
 
-func (ev *evaluation) decide(rules []effect.Rule, effects []effect.Effect) effect.Decision {
-	call := effect.Call{Who: ev.about.who, Tool: ev.about.Tool, Effects: effects, Clears: ev.clears, Fits: ev.fits}
+func (ev *evaluation) matchRules(rules []effect.Rule, effects []effect.Effect) effect.Decision {
+	call := effect.Call{Who: ev.about.who, Tool: ev.about.Tool, Effects: effects, Clears: ev.isConditionFalse, Fits: ev.fitsLimit}
 	return effect.Decide(rules, call)
 }
 
-// tighten adds the rules that ask, and takes over a stricter verdict. findings is nil for the effects of a proof.
-func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, findings []guard.Finding) {
+// tightenRuling adds the rules that ask, and takes over a stricter verdict. findings is nil for the effects of a proof.
+func (ev *evaluation) tightenRuling(rules []effect.Rule, decision *effect.Decision, findings []guard.Finding) {
 	ruled := &ev.ruled
 	for _, i := range decision.Asking {
 		isSame := func(other *effect.Rule) bool { return settings.SameRule(other, &rules[i]) }
@@ -232,20 +232,20 @@ func (ev *evaluation) tighten(rules []effect.Rule, decision *effect.Decision, fi
 	ruled.Message = strings.TrimSpace(message + " " + ruled.Problem)
 }
 
-// clears evaluates the condition of a rule, once for a call.
-func (ev *evaluation) clears(rule *effect.Rule) bool {
-	if holds, known := ev.holds[rule.When]; known {
+// isConditionFalse evaluates the condition of a rule, once for a call.
+func (ev *evaluation) isConditionFalse(rule *effect.Rule) bool {
+	if holds, known := ev.conditionResults[rule.When]; known {
 		return !holds
 	}
 
-	holds, err := ev.evaluationFor(rule).Evaluate(rule.When.Text)
+	holds, err := ev.conditionRunFor(rule).Evaluate(rule.When.Text)
 
 	// The leader has no disk, so a condition can hold there although it does not here.
 	if analyzed := ev.ruled.Sent.analysis; analyzed != nil && slices.Contains(analyzed.Held, rule.When.ID) {
 		holds = true
 	}
 
-	ev.holds[rule.When] = holds
+	ev.conditionResults[rule.When] = holds
 	if err != nil {
 		// The error is quoted, because it may repeat the words of a model or of a project's file.
 		shown := redact.OneLine(secret.Mask(err.Error()), redact.QuoteBytesMax)
@@ -258,18 +258,18 @@ func (ev *evaluation) clears(rule *effect.Rule) bool {
 // projectTimeMax limits the time for a project's conditions. An agent CLI may go on if an answer takes too long.
 const projectTimeMax = 2 * time.Second
 
-func (ev *evaluation) evaluationFor(rule *effect.Rule) *condition.Evaluation {
+func (ev *evaluation) conditionRunFor(rule *effect.Rule) *condition.Evaluation {
 	share := condition.ShareOf(rule)
 
 	switch {
-	case ev.evaluations[share] != nil:
+	case ev.conditionRuns[share] != nil:
 	case share.Layer == effect.ProjectLayer:
-		ev.evaluations[share] = ev.evaluator.conditions.Begin(factsForProject(&ev.about.Facts))
-		ev.evaluations[share].Deadline = time.Now().Add(projectTimeMax)
+		ev.conditionRuns[share] = ev.evaluator.conditions.Begin(factsForProject(&ev.about.Facts))
+		ev.conditionRuns[share].Deadline = time.Now().Add(projectTimeMax)
 	default:
-		ev.evaluations[share] = ev.evaluator.conditions.Begin(&ev.about.Facts)
+		ev.conditionRuns[share] = ev.evaluator.conditions.Begin(&ev.about.Facts)
 	}
-	return ev.evaluations[share]
+	return ev.conditionRuns[share]
 }
 
 // factsForProject leaves only the call itself. Otherwise denials could tell a hostile project the rest, bit by bit.
@@ -280,8 +280,8 @@ func factsForProject(all *condition.Facts) *condition.Facts {
 	return &condition.Facts{Tool: all.Tool, Args: all.Args, Now: all.Now, Programs: all.Programs, Earlier: hidden}
 }
 
-// fits reports whether the call can be within a rule's limit. Only the region knows how much of that is used.
-func (ev *evaluation) fits(rule *effect.Rule) bool {
+// fitsLimit reports whether the call can be within a rule's limit. Only the region knows how much of that is used.
+func (ev *evaluation) fitsLimit(rule *effect.Rule) bool {
 	limit := &rule.Above
 	amount, err := ev.amountFor(limit)
 	switch {
@@ -291,7 +291,7 @@ func (ev *evaluation) fits(rule *effect.Rule) bool {
 	case amount > limit.Most:
 		ev.problems[rule.Name] = fmt.Sprintf("This call alone exceeds the limit of %s per %s.",
 			effect.FormatAmount(limit.Most), limit.Per)
-	case !ev.evaluator.regionCounts(rule):
+	case !ev.evaluator.regionTracksLimit(rule):
 		ev.problems[rule.Name] = "The rule applies because the region no longer tracks its limit."
 	default:
 		return ev.about.fits == nil || ev.about.fits(rule, amount)
@@ -307,22 +307,22 @@ func (ev *evaluation) amountFor(limit *effect.Limit) (int64, error) {
 	return condition.Amount(ev.about.Args, limit.Sum)
 }
 
-// regionCounts is false for a limit that only [settings.Policy.Floor] has.
-func (e *Evaluator) regionCounts(rule *effect.Rule) bool {
+// regionTracksLimit is false for a limit that only [settings.Policy.Floor] has.
+func (e *Evaluator) regionTracksLimit(rule *effect.Rule) bool {
 	isSame := func(other effect.Rule) bool { return settings.SameRule(&other, rule) }
 	return e.policy.Floor == nil || slices.ContainsFunc(e.policy.Rules, isSame)
 }
 
-// applyFate applies what the FATE gate demands besides the rules: Disclosure, a closed breaker and the SNR.
-func (ev *evaluation) applyFate() {
+// applyFateGate applies what the FATE gate demands besides the rules: Disclosure, a closed breaker and the SNR.
+func (ev *evaluation) applyFateGate() {
 	ruled := &ev.ruled
-	if ruled.Sent.demanded && ruled.Sent.Input == "" {
+	if ruled.Sent.required && ruled.Sent.Input == "" {
 		obstacle := ruled.Sent.Obstacle
 		if obstacle == ObstacleSize {
 			obstacle = fmt.Sprintf("exceeds the limit of %d KiB", attachment.TextBytesMax>>10)
 		}
 
-		ev.impose(effect.Rule{
+		ev.applyBuiltInRule(effect.Rule{
 			Name:     ruleDisclose,
 			Decision: effect.Deny,
 			Message: "The constitution requires this call's input, which can't be sent because it " +
@@ -342,15 +342,15 @@ func (ev *evaluation) applyFate() {
 		facts.SNRExempt = effect.HasOriginRule(ev.evaluator.policy.Rules)
 	}
 	for _, rule := range facts.ApprovalRules(ev.evaluator.policy.FateMin) {
-		ev.impose(rule)
+		ev.applyBuiltInRule(rule)
 	}
 }
 
-// impose applies a built-in rule to the call.
-func (ev *evaluation) impose(rule effect.Rule) {
+// applyBuiltInRule applies a built-in rule to the call.
+func (ev *evaluation) applyBuiltInRule(rule effect.Rule) {
 	decision := effect.Decision{Verdict: rule.Decision, Effect: -1}
 	if rule.Decision == effect.Ask {
 		decision.Asking = []int{0}
 	}
-	ev.tighten([]effect.Rule{rule}, &decision, nil)
+	ev.tightenRuling([]effect.Rule{rule}, &decision, nil)
 }

@@ -123,11 +123,11 @@ func (r *Ruling) ExplainRating() string {
 func explainTarget(target origin.Target, incomplete bool) string {
 	shown := redact.OneLine(target.Text, targetBytesMax)
 	if target.Kind == origin.Name {
-		shown = backquoted(shown)
+		shown = backquote(shown)
 	}
 	source := "an untrusted result"
 	if target.Source != "" {
-		source = "the result of " + backquoted(redact.OneLine(target.Source, SourceBytesMax))
+		source = "the result of " + backquote(redact.OneLine(target.Source, SourceBytesMax))
 	}
 
 	switch {
@@ -144,7 +144,7 @@ func explainTarget(target origin.Target, incomplete bool) string {
 	return shown + " did not come from you or from any tool result, and this session has read untrusted input."
 }
 
-func backquoted(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }
+func backquote(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }
 
 // ruleLicense takes the place of a rule's name for the License gate.
 const ruleLicense = "market/license"

@@ -23,14 +23,14 @@ type Scope struct {
 // Covers reports whether a tool call is within a scope: no other rule matches it, and it stays in the project. The call
 // may name files of other projects only if the rule is about such files.
 func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
-	live := liveCall(call, facts.Own)
-	live.FalseAlarm = facts.IsFalseAlarm
+	guardCall := localGuardCall(call, facts.Own)
+	guardCall.FalseAlarm = facts.IsFalseAlarm
 
-	stays := true
+	staysInProject := true
 	lookups := 0
-	unplaced := e.guard.Visit(live, func(path string, runsThere bool) {
+	unplaced := e.guard.Visit(guardCall, func(path string, runsThere bool) {
 		lookups += strings.Count(path, "/")
-		stays = stays && lookups <= ScopeLookupsMax && scope.coversPath(path, runsThere)
+		staysInProject = staysInProject && lookups <= ScopeLookupsMax && scope.coversPath(path, runsThere)
 	})
 
 	// An effect in the home or the system is outside by its nature, and the person has approved a rule that says so.
@@ -44,11 +44,11 @@ func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
 		return false
 	}
 
-	ruled := e.evaluate(facts.subjectOf(call), live)
-	isOther := func(rule *effect.Rule) bool {
+	ruled := e.evaluateToolCall(facts.newSubject(call), guardCall)
+	isOtherRule := func(rule *effect.Rule) bool {
 		return rule.Name != scope.Rule || !settings.SameMatch(rule.Match, scope.Match)
 	}
-	return stays && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOther)
+	return staysInProject && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOtherRule)
 }
 
 // coversPath reports whether a call within the scope may name a path, or run a program in it.

@@ -193,8 +193,8 @@ func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 }
 
 // checkCommand decides about a shell command in a folder. For own, see [Environment].
-func (e *Evaluator) checkCommand(command, folder, own string) Ruling {
-	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: folder})
+func (e *Evaluator) checkCommand(command, dir, own string) Ruling {
+	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: dir})
 	call.Input = map[string]any{"command": command}
 	return e.EvaluateAnonymous(call)
 }

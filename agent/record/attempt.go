@@ -33,7 +33,7 @@ type Attempt struct {
 
 	settings       *settings.Settings
 	unusedSessions []unusedSession
-	inDoubt        string // see [Attempt.DenyInDoubt]
+	inDoubtSession string // see [Attempt.DenyInDoubt]
 	overBudget     bool
 }
 
@@ -106,7 +106,7 @@ func NewToolLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.L
 // its digest. A private input is not in the step yet; see [Attempt.DigestInput].
 func (r *Recorder) NewAttempt(call *policy.Call, ruled *policy.Ruling, line *store.LogLine, began time.Time) *Attempt {
 	att := &Attempt{Call: call, Ruling: ruled, Line: line, Began: began, settings: r.home.Settings}
-	att.Pending = r.pendingOf(att)
+	att.Pending = r.newPending(att)
 	return att
 }
 
@@ -115,17 +115,17 @@ func (att *Attempt) DigestInput() {
 	call := att.Call
 	pending := att.Pending
 	if pending.Data.Input == nil {
-		pending.Data.Input = att.privateInput()
+		pending.Data.Input = att.privateInputDigest()
 	}
 
 	if call.Event == policy.EventGateway {
-		pending.Gist = gist(att.settings, call.Tool, call.Input)
+		pending.MatchDigest = matchDigest(att.settings, call.Tool, call.Input)
 		pending.Arguments = argumentDigests(att.settings, call.Input, nil)
 	}
 }
 
-// privateInput returns data.input for a step that does not disclose the call's input.
-func (att *Attempt) privateInput() json.RawMessage {
+// privateInputDigest returns data.input for a step that does not disclose the call's input.
+func (att *Attempt) privateInputDigest() json.RawMessage {
 	return homefile.Marshal(att.settings.SaltedDigest(att.Call.Input.AppendCanonical(nil)))
 }
 
@@ -137,7 +137,7 @@ func (att *Attempt) Overrule(verdict effect.Verdict, rule, remark string) {
 	att.Line.Rule = rule
 	att.Line.Part = ""
 	att.Line.Message = att.Ruling.Message
-	att.Pending.Against = rule
+	att.Pending.ViolatedRule = rule
 	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)
 }
 
@@ -153,7 +153,7 @@ func (att *Attempt) DenyInDoubt(session, rule, remark string) {
 	att.KeepSubmittedRuling()
 	att.Overrule(effect.Deny, rule, remark)
 	att.Refused = true
-	att.inDoubt = session
+	att.inDoubtSession = session
 }
 
 // KeepSubmittedRuling keeps the decision that the call's submitted step covers in the log, before it is overruled.

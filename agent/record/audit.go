@@ -29,7 +29,7 @@ func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.A
 	line.Audit = verdict
 
 	pending := r.NewAttempt(call, ruled, line, began).Pending
-	data := pending.suspended("a response was audited")
+	data := pending.suspendedStepData("a response was audited")
 	data.Meta.Audit = verdict
 	data.Meta.Result = store.ResultDone
 
@@ -41,6 +41,6 @@ func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.A
 		if err != nil {
 			return err
 		}
-		return r.end(ctx, Session{Agent: agent, ID: call.Session})
+		return r.endTurn(ctx, Session{Agent: agent, ID: call.Session})
 	})
 }

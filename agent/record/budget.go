@@ -7,18 +7,18 @@ import (
 	"github.com/bizra/bizra/agent/store"
 )
 
-// BudgetIsUsed reports whether the turn of an attempt has no room for a further call.
-func (r *Recorder) BudgetIsUsed(att *Attempt) (used bool, err error) {
-	used = att.overBudget
+// IsBudgetExhausted reports whether the turn of an attempt has no room for a further call.
+func (r *Recorder) IsBudgetExhausted(att *Attempt) (exhausted bool, err error) {
+	exhausted = att.overBudget
 	err = r.home.Store.View(func(tx *store.Tx) {
-		used = used || (tx.Turn(att.Call.Session).Allowed >= att.Ruling.Tier.Calls() && !att.isCounted(tx))
+		exhausted = exhausted || (tx.Turn(att.Call.Session).Allowed >= att.Ruling.Tier.Calls() && !att.isAlreadyCounted(tx))
 	})
-	return used, err
+	return exhausted, err
 }
 
-// isCounted reports whether the attempt repeats the question about a call that is allowed already.
-func (att *Attempt) isCounted(tx *store.Tx) bool {
-	return att.Call.ID != "" && slices.ContainsFunc(pendingLike(tx, att.Call), func(earlier *Pending) bool {
+// isAlreadyCounted reports whether the attempt repeats the question about a call that is allowed already.
+func (att *Attempt) isAlreadyCounted(tx *store.Tx) bool {
+	return att.Call.ID != "" && slices.ContainsFunc(pendingWithSameKey(tx, att.Call), func(earlier *Pending) bool {
 		return earlier.Input == att.Pending.Input
 	})
 }

@@ -52,39 +52,39 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 
 // Logged has the facts about a log record that a proof contains.
 type Logged struct {
-	ID     string // of the record
-	At     string // time of the call
-	home   string // beginning of the session's name, which differs between homes
-	Digest string // see [logDigest]
-	Result string // "" if the proof has none
-	Click  bool   // the user approved the call in the agent CLI
-	answer string // see [ResponseDigest]
+	ID             string // of the record
+	At             string // time of the call
+	homeID         string // beginning of the session's name, which differs between homes
+	Digest         string // see [logDigest]
+	Result         string // "" if the proof has none
+	Click          bool   // the user approved the call in the agent CLI
+	responseDigest string // see [ResponseDigest]
 
 	Verdict outcome.Verdict // of the proof's entry; [LoggedIn] does not know it
 
-	unsigned bool // it records a call that neither used a signed approval nor waited for one
+	lacksSignedApproval bool // it records a call that neither used a signed approval nor waited for one
 }
 
 // LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
 func LoggedIn(data pci.Value) Logged {
 	meta := wire.ReadCallMeta(data)
-	home, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
+	homeID, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
 
 	// A stand-in has the click in its meta.
 	approvalID := data.At("approval").String()
 	click := approvalID == outcome.ApprovalClick || meta.Approval == outcome.ApprovalClick
-	namesSigned := approvalID != "" && !click
+	hasSignedApproval := approvalID != "" && !click
 	_, isCall := data.Get("effects")
 
 	return Logged{
-		ID:       meta.Log.ID,
-		At:       meta.At,
-		home:     home,
-		Digest:   meta.Log.Digest,
-		Result:   outbox.ResultIn(&meta),
-		Click:    click,
-		answer:   meta.Response,
-		unsigned: isCall && !namesSigned && meta.Awaits == "",
+		ID:                  meta.Log.ID,
+		At:                  meta.At,
+		homeID:              homeID,
+		Digest:              meta.Log.Digest,
+		Result:              outbox.ResultIn(&meta),
+		Click:               click,
+		responseDigest:      meta.Response,
+		lacksSignedApproval: isCall && !hasSignedApproval && meta.Awaits == "",
 	}
 }
 
@@ -102,13 +102,13 @@ func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 		return "call or decision"
 	case record.Approval == outcome.ApprovalClick && !proof.Click:
 		return "approval"
-	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.unsigned:
+	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.lacksSignedApproval:
 		return "approval"
 	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"
 	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
 		return "verdict"
-	case record.Response != nil && proof.answer != "" && proof.answer != ResponseDigest(record.Response):
+	case record.Response != nil && proof.responseDigest != "" && proof.responseDigest != ResponseDigest(record.Response):
 		return "answer"
 	}
 	return ""
@@ -159,40 +159,40 @@ const (
 // passes the region's proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of
 // calls whose proof says the same.
 func (r *Recorder) CompareLog(
-	proofs iter.Seq2[Entry, error], only ...string,
-) (same int, differ []Difference, err error) {
+	proofs iter.Seq2[Entry, error], onlyIDs ...string,
+) (matching int, differences []Difference, err error) {
 	now := store.FormatTime(time.Now())
-	run := &comparison{recorder: r, only: only, began: now, oldestLogged: now, oldestProven: now}
+	run := &comparison{recorder: r, onlyIDs: onlyIDs, began: now, oldestLogged: now, oldestProven: now}
 
 	// A call goes from the log through the outbox to the ledger. Reading them in that order misses none on its way.
 	if err := run.readLog(); err != nil {
 		return 0, nil, err
 	}
-	waiting, err := r.Unproven()
+	unsubmitted, err := r.Unproven()
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := run.readLedger(proofs); err != nil {
+	if err := run.compareWithLedger(proofs); err != nil {
 		return 0, nil, err
 	}
 
 	for id, record := range run.records {
 		inEarlierLedger := record.At < run.oldestProven
-		if !inEarlierLedger && !run.proven[id] && !waiting[id] && record.Error == "" {
-			run.differ = append(run.differ, Difference{id, record.At, Unproven})
+		if !inEarlierLedger && !run.proven[id] && !unsubmitted[id] && record.Error == "" {
+			run.differences = append(run.differences, Difference{id, record.At, Unproven})
 		}
 	}
 
-	slices.SortFunc(run.differ, func(a, b Difference) int {
+	slices.SortFunc(run.differences, func(a, b Difference) int {
 		return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID))
 	})
-	return run.same, run.differ, nil
+	return run.matching, run.differences, nil
 }
 
 // comparison is the state of one [Recorder.CompareLog]. Its times are in [store.TimeLayout].
 type comparison struct {
 	recorder *Recorder
-	only     []string
+	onlyIDs  []string
 	began    string
 
 	records      map[string]*store.LogLine // by id
@@ -200,11 +200,13 @@ type comparison struct {
 	proven       map[string]bool           // by id
 	oldestProven string
 
-	same   int
-	differ []Difference
+	matching    int
+	differences []Difference
 }
 
-func (c *comparison) wants(id string) bool { return len(c.only) == 0 || slices.Contains(c.only, id) }
+func (c *comparison) isSelected(id string) bool {
+	return len(c.onlyIDs) == 0 || slices.Contains(c.onlyIDs, id)
+}
 
 func (c *comparison) readLog() error {
 	c.records = map[string]*store.LogLine{}
@@ -212,31 +214,31 @@ func (c *comparison) readLog() error {
 		if err != nil {
 			return err
 		}
-		if !c.wants(record.ID) {
+		if !c.isSelected(record.ID) {
 			continue
 		}
 		if c.records[record.ID] != nil {
-			c.differ = append(c.differ, Difference{record.ID, record.At, "duplicated in the log"})
+			c.differences = append(c.differences, Difference{record.ID, record.At, "duplicated in the log"})
 		}
 
 		c.records[record.ID] = record
 		c.oldestLogged = min(c.oldestLogged, record.At)
-		if len(c.records) == len(c.only) {
+		if len(c.records) == len(c.onlyIDs) {
 			break
 		}
 	}
 
 	// If no line was deleted because of its age, the log must have the call of even the oldest proof.
 	return c.recorder.home.Store.View(func(tx *store.Tx) {
-		if len(c.only) == 0 && tx.LogIsComplete() {
+		if len(c.onlyIDs) == 0 && tx.LogIsComplete() {
 			c.oldestLogged = ""
 		}
 	})
 }
 
-// readLedger compares each call with its newest proof.
-func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
-	home := c.recorder.home.ID()
+// compareWithLedger compares each call with its newest proof.
+func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
+	homeID := c.recorder.home.ID()
 	c.proven = map[string]bool{}
 	for entry, err := range proofs {
 		if err != nil {
@@ -248,9 +250,9 @@ func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
 
 		proof := LoggedIn(entry.Data)
 		proof.Verdict = entry.Verdict
-		isOwn := proof.ID != "" && proof.home == home
+		isOwn := proof.ID != "" && proof.homeID == homeID
 		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
-		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.wants(proof.ID) {
+		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.isSelected(proof.ID) {
 			continue
 		}
 		c.proven[proof.ID] = true
@@ -261,9 +263,9 @@ func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
 			what = c.recorder.Compare(record, proof)
 		}
 		if what == "" {
-			c.same++
+			c.matching++
 		} else {
-			c.differ = append(c.differ, Difference{proof.ID, proof.At, what})
+			c.differences = append(c.differences, Difference{proof.ID, proof.At, what})
 		}
 	}
 	return nil
@@ -271,4 +273,6 @@ func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
 
 // ResponseDigest is in the step that names a call's line in the log, so that a later change of the counts in the log
 // can be detected.
-func ResponseDigest(a *wire.ModelResponse) string { return homefile.ShortDigest(homefile.Marshal(a)) }
+func ResponseDigest(response *wire.ModelResponse) string {
+	return homefile.ShortDigest(homefile.Marshal(response))
+}

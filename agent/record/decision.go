@@ -24,9 +24,9 @@ var ErrOvertaken = errors.New("another call has already used the approval or the
 //
 // The error may match [ErrOvertaken], [outbox.ErrFull] or an error of [store.Store.Update].
 func (r *Recorder) StoreToolCall(ctx context.Context, att *Attempt, verdict effect.Verdict, approvalID string) error {
-	keys := r.keysOf(att.Call)
+	keys := r.dedupKeysOf(att.Call)
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
-		return r.storeUnlessKnown(tx, att, keys, decision{verdict: verdict, approvalID: approvalID})
+		return r.storeUnlessDuplicate(tx, att, keys, decision{verdict: verdict, approvalID: approvalID})
 	})
 }
 
@@ -35,42 +35,42 @@ func (r *Recorder) Store(ctx context.Context, att *Attempt, verdict effect.Verdi
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeAttempt(tx, att, verdict) })
 }
 
-func (r *Recorder) storeUnlessKnown(tx *store.Tx, att *Attempt, keys callKeys, decided decision) error {
+func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKeys, decided decision) error {
 	first := r.findFirstIntegration(tx, att)
 	if att.Shares != "" && (first == nil || first.Record != att.Shares) {
 		return ErrOvertaken
 	}
 	if first != nil {
 		if decided.verdict == effect.Allow && !att.Pending.InLedger() {
-			join(tx, first, att, keys)
+			mergeIntoFirst(tx, first, att, keys)
 			return r.countCall(tx, att)
 		}
-		if err := r.takeOver(tx, first, att.Call); err != nil {
+		if err := r.supersedeGatewayCall(tx, first, att.Call); err != nil {
 			return err
 		}
 	}
 
 	if att.Call.ID != "" {
-		if isRepeat(tx, att, tx.Response(keys.question), decided) {
+		if isRepeat(tx, att, tx.Response(keys.attempt), decided) {
 			// The process that stored the denial may have been killed before its sync.
 			if decided.verdict == effect.Deny {
 				tx.Sync()
 			}
 			return nil
 		}
-		tx.PutResponse(keys.question, store.Response{Record: att.Line.ID, Summary: decided.summary()})
+		tx.PutResponse(keys.attempt, store.Response{Record: att.Line.ID, Summary: decided.summary()})
 	}
 	return r.storeAttempt(tx, att, decided.verdict)
 }
 
 // storeAttempt logs an attempt. A denial goes to the outbox, and any other call becomes pending.
 func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdict) error {
-	if att.hasRequest(tx) {
-		return r.storeFurtherAttempt(tx, att)
+	if att.isAlreadyRequested(tx) {
+		return r.storeAlreadyRequested(tx, att)
 	}
 
-	att.log(tx)
-	if err := r.closeUnused(tx, att); err != nil {
+	att.writeLogLine(tx)
+	if err := r.closeUnusedSessions(tx, att); err != nil {
 		return err
 	}
 	if verdict == effect.Deny {
@@ -81,19 +81,19 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 		return err
 	}
 	att.Pending.save(tx)
-	att.keepAsEarlier(tx, att.Line.ID)
+	att.addToEarlierCalls(tx, att.Line.ID)
 	return outbox.CheckRoom(tx)
 }
 
-// hasRequest reports whether an earlier attempt has requested the approval that this one waits for.
-func (att *Attempt) hasRequest(tx *store.Tx) bool {
+// isAlreadyRequested reports whether an earlier attempt has requested the approval that this one waits for.
+func (att *Attempt) isAlreadyRequested(tx *store.Tx) bool {
 	// If the ledger names this attempt already, the log must have it.
 	return att.Awaits != nil && !att.Refused && att.Awaits.IsSent(tx)
 }
 
-// storeFurtherAttempt stores an attempt whose approval is requested already. The first one in each session is recorded
+// storeAlreadyRequested stores an attempt whose approval is requested already. The first one in each session is recorded
 // as a denial. The others only poll, and need no record.
-func (r *Recorder) storeFurtherAttempt(tx *store.Tx, att *Attempt) error {
+func (r *Recorder) storeAlreadyRequested(tx *store.Tx, att *Attempt) error {
 	if !att.Awaits.AddSession(tx) {
 		tx.Sync() // the process that stored the request may have been killed before its sync
 		return nil
@@ -105,22 +105,22 @@ func (r *Recorder) storeFurtherAttempt(tx *store.Tx, att *Attempt) error {
 	line.Awaits = ""
 	line.Message = strings.TrimSpace(line.Message + " Another session has requested approval " + line.PendingID + ".")
 	att.MarkDenied()
-	att.log(tx)
+	att.writeLogLine(tx)
 
 	return r.addDenial(tx, att, func(*store.Tx) *store.Item {
-		return att.Pending.item(store.ItemDenied, att.furtherStep(awaits))
+		return att.Pending.outboxItem(store.ItemDenied, att.alreadyRequestedStep(awaits))
 	})
 }
 
-// furtherStep returns the step of an attempt that waits for another session's request. It suspends the session, so the
+// alreadyRequestedStep returns the step of an attempt that waits for another session's request. It suspends the session, so the
 // region does not evaluate it, and notifies nobody. It has no attachments, which an erasure would have to find.
-func (att *Attempt) furtherStep(awaits string) store.Step {
-	data := att.denied()
+func (att *Attempt) alreadyRequestedStep(awaits string) store.Step {
+	data := att.deniedStepData()
 	data.To = outbox.StateSuspended
 	data.Reason = "a call is pending an approval that another session requested"
 	data.Meta.Awaits = awaits
 
-	data.Input = att.privateInput()
+	data.Input = att.privateInputDigest()
 	data.Directories = nil
 	data.Attachments = nil
 	data.Meta.Conversation = nil
@@ -129,14 +129,14 @@ func (att *Attempt) furtherStep(awaits string) store.Step {
 	return data.Step()
 }
 
-func (att *Attempt) log(tx *store.Tx) {
+func (att *Attempt) writeLogLine(tx *store.Tx) {
 	att.Line.Micros = cmp.Or(att.Line.Micros, time.Since(att.Began).Microseconds())
 	tx.Log(att.Line)
 }
 
 // Limits of the denials that a turn remembers for the next session.
 const (
-	denialsKept    = 8
+	turnDenialsMax = 8
 	denialBytesMax = 400
 )
 
@@ -146,10 +146,10 @@ func (r *Recorder) addDenial(tx *store.Tx, att *Attempt, newItem func(*store.Tx)
 	turn.Denied++
 	reason := format.Truncate(att.Ruling.Message, denialBytesMax)
 	turn.Denials = append(turn.Denials, store.Denial{Tool: att.Call.Tool, Rule: att.Ruling.Rule, Reason: reason})
-	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
+	turn.Denials = turn.Denials[max(len(turn.Denials)-turnDenialsMax, 0):]
 
 	// The region has denied the call's step, and that entry is its record.
-	if att.Line.Overruled != nil && att.inDoubt == "" {
+	if att.Line.Overruled != nil && att.inDoubtSession == "" {
 		tx.PutTurn(turn)
 		tx.Sync()
 		return nil
@@ -160,19 +160,19 @@ func (r *Recorder) addDenial(tx *store.Tx, att *Attempt, newItem func(*store.Tx)
 // denialItem returns the record of a call that did not run.
 func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 	if att.Awaits != nil {
-		id, step := att.Awaits.Queue(tx, att.denied())
-		item := att.Pending.item(store.ItemDenied, step)
+		id, step := att.Awaits.Queue(tx, att.deniedStepData())
+		item := att.Pending.outboxItem(store.ItemDenied, step)
 		item.Request = id
 		return item
 	}
 
-	data := att.denied()
-	if att.inDoubt != "" {
+	data := att.deniedStepData()
+	if att.inDoubtSession != "" {
 		data.To = outbox.StateSuspended
 		data.Reason = "the region did not confirm a call, so it did not run"
 
-		item := att.Pending.item(store.ItemInDoubt, data.Step())
-		item.Session = att.inDoubt
+		item := att.Pending.outboxItem(store.ItemInDoubt, data.Step())
+		item.Session = att.inDoubtSession
 		return item
 	}
 
@@ -181,10 +181,10 @@ func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 		data.To = outbox.StateSuspended
 		data.Reason = "the agent's machine denied a call"
 	}
-	return att.Pending.item(store.ItemDenied, data.Step())
+	return att.Pending.outboxItem(store.ItemDenied, data.Step())
 }
 
-func (r *Recorder) closeUnused(tx *store.Tx, att *Attempt) error {
+func (r *Recorder) closeUnusedSessions(tx *store.Tx, att *Attempt) error {
 	for _, session := range att.unusedSessions {
 		if err := r.home.Outbox().CloseSession(tx, tx.Turn(att.Call.Session), session.agent, session.id); err != nil {
 			return err

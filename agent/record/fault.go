@@ -36,7 +36,7 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 
 	if verdict == effect.Allow {
 		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the answer has a warning
-			att.log(tx)
+			att.writeLogLine(tx)
 			att.Pending.save(tx)
 			return nil
 		})
@@ -46,27 +46,27 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	// A denial may stay in memory for long, so it keeps only what its record needs, and not the input.
 	denied := &Attempt{Line: att.Line, Pending: att.Pending}
 	denied.Line.Micros = max(time.Since(att.Began).Microseconds(), 1)
-	r.unstored.add(denied)
+	r.lateDenials.add(denied)
 	r.StoreLateDenials(ctx)
 }
 
-// unstoredMax limits the denials that wait in memory. Further ones get no record.
-const unstoredMax = 256
+// lateDenialsMax limits the denials that wait in memory. Further ones get no record.
+const lateDenialsMax = 256
 
-// unstoredDenials has the calls that were denied because of a fault, until the store works again or the process ends.
-type unstoredDenials struct {
+// denialQueue has the calls that were denied because of a fault, until the store works again or the process ends.
+type denialQueue struct {
 	mu       sync.Mutex
 	attempts []*Attempt
 }
 
-func (u *unstoredDenials) add(attempts ...*Attempt) {
+func (u *denialQueue) add(attempts ...*Attempt) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	room := unstoredMax - len(u.attempts)
+	room := lateDenialsMax - len(u.attempts)
 	u.attempts = append(u.attempts, attempts[:min(len(attempts), room)]...)
 }
 
-func (u *unstoredDenials) takeAll() []*Attempt {
+func (u *denialQueue) takeAll() []*Attempt {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	taken := u.attempts
@@ -76,7 +76,7 @@ func (u *unstoredDenials) takeAll() []*Attempt {
 
 // StoreLateDenials stores the denials that wait in memory, until one fails.
 func (r *Recorder) StoreLateDenials(ctx context.Context) {
-	attempts := r.unstored.takeAll()
+	attempts := r.lateDenials.takeAll()
 	for i, att := range attempts {
 		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
 			// With a full outbox, the line in the log is all that can be stored.
@@ -86,7 +86,7 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 			return nil
 		})
 		if err != nil && !errors.Is(err, store.ErrNotSynced) {
-			r.unstored.add(attempts[i:]...)
+			r.lateDenials.add(attempts[i:]...)
 			return
 		}
 	}
@@ -101,16 +101,16 @@ func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
 
 	// The ledger has the digest of the first line, so a second line must say that the call did not run.
 	if att.Pending.InLedger() {
-		att.log(tx)
-		return r.finishUnreported(tx, att.Pending, store.ResultBlocked, reason)
+		att.writeLogLine(tx)
+		return r.completeUnreported(tx, att.Pending, store.ResultBlocked, reason)
 	}
-	return r.withhold(tx, att, reason, att.Line.Error)
+	return r.storeWithheld(tx, att, reason, att.Line.Error)
 }
 
 // Withhold records a call that is denied for another reason than a rule, and submits the record. After an error, the
 // denial is stored as [Recorder.StoreFault] does.
 func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) error {
-	err := r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.withhold(tx, att, reason, "") })
+	err := r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeWithheld(tx, att, reason, "") })
 	if err != nil {
 		r.StoreFault(ctx, att, effect.Deny, err)
 		return err
@@ -120,15 +120,15 @@ func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) er
 	return nil
 }
 
-// withhold logs and records a call that is denied for another reason than a rule. fault may be "".
-func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) error {
+// storeWithheld logs and records a call that is denied for another reason than a rule. fault may be "".
+func (r *Recorder) storeWithheld(tx *store.Tx, att *Attempt, reason, fault string) error {
 	att.Line.Decision = effect.Deny
 	att.Line.Overruled = nil
 	att.Line.PendingID = ""
 	att.Line.Awaits = ""
-	att.log(tx)
+	att.writeLogLine(tx)
 
-	data := att.Pending.suspended(reason)
+	data := att.Pending.suspendedStepData(reason)
 	data.Approval = ""
 	data.Meta.Log.Digest = logDigest(r.home.Settings, att.Line) // the line has changed since the step was made
 	data.Meta.Verdict = wire.VerdictWithheld
@@ -137,7 +137,7 @@ func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) er
 
 	turn := tx.Turn(att.Pending.CLI)
 	turn.Withheld++
-	return r.home.Outbox().Add(tx, turn, att.Pending.item(store.ItemWithheld, data.Step()))
+	return r.home.Outbox().Add(tx, turn, att.Pending.outboxItem(store.ItemWithheld, data.Step()))
 }
 
 // ruleNotAdmitted takes the place of a rule's name if a call is denied because its agent is not admitted.
@@ -145,17 +145,17 @@ const ruleNotAdmitted = "not-admitted"
 
 // StoreNotAdmitted logs the denial of a call whose agent the region does not admit. Its record waits with the agent's
 // others.
-func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error) {
+func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admissionErr error) {
 	att.Line.Decision = effect.Deny
 	att.Line.Rule = ruleNotAdmitted
-	att.Line.Message = why.Error()
+	att.Line.Message = admissionErr.Error()
 	att.Line.Part = ""
 
 	// An agent that tries again and again must not fill the outbox of the others.
 	err := r.home.Outbox().CheckRoomFor(att.Call.Agent)
 	if err == nil {
 		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
-			return r.withhold(tx, att, "the region accepted no records from the agent", "the agent was not admitted")
+			return r.storeWithheld(tx, att, "the region accepted no records from the agent", "the agent was not admitted")
 		})
 	}
 	if IsDiskFull(err) {

@@ -20,29 +20,29 @@ type Pending struct {
 	CLI string `json:"-"` // session of the CLI
 	Key string `json:"-"` // see [pendingKey]
 
-	Record      string          `json:"record"` // id in the log
-	At          string          `json:"at"`
-	Agent       string          `json:"agent"`
-	Tool        string          `json:"tool"`
-	Input       string          `json:"input"`             // keyed digest, which shows if another hook changes it
-	Session     string          `json:"session,omitempty"` // in the ledger, if that has the first step already
-	Call        string          `json:"call,omitempty"`    // the CLI's id of the call
-	Owner       string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
-	Transcript  string          `json:"transcript,omitempty"`
-	Changed     bool            `json:"changed,omitempty"`      // another hook changed the input
-	Overdue     bool            `json:"overdue,omitempty"`      // it has a record; see [Recorder.StoreOverdue]
-	Private     bool            `json:"private,omitempty"`      // the result may have the words of a memory
-	SendsOutput bool            `json:"sends_output,omitempty"` // even if the record is not a full one
-	Against     string          `json:"against,omitempty"`      // rule that forbids the call
-	Tier        string          `json:"tier,omitempty"`         // see [store.Item.Tier]
-	Data        outbox.StepData `json:"data"`                   // data of the transition to computing
+	Record       string          `json:"record"` // id in the log
+	At           string          `json:"at"`
+	Agent        string          `json:"agent"`
+	Tool         string          `json:"tool"`
+	Input        string          `json:"input"`             // keyed digest, which shows if another hook changes it
+	Session      string          `json:"session,omitempty"` // in the ledger, if that has the first step already
+	Call         string          `json:"call,omitempty"`    // the CLI's id of the call
+	Owner        string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
+	Transcript   string          `json:"transcript,omitempty"`
+	InputChanged bool            `json:"changed,omitempty"`      // another hook changed the input
+	Overdue      bool            `json:"overdue,omitempty"`      // it has a record; see [Recorder.StoreOverdue]
+	Private      bool            `json:"private,omitempty"`      // the result may have the words of a memory
+	SendsOutput  bool            `json:"sends_output,omitempty"` // even if the record is not a full one
+	ViolatedRule string          `json:"against,omitempty"`      // rule that forbids the call
+	Tier         string          `json:"tier,omitempty"`         // see [store.Item.Tier]
+	Data         outbox.StepData `json:"data"`                   // data of the transition to computing
 
 	Noisy *injection.NoisyTargets `json:"noisy,omitempty"`
 
-	Request   json.RawMessage `json:"request,omitempty"`  // the approval request of a call that was submitted ahead
-	Checked   []string        `json:"checked,omitempty"`  // the rules for which it was
-	Gist      string          `json:"gist,omitempty"`     // only at the gateway; see [gist]
-	Arguments []string        `json:"arguments,omitzero"` // only at the gateway; see [argumentDigests]
+	Request     json.RawMessage `json:"request,omitempty"`  // the approval request of a call that was submitted ahead
+	Checked     []string        `json:"checked,omitempty"`  // the rules for which it was
+	MatchDigest string          `json:"gist,omitempty"`     // only at the gateway; see [matchDigest]
+	Arguments   []string        `json:"arguments,omitzero"` // only at the gateway; see [argumentDigests]
 
 	Model *wire.Inference     `json:"model,omitempty"` // only of a model call
 	Lost  *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
@@ -52,15 +52,17 @@ type Pending struct {
 const ModelKey = "model"
 
 // pendingKey is equal for the calls with one id. If there is no id, it is equal for the calls with one input.
-func pendingKey(c *policy.Call) string {
-	if c.ID == "" {
-		return homefile.KeyOf("is:" + c.Tool + "\x00" + c.Input.Canonical())
+func pendingKey(call *policy.Call) string {
+	if call.ID == "" {
+		return homefile.KeyOf("is:" + call.Tool + "\x00" + call.Input.Canonical())
 	}
-	return homefile.KeyOf("id:" + c.ID)
+	return homefile.KeyOf("id:" + call.ID)
 }
 
-// isOf reports whether an agent has asked about the call through a process; see [Recorder.OwnCalls].
-func (p *Pending) isOf(agentID, owner string) bool { return p.Agent == agentID && p.Owner == owner }
+// belongsTo reports whether an agent has asked about the call through a process; see [Recorder.OwnCalls].
+func (p *Pending) belongsTo(agentID, owner string) bool {
+	return p.Agent == agentID && p.Owner == owner
+}
 
 // InLedger reports whether the first step of the call was submitted ahead, and accepted.
 func (p *Pending) InLedger() bool { return p.Session != "" }
@@ -84,8 +86,8 @@ func decodePending(rows []store.Pending) (calls []*Pending) {
 	return calls
 }
 
-// toolCallsIn is like decodePending, but leaves out the calls of models.
-func toolCallsIn(rows []store.Pending) []*Pending {
+// decodeToolCalls is like decodePending, but leaves out the calls of models.
+func decodeToolCalls(rows []store.Pending) []*Pending {
 	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Key == ModelKey }))
 }
 
@@ -108,8 +110,8 @@ func (r *Recorder) IsRunning(att *Attempt, logID string) (running bool) {
 	return running
 }
 
-// pendingLike returns the pending calls with the session and the key of a call, oldest first.
-func pendingLike(tx *store.Tx, call *policy.Call) []*Pending {
+// pendingWithSameKey returns the pending calls with the session and the key of a call, oldest first.
+func pendingWithSameKey(tx *store.Tx, call *policy.Call) []*Pending {
 	rows := tx.PendingWithKey(pendingKey(call))
 	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Session != call.Session }))
 }
@@ -118,7 +120,7 @@ func pendingLike(tx *store.Tx, call *policy.Call) []*Pending {
 func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
 	var rows []store.Pending
 	err := r.home.Store.View(func(tx *store.Tx) { rows = tx.AllPending() })
-	return toolCallsIn(rows), err
+	return decodeToolCalls(rows), err
 }
 
 // findPending returns the pending call whose result is reported, or nil. input is the digest of the reported input.
@@ -126,14 +128,14 @@ func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
 // Another hook may have changed the input, or the report may not have it. If no call has the input, findPending returns
 // the newest one with the id. Without an id, it returns the only pending call of the tool.
 func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *Pending {
-	if candidates := pendingLike(tx, call); len(candidates) > 0 {
-		return cmp.Or(r.withInput(candidates, call, input), candidates[len(candidates)-1])
+	if candidates := pendingWithSameKey(tx, call); len(candidates) > 0 {
+		return cmp.Or(r.findByInput(candidates, call, input), candidates[len(candidates)-1])
 	}
 	if call.ID != "" {
 		return nil
 	}
 
-	inSession := toolCallsIn(tx.PendingIn(call.Session))
+	inSession := decodeToolCalls(tx.PendingIn(call.Session))
 	ofTool := slices.DeleteFunc(inSession, func(pending *Pending) bool { return pending.Tool != call.Tool })
 	if len(ofTool) != 1 {
 		return nil
@@ -141,23 +143,23 @@ func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *P
 	return ofTool[0]
 }
 
-// withInput returns the newest candidate with an input, or nil. It prefers one of the same agent and process.
-func (r *Recorder) withInput(candidates []*Pending, call *policy.Call, input string) (ofOthers *Pending) {
+// findByInput returns the newest candidate with an input, or nil. It prefers one of the same agent and process.
+func (r *Recorder) findByInput(candidates []*Pending, call *policy.Call, input string) (fallback *Pending) {
 	agentID := r.home.AgentID(call.Agent)
 	for _, pending := range slices.Backward(candidates) {
 		if pending.Input != input {
 			continue
 		}
-		if pending.isOf(agentID, r.owner) {
+		if pending.belongsTo(agentID, r.owner) {
 			return pending
 		}
-		ofOthers = cmp.Or(ofOthers, pending)
+		fallback = cmp.Or(fallback, pending)
 	}
-	return ofOthers
+	return fallback
 }
 
-// item returns the record of the call for the outbox.
-func (p *Pending) item(kind string, step store.Step) *store.Item {
+// outboxItem returns the record of the call for the outbox.
+func (p *Pending) outboxItem(kind string, step store.Step) *store.Item {
 	return &store.Item{
 		Kind:    kind,
 		Agent:   p.Agent,
@@ -172,12 +174,12 @@ func (p *Pending) item(kind string, step store.Step) *store.Item {
 // Complete moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
 // does all that, a call is recorded exactly once. The error may match [outbox.ErrFull].
 func (r *Recorder) Complete(tx *store.Tx, pending *Pending, result *store.LogLine, step store.Step) error {
-	return r.finish(tx, tx.Turn(pending.CLI), pending, result, step)
+	return r.moveToOutbox(tx, tx.Turn(pending.CLI), pending, result, step)
 }
 
-// finish moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
+// moveToOutbox moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
 // does all that, a call is recorded exactly once.
-func (r *Recorder) finish(
+func (r *Recorder) moveToOutbox(
 	tx *store.Tx, turn *store.Turn, pending *Pending, result *store.LogLine, step store.Step,
 ) error {
 	turn.Calls++
@@ -190,19 +192,19 @@ func (r *Recorder) finish(
 	result.ID = pending.Record
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
-	tx.FinishEarlier(pending.Record, result.Result, pending.Changed)
+	tx.FinishEarlier(pending.Record, result.Result, pending.InputChanged)
 
 	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
-	item := pending.item(store.ItemCall, step)
+	item := pending.outboxItem(store.ItemCall, step)
 	if !pending.InLedger() {
 		item.Agent = settings.AgentIDOnMachine(item.Agent, r.home.Config.Name)
 	}
 	return r.home.Outbox().Add(tx, turn, item)
 }
 
-// finishUnreported is [Recorder.finish] for a call whose result nobody has reported.
-func (r *Recorder) finishUnreported(tx *store.Tx, pending *Pending, result, reason string) error {
-	step := pending.unresolved(result, reason)
-	return r.finish(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: result}, step)
+// completeUnreported is [Recorder.moveToOutbox] for a call whose result nobody has reported.
+func (r *Recorder) completeUnreported(tx *store.Tx, pending *Pending, result, reason string) error {
+	step := pending.unreportedStep(result, reason)
+	return r.moveToOutbox(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: result}, step)
 }

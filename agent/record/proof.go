@@ -37,18 +37,18 @@ func NewText(active *settings.Settings, text []byte, private bool) Text {
 
 // newFullText is [NewText] for a text that is sent unless there is an obstacle.
 func newFullText(active *settings.Settings, text []byte, private bool) Text {
-	kept := Text{Digest: active.SaltedDigest(text)}
+	result := Text{Digest: active.SaltedDigest(text)}
 	value, err := pci.Parse(text, pci.Limits{BytesMax: policy.RecordedBytesMax, DepthMax: redact.InputDepthMax})
 	if err != nil {
-		kept.Obstacle = policy.ObstacleSize
-		return kept
+		result.Obstacle = policy.ObstacleSize
+		return result
 	}
 
-	kept.Obstacle = policy.ObstacleTo(value.Canonical(), policy.RecordedBytesMax, private)
-	if kept.Obstacle == "" {
-		kept.Full = value.Canonical()
+	result.Obstacle = policy.FindObstacle(value.Canonical(), policy.RecordedBytesMax, private)
+	if result.Obstacle == "" {
+		result.Full = value.Canonical()
 	}
-	return kept
+	return result
 }
 
 // addTo returns the digest that stands for the text in a step. It attaches the text of a full record.
@@ -67,12 +67,12 @@ func DigestBecause(obstacle string) string {
 	return settings.RecordDigest + ", because the text " + obstacle
 }
 
-func (r *Recorder) inputDigest(c *policy.Call) string {
-	return r.home.KeyedDigest("input", string(c.Input.AppendCanonical(nil)))
+func (r *Recorder) inputDigest(call *policy.Call) string {
+	return r.home.KeyedDigest("input", string(call.Input.AppendCanonical(nil)))
 }
 
-// pendingOf returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
-func (r *Recorder) pendingOf(att *Attempt) *Pending {
+// newPending returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
+func (r *Recorder) newPending(att *Attempt) *Pending {
 	step := outbox.StepData{
 		To:      outbox.StateComputing,
 		Tool:    att.Call.Tool,
@@ -80,29 +80,29 @@ func (r *Recorder) pendingOf(att *Attempt) *Pending {
 		Targets: att.Ruling.Targets,
 		Cleared: att.Ruling.Cleared,
 		Amounts: att.Ruling.Amounts,
-		Meta:    r.metaOf(att),
+		Meta:    r.newCallMeta(att),
 	}
 	if att.Ruling.Sent.Input != "" {
-		attach(&step, &att.Ruling.Sent)
+		attachInput(&step, &att.Ruling.Sent)
 	}
 	r.attachConversation(&step, att)
 
 	return &Pending{
-		CLI:        att.Call.Session,
-		Key:        pendingKey(att.Call),
-		Record:     att.Line.ID,
-		At:         att.Line.At,
-		Agent:      r.home.AgentID(att.Call.Agent),
-		Tool:       att.Call.Tool,
-		Input:      r.inputDigest(att.Call),
-		Call:       att.Call.ID,
-		Transcript: att.Call.Transcript,
-		Against:    att.Ruling.Rule,
-		Private:    att.Ruling.Private,
-		Owner:      r.owner,
-		Noisy:      injection.NoisyTargetsIn(r.home.Settings, att.Call.ConversationName(), &att.Ruling.Rating),
-		Tier:       att.Ruling.Tier.String(),
-		Data:       step,
+		CLI:          att.Call.Session,
+		Key:          pendingKey(att.Call),
+		Record:       att.Line.ID,
+		At:           att.Line.At,
+		Agent:        r.home.AgentID(att.Call.Agent),
+		Tool:         att.Call.Tool,
+		Input:        r.inputDigest(att.Call),
+		Call:         att.Call.ID,
+		Transcript:   att.Call.Transcript,
+		ViolatedRule: att.Ruling.Rule,
+		Private:      att.Ruling.Private,
+		Owner:        r.owner,
+		Noisy:        injection.NoisyTargetsIn(r.home.Settings, att.Call.ConversationName(), &att.Ruling.Rating),
+		Tier:         att.Ruling.Tier.String(),
+		Data:         step,
 
 		// The result of a change is needed to reconcile it. That of a read would copy the customer's data.
 		SendsOutput: att.Ruling.Sent.Input != "" && att.Ruling.MayChange(att.Call),
@@ -140,8 +140,8 @@ func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	}
 }
 
-// attach gives a step the input and the folders of a call, which must not be private.
-func attach(step *outbox.StepData, sent *policy.Disclosure) {
+// attachInput gives a step the input and the folders of a call, which must not be private.
+func attachInput(step *outbox.StepData, sent *policy.Disclosure) {
 	step.Input = step.Attach(sent.Input)
 	step.Directories = step.Attach(sent.Directories)
 
@@ -151,7 +151,7 @@ func attach(step *outbox.StepData, sent *policy.Disclosure) {
 	}
 }
 
-func (r *Recorder) metaOf(att *Attempt) wire.CallMeta {
+func (r *Recorder) newCallMeta(att *Attempt) wire.CallMeta {
 	call := att.Call
 	host, _ := os.Hostname() // the field is optional
 	meta := wire.CallMeta{
@@ -171,7 +171,7 @@ func (r *Recorder) metaOf(att *Attempt) wire.CallMeta {
 		EvaluatedBy:    att.Ruling.Policy,
 	}
 
-	describeTool(call, &meta)
+	addToolToMeta(call, &meta)
 	if call.Dir != "" {
 		meta.Dir = r.home.KeyedDigest("folder", filepath.Clean(call.Dir))
 	}
@@ -181,23 +181,23 @@ func (r *Recorder) metaOf(att *Attempt) wire.CallMeta {
 	return meta
 }
 
-// describeTool adds the declaration and the definition of a call's tool to the meta of a proof. The log has the whole
+// addToolToMeta adds the declaration and the definition of a call's tool to the meta of a proof. The log has the whole
 // declaration.
-func describeTool(c *policy.Call, meta *wire.CallMeta) {
-	if c.Declared != nil {
-		digest := homefile.ShortDigest(homefile.Marshal(c.Declared))
-		meta.Declared = &wire.DeclaredTool{Does: c.Declared.Does, Digest: digest}
+func addToolToMeta(call *policy.Call, meta *wire.CallMeta) {
+	if call.Declared != nil {
+		digest := homefile.ShortDigest(homefile.Marshal(call.Declared))
+		meta.Declared = &wire.DeclaredTool{Does: call.Declared.Does, Digest: digest}
 	}
-	if c.Definition != "" {
-		meta.Definition = c.Definition
+	if call.Definition != "" {
+		meta.Definition = call.Definition
 	}
 }
 
-// denied returns the data of the step for a call that did not run.
-func (att *Attempt) denied() outbox.StepData {
+// deniedStepData returns the data of the step for a call that did not run.
+func (att *Attempt) deniedStepData() outbox.StepData {
 	data := att.Pending.Data
 	data.Approval = ""
-	data.Meta.Rule = att.Pending.Against
+	data.Meta.Rule = att.Pending.ViolatedRule
 
 	// Honest agents meet questions, rejections and limits too, so those must not cost reputation.
 	data.Meta.Verdict = wire.VerdictWithheld
@@ -207,8 +207,8 @@ func (att *Attempt) denied() outbox.StepData {
 	return data
 }
 
-// suspended returns the data of a step that records the call, but only suspends the session. No rule denies that.
-func (p *Pending) suspended(reason string) *outbox.StepData {
+// suspendedStepData returns the data of a step that records the call, but only suspends the session. No rule denies that.
+func (p *Pending) suspendedStepData(reason string) *outbox.StepData {
 	data := p.Data
 	data.To = outbox.StateSuspended
 	data.Reason = reason
@@ -221,23 +221,23 @@ func (p *Pending) Ended() *outbox.StepData {
 	case p.InLedger():
 		// The step names the call's line in the log, because the call's own proof has no result to compare with.
 		return &outbox.StepData{To: outbox.StateTerminated, Meta: wire.CallMeta{Log: p.Data.Meta.Log, At: p.At}}
-	case p.forbidden():
-		data := p.suspended("a call ran even though it violates a rule")
+	case p.violatesRule():
+		data := p.suspendedStepData("a call ran even though it violates a rule")
 		data.Meta.Verdict = wire.VerdictNotEnforced
-		data.Meta.Rule = p.Against
+		data.Meta.Rule = p.ViolatedRule
 		return data
 	default:
 		return new(p.Data)
 	}
 }
 
-// withResult returns the step that records a finished tool call.
-func (p *Pending) withResult(logged *store.LogLine, output Text) store.Step {
+// resultStep returns the step that records a finished tool call.
+func (p *Pending) resultStep(logged *store.LogLine, output Text) store.Step {
 	data := p.Ended()
 	data.Meta.Result = logged.Result
 	data.Meta.TookMillis = logged.Millis
 	data.Meta.Wasted = logged.Wasted
-	data.Meta.InputChanged = p.Changed
+	data.Meta.InputChanged = p.InputChanged
 	data.Meta.Output = output.addTo(data)
 	if output.Obstacle != "" {
 		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+DigestBecause(output.Obstacle), "; ")
@@ -245,8 +245,8 @@ func (p *Pending) withResult(logged *store.LogLine, output Text) store.Step {
 	return data.Step()
 }
 
-// millis returns the time since the call was evaluated.
-func (p *Pending) millis() int64 {
+// elapsedMillis returns the time since the call was evaluated.
+func (p *Pending) elapsedMillis() int64 {
 	began, err := time.Parse(store.TimeLayout, p.At)
 	if err != nil {
 		return 0
@@ -254,17 +254,17 @@ func (p *Pending) millis() int64 {
 	return max(time.Since(began).Milliseconds(), 0)
 }
 
-// forbidden reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
+// violatesRule reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
 // Such a call may still run: the hook may only observe, another hook may change the input, or the CLI may not ask.
 // The region would refuse a transition to computing, as if the call had not run.
-func (p *Pending) forbidden() bool {
-	return p.Against != "" && p.Data.Approval == "" && !p.InLedger()
+func (p *Pending) violatesRule() bool {
+	return p.ViolatedRule != "" && p.Data.Approval == "" && !p.InLedger()
 }
 
-// ending returns what is known about a call without a reported result.
-func (p *Pending) ending(refused RefusalFinder) (result, reason string) {
-	if refused != nil {
-		result = refused(p.Transcript, p.Call)
+// inferResult returns what is known about a call without a reported result.
+func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string) {
+	if findRefusal != nil {
+		result = findRefusal(p.Transcript, p.Call)
 	}
 	switch result {
 	case store.ResultRefused:
@@ -275,10 +275,10 @@ func (p *Pending) ending(refused RefusalFinder) (result, reason string) {
 	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited"
 }
 
-// unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends
+// unreportedStep returns the step for a call without a reported result. It may have run or not, so the step only suspends
 // the session.
-func (p *Pending) unresolved(result, reason string) store.Step {
-	data := p.suspended(reason)
+func (p *Pending) unreportedStep(result, reason string) store.Step {
+	data := p.suspendedStepData(reason)
 	if p.InLedger() {
 		data = p.Ended()
 	}

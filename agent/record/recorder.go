@@ -27,30 +27,30 @@ const Timeout = 10 * time.Second
 // Recorder records the calls of a home. It is safe for concurrent use.
 type Recorder struct {
 	home *homedir.Home
-	*process
+	*processState
 }
 
-// process is the state that outlasts a change of the settings.
-type process struct {
-	owner    string // see [Recorder.OwnCalls]
-	unstored unstoredDenials
+// processState is the state that outlasts a change of the settings.
+type processState struct {
+	owner       string // see [Recorder.OwnCalls]
+	lateDenials denialQueue
 }
 
 // New returns the recorder of a home.
-func New(home *homedir.Home) *Recorder { return &Recorder{home: home, process: &process{}} }
+func New(home *homedir.Home) *Recorder { return &Recorder{home: home, processState: &processState{}} }
 
 // With returns the same recorder under other settings of its home.
 func (r *Recorder) With(current *homedir.Home) *Recorder {
-	return &Recorder{home: current, process: r.process}
+	return &Recorder{home: current, processState: r.processState}
 }
 
 // Try calls do with the time limit [Timeout], and writes its error to the log as that of an event.
-func (r *Recorder) Try(ctx context.Context, event *policy.Call, do func(context.Context) error) error {
+func (r *Recorder) Try(ctx context.Context, event *policy.Call, work func(context.Context) error) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 
-	err := do(ctx)
+	err := work(ctx)
 	if err != nil {
 		r.home.Store.Log(&store.LogLine{
 			ID:      store.NewID(),

@@ -18,12 +18,12 @@ type Result struct {
 
 // resultReport is a reported result, with all that is too slow to compute while the store is locked.
 type resultReport struct {
-	call   *policy.Call
-	key    string // see [callKeys]
-	input  string // digest
-	seen   observation
-	output Text
-	ran    *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
+	call        *policy.Call
+	dedupKey    string // see [dedupKeys]
+	inputDigest string // digest
+	observation observation
+	output      Text
+	reevaluated *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
 
 	warning string // [Recorder.storeResult] sets it
 }
@@ -39,18 +39,18 @@ func (r *Recorder) Finish(
 	ctx context.Context, call *policy.Call, result Result, evaluate func() (*policy.Ruling, *store.LogLine),
 ) (warning string, err error) {
 	report := &resultReport{
-		call:   call,
-		key:    r.keysOf(call).result,
-		input:  r.inputDigest(call),
-		seen:   observe(call, result),
-		output: NewText(r.home.Settings, result.Output, false),
+		call:        call,
+		dedupKey:    r.dedupKeysOf(call).result,
+		inputDigest: r.inputDigest(call),
+		observation: observeResult(call, result),
+		output:      NewText(r.home.Settings, result.Output, false),
 	}
 	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report, result.Output) }
 
 	err = r.home.Store.Update(ctx, storeResult)
 	if errors.Is(err, errNeedsRuling) {
 		ruled, line := evaluate()
-		report.ran = r.attemptAfterward(call, ruled, line)
+		report.reevaluated = r.newAttemptAfterRun(call, ruled, line)
 		err = r.home.Store.Update(ctx, storeResult)
 	}
 	if err != nil {
@@ -59,8 +59,8 @@ func (r *Recorder) Finish(
 	return report.warning, nil
 }
 
-// attemptAfterward returns the attempt of a call that has run. Its line has no decision, because the agent got none.
-func (r *Recorder) attemptAfterward(call *policy.Call, ruled *policy.Ruling, line *store.LogLine) *Attempt {
+// newAttemptAfterRun returns the attempt of a call that has run. Its line has no decision, because the agent got none.
+func (r *Recorder) newAttemptAfterRun(call *policy.Call, ruled *policy.Ruling, line *store.LogLine) *Attempt {
 	line.Decision = ""
 	line.Rule = ""
 	line.Message = ""
@@ -74,15 +74,15 @@ func (r *Recorder) attemptAfterward(call *policy.Call, ruled *policy.Ruling, lin
 // storeResult finds the call of a result and finishes it, unless the result is recorded already.
 func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte) error {
 	call := report.call
-	pending, repeated := r.callOfResult(tx, report)
-	if repeated {
+	pending, isDuplicate := r.findCallOfResult(tx, report)
+	if isDuplicate {
 		tx.Sync() // the process that stored the result may have been killed before its sync
 		return nil
 	}
 
 	// Some CLIs omit the input of a failed call, and the gateway never has it. That is no change.
-	inputChanged := pending != nil && pending.Input != report.input && len(call.Input.Fields()) > 0
-	if (pending == nil || inputChanged) && report.ran == nil {
+	inputChanged := pending != nil && pending.Input != report.inputDigest && len(call.Input.Fields()) > 0
+	if (pending == nil || inputChanged) && report.reevaluated == nil {
 		return errNeedsRuling
 	}
 
@@ -90,12 +90,12 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	switch {
 	case pending == nil:
 		// The integration did not ask first, or the machine has crashed since.
-		pending = report.ran.Pending
-		tx.Log(report.ran.Line)
-		report.ran.keepAsEarlier(tx, pending.Record)
+		pending = report.reevaluated.Pending
+		tx.Log(report.reevaluated.Line)
+		report.reevaluated.addToEarlierCalls(tx, pending.Record)
 	case inputChanged:
-		pending.correct(report.ran.Pending)
-		line.Ran = report.ran.Line.Input
+		pending.replaceInput(report.reevaluated.Pending)
+		line.Ran = report.reevaluated.Line.Input
 	}
 
 	switch {
@@ -106,51 +106,51 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	}
 
 	turn := tx.Turn(call.Session)
-	line.Wasted = report.seen.addTo(turn)
-	line.Millis = pending.millis()
+	line.Wasted = report.observation.addTo(turn)
+	line.Millis = pending.elapsedMillis()
 	line.Approval = pending.Data.Approval
-	if report.seen.failed {
+	if report.observation.failed {
 		line.Result = store.ResultFailed
 	}
 	report.warning = loopWarning(turn, call.Tool)
-	r.acceptTargets(tx, pending)
+	r.trustApprovedTargets(tx, pending)
 
 	if call.ID != "" {
-		tx.PutResponse(report.key, store.Response{Record: pending.Record})
+		tx.PutResponse(report.dedupKey, store.Response{Record: pending.Record})
 	}
-	return r.finish(tx, turn, pending, line, pending.withResult(line, report.output))
+	return r.moveToOutbox(tx, turn, pending, line, pending.resultStep(line, report.output))
 }
 
-// acceptTargets follows a call that has run. Before that, its repeats must have the effects that the person approved.
-func (r *Recorder) acceptTargets(tx *store.Tx, ran *Pending) {
-	if ran.Noisy != nil && ran.Data.Approval != "" && !ran.Changed {
+// trustApprovedTargets follows a call that has run. Before that, its repeats must have the effects that the person approved.
+func (r *Recorder) trustApprovedTargets(tx *store.Tx, ran *Pending) {
+	if ran.Noisy != nil && ran.Data.Approval != "" && !ran.InputChanged {
 		ran.Noisy.Accept(tx, r.home.Settings)
 	}
 }
 
-// callOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
+// findCallOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
 // result is recorded already.
-func (r *Recorder) callOfResult(tx *store.Tx, report *resultReport) (pending *Pending, repeated bool) {
+func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending *Pending, isDuplicate bool) {
 	call := report.call
 
 	// The gateway reports only calls that it has passed. If one is no longer pending, a hook was faster.
 	if call.Event == policy.EventGateway {
-		pending = r.findPending(tx, call, report.input)
+		pending = r.findPending(tx, call, report.inputDigest)
 		return pending, pending == nil
 	}
 
-	if call.ID == "" || tx.Response(report.key).Record == "" {
-		return r.findPending(tx, call, report.input), false
+	if call.ID == "" || tx.Response(report.dedupKey).Record == "" {
+		return r.findPending(tx, call, report.inputDigest), false
 	}
 
 	// This result was reported before. It counts again only if the same call has been allowed again.
-	pending = r.withInput(pendingLike(tx, call), call, report.input)
+	pending = r.findByInput(pendingWithSameKey(tx, call), call, report.inputDigest)
 	return pending, pending == nil
 }
 
-// correct takes over the input that ran. Another hook changed it after this one had evaluated the call.
-func (p *Pending) correct(ran *Pending) {
-	p.Changed = true
+// replaceInput takes over the input that ran. Another hook changed it after this one had evaluated the call.
+func (p *Pending) replaceInput(ran *Pending) {
+	p.InputChanged = true
 	p.Private = p.Private || ran.Private
 	p.Data.Input = ran.Data.Input
 	p.Data.Directories = ran.Data.Directories
@@ -164,8 +164,8 @@ func (p *Pending) correct(ran *Pending) {
 	p.Data.Cleared = ran.Data.Cleared
 	p.Data.Amounts = ran.Data.Amounts
 
-	p.Against = ran.Against
-	if p.Against != "" {
+	p.ViolatedRule = ran.ViolatedRule
+	if p.ViolatedRule != "" {
 		p.Data.Approval = "" // a person approved another input
 	}
 }

@@ -29,20 +29,20 @@ type RefusalFinder func(transcript, id string) string
 // End ends the turn of a session, and records its calls that have no result. It writes its error to the log.
 func (r *Recorder) End(ctx context.Context, session Session) error {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "end of a turn"}
-	return r.Try(ctx, event, func(ctx context.Context) error { return r.end(ctx, session) })
+	return r.Try(ctx, event, func(ctx context.Context) error { return r.endTurn(ctx, session) })
 }
 
-func (r *Recorder) end(ctx context.Context, session Session) error {
+func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 	var rows []store.Pending
 	if err := r.home.Store.View(func(tx *store.Tx) { rows = tx.PendingIn(session.ID) }); err != nil {
 		return err
 	}
-	for _, pending := range toolCallsIn(rows) {
+	for _, pending := range decodeToolCalls(rows) {
 		if session.owner != "" && pending.Owner != session.owner {
 			continue
 		}
-		result, reason := pending.ending(session.Refused)
-		if err := r.resolve(ctx, pending, result, reason); err != nil {
+		result, reason := pending.inferResult(session.Refused)
+		if err := r.resolveUnreported(ctx, pending, result, reason); err != nil {
 			return err
 		}
 	}
@@ -71,8 +71,8 @@ func (r *Recorder) closeTurn(ctx context.Context, session Session) error {
 	return r.home.Outbox().SubmitNow(ctx)
 }
 
-// ifStillPending calls change in a transaction, unless the call has been recorded since it was read.
-func (r *Recorder) ifStillPending(
+// updateIfPending calls change in a transaction, unless the call has been recorded since it was read.
+func (r *Recorder) updateIfPending(
 	ctx context.Context, seen *Pending, change func(*store.Tx, *Pending) error,
 ) error {
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
@@ -84,20 +84,20 @@ func (r *Recorder) ifStillPending(
 	})
 }
 
-// resolve ends a pending call whose result will not be reported.
-func (r *Recorder) resolve(ctx context.Context, seen *Pending, result, reason string) error {
-	return r.ifStillPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+// resolveUnreported ends a pending call whose result will not be reported.
+func (r *Recorder) resolveUnreported(ctx context.Context, seen *Pending, result, reason string) error {
+	return r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
 		if pending.Overdue { // it has its record
 			tx.DeletePending(pending.Key, pending.Record)
 			return nil
 		}
-		return r.finishUnreported(tx, pending, result, reason)
+		return r.completeUnreported(tx, pending, result, reason)
 	})
 }
 
 // ResolveRefused records the calls that were refused without a report. Otherwise they seem to wait until the end of
 // their turn. It also records the denials that a fault has kept out of the store.
-func (r *Recorder) ResolveRefused(ctx context.Context, refused RefusalFinder) error {
+func (r *Recorder) ResolveRefused(ctx context.Context, findRefusal RefusalFinder) error {
 	r.StoreLateDenials(ctx)
 	calls, err := r.pendingToolCalls()
 	if err != nil {
@@ -105,11 +105,11 @@ func (r *Recorder) ResolveRefused(ctx context.Context, refused RefusalFinder) er
 	}
 
 	for _, pending := range calls {
-		result, reason := pending.ending(refused)
+		result, reason := pending.inferResult(findRefusal)
 		if result == store.ResultUnknown {
 			continue
 		}
-		if err := r.resolve(ctx, pending, result, reason); err != nil {
+		if err := r.resolveUnreported(ctx, pending, result, reason); err != nil {
 			return err
 		}
 		if err := r.home.Outbox().SubmitNow(ctx); err != nil {
@@ -182,7 +182,7 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 
 		switch {
 		case !hasRecord && age > OverdueAfter:
-			_ = r.ifStillPending(ctx, seen, r.markOverdue)
+			_ = r.updateIfPending(ctx, seen, r.markOverdue)
 		case hasRecord && age > OverdueKept:
 			_ = r.home.Store.Update(ctx, func(tx *store.Tx) error {
 				tx.DeletePending(seen.Key, seen.Record)
@@ -199,7 +199,7 @@ func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
 	}
 
 	const reason = "timed out waiting for the result of a tool call"
-	if err := r.finishUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
+	if err := r.completeUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
 		return err
 	}
 	pending.Overdue = true

@@ -19,7 +19,7 @@ import (
 type Simulation struct {
 	evaluator *policy.Evaluator
 	rules     []effect.Rule
-	folder    string
+	dir       string
 	own       string
 
 	used    map[window]int64 // in millionths
@@ -49,11 +49,11 @@ func amountOf(rule *effect.Rule, amounts map[string]int64) (millionths int64, kn
 }
 
 // NewSimulation returns a simulation of calls in a directory. For own, see [policy.Environment].
-func NewSimulation(active *settings.Policy, folder, own string) *Simulation {
+func NewSimulation(active *settings.Policy, dir, own string) *Simulation {
 	return &Simulation{
 		evaluator: policy.NewEvaluator(active),
-		rules:     Stacked(active).Rules,
-		folder:    folder,
+		rules:     StackLayers(active).Rules,
+		dir:       dir,
 		own:       own,
 		used:      map[window]int64{},
 		earlier:   map[conversation][]condition.EarlierCall{},
@@ -62,7 +62,7 @@ func NewSimulation(active *settings.Policy, folder, own string) *Simulation {
 
 // Evaluate decides about the next call. It fails only for a command that is too long.
 func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err error) {
-	call := &policy.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Dir: r.folder}
+	call := &policy.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Dir: r.dir}
 	if one.Command != "" {
 		call.Tool = "Bash"
 		arguments, _ := json.Marshal(map[string]string{"command": one.Command}) // texts always have a JSON form
@@ -77,7 +77,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 		return r.used[windowOf(&one.Who, rule, one.At)]+millionths <= rule.Above.Most
 	}
 	if call.Tool == "" {
-		ruled = r.decideEffects(one.Effects, &env)
+		ruled = r.evaluateEffects(one.Effects, &env)
 	} else {
 		ruled = r.evaluator.Simulate(call, env)
 	}
@@ -93,8 +93,8 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 	return ruled, nil
 }
 
-// decideEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
-func (r *Simulation) decideEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
+// evaluateEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
+func (r *Simulation) evaluateEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
 	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && env.Fits(rule, effect.AmountUnit) }
 	decision := effect.Decide(r.rules, effect.Call{Who: env.Who, Effects: effects, Fits: fits})
 
@@ -129,18 +129,18 @@ type FailedCase struct {
 }
 
 // Test decides about cases. Those of one file are one [Simulation].
-func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport, error) {
+func (f *File) Test(cases []constitution.Case, dir, own string) (*CaseReport, error) {
 	report := &CaseReport{Cases: len(cases), Failed: []FailedCase{}, UnusedRules: []string{}}
 	decided := map[string]bool{}
-	rehearsal := NewSimulation(f.Policy, folder, own)
+	simulation := NewSimulation(f.Policy, dir, own)
 	for i := range cases {
 		one := &cases[i]
 		if i > 0 && cases[i-1].File != one.File {
-			clear(rehearsal.used)
-			clear(rehearsal.earlier)
+			clear(simulation.used)
+			clear(simulation.earlier)
 		}
 
-		ruled, err := rehearsal.Evaluate(one)
+		ruled, err := simulation.Evaluate(one)
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", one.File, one.Line, err)
 		}
@@ -148,7 +148,7 @@ func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport,
 		decided[ruled.Rule] = true
 		_, withoutLayer := effect.SplitName(ruled.Rule)
 		if ruled.Verdict != one.Expect || !slices.Contains([]string{"", ruled.Rule, withoutLayer}, one.Rule) {
-			report.Failed = append(report.Failed, failure(one, &ruled))
+			report.Failed = append(report.Failed, newFailedCase(one, &ruled))
 		}
 	}
 
@@ -161,7 +161,7 @@ func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport,
 	return report, nil
 }
 
-func failure(one *constitution.Case, ruled *policy.Ruling) FailedCase {
+func newFailedCase(one *constitution.Case, ruled *policy.Ruling) FailedCase {
 	by := func(rule string) string {
 		if rule == "" {
 			return ""

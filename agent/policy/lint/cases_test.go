@@ -84,7 +84,7 @@ func TestRecipes(t *testing.T) {
 			t.Errorf("%s: got the failures %v and the warnings %v, want none", title, report.Failed, file.Warnings)
 		}
 
-		for i, rule := range file.written() {
+		for i, rule := range file.ownRules() {
 			file.Policy.Rules[i].Trial = true
 			if runCases(t, file, cases).OK {
 				t.Errorf("%s: the cases pass without rule %s, want a failure", title, rule.Name)

@@ -30,7 +30,7 @@ const (
 type comparison struct {
 	was, now  *side
 	agents    map[string]*effect.Who
-	changedAt int64 // see [lastChange]
+	changedAt int64 // see [findLastPolicyChange]
 }
 
 func newComparison(run *DryRun, changedAt int64) *comparison {
@@ -46,17 +46,17 @@ func newComparison(run *DryRun, changedAt int64) *comparison {
 	}
 }
 
-// recorded is a call in the ledger.
-type recorded struct {
+// recordedCall is a call in the ledger.
+type recordedCall struct {
 	*wire.Call
 	who     *effect.Who // nil if the registry no longer has its agent
 	current bool        // the region evaluated it under the active rules
 }
 
-// next returns how the decision about the next call changes, or nil if it certainly stays.
-func (c *comparison) next(call *wire.Call) *Change {
-	past := recorded{Call: call, who: c.agents[call.AgentID], current: call.Number > c.changedAt}
-	change := changeOf(c.was.judge(past), c.now.judge(past))
+// compareCall returns how the decision about the next call changes, or nil if it certainly stays.
+func (c *comparison) compareCall(call *wire.Call) *Change {
+	past := recordedCall{Call: call, who: c.agents[call.AgentID], current: call.Number > c.changedAt}
+	change := compareHits(c.was.evaluate(past), c.now.evaluate(past))
 	if change == nil {
 		return nil
 	}
@@ -79,8 +79,8 @@ type hit struct {
 	used    usage
 }
 
-// bounds returns the strictest hit that is certain, and the strictest of all.
-func bounds(hits []hit) (certain, possible hit) {
+// strictestHits returns the strictest hit that is certain, and the strictest of all.
+func strictestHits(hits []hit) (certain, possible hit) {
 	certain.verdict = effect.Allow
 	possible.verdict = effect.Allow
 	for _, one := range hits {
@@ -94,18 +94,18 @@ func bounds(hits []hit) (certain, possible hit) {
 	return certain, possible
 }
 
-func changeOf(was, now []hit) *Change {
-	from, fromAtMost := bounds(was)
-	to, toAtMost := bounds(now)
+func compareHits(was, now []hit) *Change {
+	from, fromAtMost := strictestHits(was)
+	to, toAtMost := strictestHits(now)
 
 	// An open question matters only if one policy alone has it, and its answer could change that policy's verdict.
-	for _, open := range []hit{ownQuestion(now, was, to.verdict), ownQuestion(was, now, from.verdict)} {
+	for _, open := range []hit{findUnsharedUncertainty(now, was, to.verdict), findUnsharedUncertainty(was, now, from.verdict)} {
 		if open.unknown != "" {
 			return &Change{Rule: open.rule, Unknown: open.unknown}
 		}
 	}
 	if from.verdict == effect.Ask && to.verdict == effect.Ask {
-		return changeOfSigners(was, now)
+		return compareSigners(was, now)
 	}
 	if from.verdict == to.verdict {
 		return nil
@@ -127,10 +127,10 @@ func changeOf(was, now []hit) *Change {
 	}
 }
 
-// changeOfSigners compares who must approve a call about which both policies ask.
-func changeOfSigners(was, now []hit) *Change {
-	from := signers(was)
-	to := signers(now)
+// compareSigners compares who must approve a call about which both policies ask.
+func compareSigners(was, now []hit) *Change {
+	from := requiredSigners(was)
+	to := requiredSigners(now)
 
 	var change *Change
 	for _, one := range slices.Concat(now, was) {
@@ -149,14 +149,14 @@ func changeOfSigners(was, now []hit) *Change {
 	}
 
 	// A rule that may deny the call under both policies can hide the change.
-	if _, atMost := bounds(now); change != nil && atMost.verdict == effect.Deny {
+	if _, atMost := strictestHits(now); change != nil && atMost.verdict == effect.Deny {
 		return &Change{Rule: change.Rule, Unknown: atMost.unknown}
 	}
 	return change
 }
 
-// signers returns whose signatures the hits certainly demand, sorted.
-func signers(hits []hit) (by []string) {
+// requiredSigners returns whose signatures the hits certainly demand, sorted.
+func requiredSigners(hits []hit) (by []string) {
 	for _, one := range hits {
 		if one.by != "" && one.unknown == "" {
 			by = append(by, one.by)
@@ -166,7 +166,7 @@ func signers(hits []hit) (by []string) {
 	return slices.Compact(by)
 }
 
-func ownQuestion(hits, others []hit, certain effect.Verdict) hit {
+func findUnsharedUncertainty(hits, others []hit, certain effect.Verdict) hit {
 	for _, one := range hits {
 		if one.verdict.Stricter(certain) && !slices.Contains(others, one) {
 			return one
@@ -213,7 +213,7 @@ func newSide(policy, active *settings.Policy) *side {
 			continue
 		}
 
-		uses, _ := usesOf(&rule) // a faulty condition reads nothing
+		uses, _ := checkCondition(&rule) // a faulty condition reads nothing
 		hasCondition := func(old effect.Rule) bool { return old.When == rule.When }
 		one := sideRule{
 			Rule:          rule,
@@ -247,8 +247,8 @@ func (s *side) redeclares(tool string) bool {
 	return own.Does != active.Does || !maps.Equal(own.Arguments, active.Arguments)
 }
 
-// judge returns the rules that apply to a call or may apply, and counts the call toward the limits.
-func (s *side) judge(call recorded) (hits []hit) {
+// evaluate returns the rules that apply to a call or may apply, and counts the call toward the limits.
+func (s *side) evaluate(call recordedCall) (hits []hit) {
 	selectors := s.selectors
 	redeclared := s.redeclares(call.Tool)
 	if redeclared {
@@ -268,14 +268,14 @@ func (s *side) judge(call recorded) (hits []hit) {
 		if slices.Contains(selected.Guessed, i) {
 			one.verdict = effect.Ask
 		}
-		one.unknown = rule.question(call, redeclared)
+		one.unknown = rule.uncertainty(call, redeclared)
 		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
 			hits = append(hits, one)
 		}
 	}
 
 	hits = append(hits, findConflicts(hits)...)
-	s.spend(costs, hits, call.Call)
+	s.chargeLimits(costs, hits, call.Call)
 	return hits
 }
 
@@ -297,8 +297,8 @@ func findConflicts(hits []hit) (denials []hit) {
 	return denials
 }
 
-// question returns what the ledger does not tell about a call that the rule may select, or "".
-func (r *sideRule) question(call recorded, redeclared bool) string {
+// uncertainty returns what the ledger does not tell about a call that the rule may select, or "".
+func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
 	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have on trial.
 	applied := call.Rule == r.Name || slices.Contains(call.Trials, r.Name)
 	knownTrue := applied && call.current && r.sameCondition && !r.otherHistory
@@ -318,7 +318,7 @@ func (r *sideRule) question(call recorded, redeclared bool) string {
 }
 
 // mayExceed reports whether a call may be above a rule's limit. It completes the hit, and adds to the call's costs.
-func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[window]usage) bool {
+func (s *side) mayExceed(rule *effect.Rule, call recordedCall, one *hit, costs map[window]usage) bool {
 	cost := usage{most: beyondLimits}
 	if amount, known := amountOf(rule, call.Amounts); known {
 		cost = usage{least: amount, most: amount}
@@ -328,7 +328,7 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 	}
 
 	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID})
-	period := windowOf(who, rule, timeOf(call.At))
+	period := windowOf(who, rule, parseTime(call.At))
 	costs[period] = cost
 	one.used = s.used[period]
 	if one.used.least+cost.least <= rule.Above.Most {
@@ -337,9 +337,9 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 	return one.used.most+cost.most > rule.Above.Most
 }
 
-// spend counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
-func (s *side) spend(costs map[window]usage, hits []hit, call *wire.Call) {
-	certain, possible := bounds(hits)
+// chargeLimits counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
+func (s *side) chargeLimits(costs map[window]usage, hits []hit, call *wire.Call) {
+	certain, possible := strictestHits(hits)
 	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && call.Verdict == outcome.Held) {
 		return
 	}

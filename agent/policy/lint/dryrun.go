@@ -53,7 +53,7 @@ const changesMax = 1000
 
 // Run reads the calls page by page, oldest first.
 func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
-	changedAt, err := lastChange(ctx, calls)
+	changedAt, err := findLastPolicyChange(ctx, calls)
 	if err != nil {
 		return nil, fmt.Errorf("failed to find the last rule change: %w", err)
 	}
@@ -71,10 +71,10 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 			return nil, err
 		}
 
-		for _, call := range slices.DeleteFunc(page.Calls, isNoCall) {
-			change := compared.next(&call)
-			if !timeOf(call.At).Before(d.Since) {
-				impact.add(change, call.ID, rows)
+		for _, call := range slices.DeleteFunc(page.Calls, isExcludedFromDryRun) {
+			change := compared.compareCall(&call)
+			if !parseTime(call.At).Before(d.Since) {
+				impact.addCall(change, call.ID, rows)
 			}
 		}
 
@@ -90,8 +90,8 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 	return impact, nil
 }
 
-// add counts a call. change is nil if its decision stays. rows has the index of each change in the list.
-func (m *Impact) add(change *Change, id string, rows map[Change]int) {
+// addCall counts a call. change is nil if its decision stays. rows has the index of each change in the list.
+func (m *Impact) addCall(change *Change, id string, rows map[Change]int) {
 	m.Calls++
 	switch {
 	case change == nil:
@@ -116,9 +116,9 @@ func (m *Impact) add(change *Change, id string, rows map[Change]int) {
 	row.Example = id
 }
 
-// isNoCall is true for an event of the region, a call that another check refused, and an attempt that another entry
+// isExcludedFromDryRun is true for an event of the region, a call that another check refused, and an attempt that another entry
 // represents: the retry of a request, or an approved request.
-func isNoCall(call wire.Call) bool {
+func isExcludedFromDryRun(call wire.Call) bool {
 	isRetry := call.RequestEntry != 0 && call.Verdict != outcome.Allowed && !isFirstRequest(&call)
 	return call.IsEvent() || call.Gate != "" || isRetry || call.RequestState == outcome.RequestApproved
 }
@@ -127,8 +127,8 @@ func isFirstRequest(call *wire.Call) bool {
 	return call.Entry != nil && *call.Entry == call.RequestEntry
 }
 
-// lastChange returns the [wire.Call.Number] after which the region has had its present rules.
-func lastChange(ctx context.Context, calls Calls) (int64, error) {
+// findLastPolicyChange returns the [wire.Call.Number] after which the region has had its present rules.
+func findLastPolicyChange(ctx context.Context, calls Calls) (int64, error) {
 	page, err := calls.List(ctx, wire.CallQuery{Tool: wire.EventTool, Limit: wire.PageItemsMax})
 	if err != nil {
 		return 0, err
@@ -139,7 +139,7 @@ func lastChange(ctx context.Context, calls Calls) (int64, error) {
 	return page.Next, nil
 }
 
-func timeOf(text string) time.Time {
+func parseTime(text string) time.Time {
 	at, _ := time.Parse(time.RFC3339, text) // the index has written it
 	return at
 }

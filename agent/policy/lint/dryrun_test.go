@@ -27,7 +27,7 @@ func (l fakeLedger) List(_ context.Context, query wire.CallQuery) (*wire.CallPag
 			call.Verdict = cmp.Or(call.Verdict, outcome.Allowed)
 		}
 		call.At = "2027-01-04T" + cmp.Or(call.At, "12:00") + ":00Z"
-		if call.Number <= query.After || cmp.Or(query.Tool, call.Tool) != call.Tool || timeOf(call.At).Before(query.Since) {
+		if call.Number <= query.After || cmp.Or(query.Tool, call.Tool) != call.Tool || parseTime(call.At).Before(query.Since) {
 			continue
 		}
 		if len(page.Calls) == 2 {
@@ -44,7 +44,7 @@ func dryRun(t *testing.T, was, next string, calls fakeLedger) *Impact {
 	run := &DryRun{
 		Active: mustRead(t, was).Policy,
 		Next:   mustRead(t, next).Policy,
-		Since:  timeOf("2027-01-04T11:00:00Z"),
+		Since:  parseTime("2027-01-04T11:00:00Z"),
 		Agents: []wire.Agent{{AgentID: "a1", Name: "a"}, {AgentID: "a2", Name: "a"}, {AgentID: "b", Teams: []string{"x"}}},
 	}
 	impact, err := run.Run(t.Context(), calls)

@@ -49,7 +49,7 @@ func Read(text []byte, of effect.Layer, below *settings.Policy) (*File, error) {
 		file.Layer = file.Constitution.Layer()
 		file.Policy = settings.PolicyOf(file.Constitution)
 	} else {
-		file.Policy = withLayer(below, file.Layer, of)
+		file.Policy = addLayer(below, file.Layer, of)
 	}
 
 	if problems := file.lint(); len(problems) > 0 {
@@ -58,7 +58,7 @@ func Read(text []byte, of effect.Layer, below *settings.Policy) (*File, error) {
 	return file, nil
 }
 
-func withLayer(below *settings.Policy, layer *constitution.Layer, of effect.Layer) *settings.Policy {
+func addLayer(below *settings.Policy, layer *constitution.Layer, of effect.Layer) *settings.Policy {
 	shared := &constitution.Layer{Labels: below.Labels, Rules: below.Rules}
 	policy := &settings.Policy{Hash: below.Hash, Tools: below.Tools}
 	if of == effect.RegionLayer {
@@ -76,11 +76,11 @@ func withLayer(below *settings.Policy, layer *constitution.Layer, of effect.Laye
 // Save replaces a project's file in one step, so that no agent is evaluated by half of it.
 func (f *File) Save(path string) error { return durable.Swap(path, f.Text, 0o644, true) }
 
-// written returns the rules that the file itself has, without those that it extends.
-func (f *File) written() []effect.Rule { return f.Layer.Rules[:f.source.Rules()] }
+// ownRules returns the rules that the file itself has, without those that it extends.
+func (f *File) ownRules() []effect.Rule { return f.Layer.Rules[:f.source.Rules()] }
 
-// Stacked returns the rules and labels of a policy, with those of the person.
-func Stacked(policy *settings.Policy) *constitution.Layer {
+// StackLayers returns the rules and labels of a policy, with those of the person.
+func StackLayers(policy *settings.Policy) *constitution.Layer {
 	return constitution.Stack(&constitution.Layer{Labels: policy.Labels, Rules: policy.Rules}, policy.Person)
 }
 
@@ -106,7 +106,7 @@ func yamlNode(value pci.Value, depth int) *yaml.Node {
 	switch value.Kind() {
 	case pci.ObjectKind:
 		node.Kind = yaml.MappingNode
-		for _, field := range inReadingOrder(value.Fields()) {
+		for _, field := range sortInReadingOrder(value.Fields()) {
 			node.Content = append(node.Content, yamlText(field.Name), yamlNode(field.Value, depth+1))
 		}
 	case pci.ArrayKind:
@@ -131,8 +131,8 @@ func yamlText(text string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}
 }
 
-// inReadingOrder sorts fields as the guide writes them. All others follow in their order.
-func inReadingOrder(fields []pci.Field) []pci.Field {
+// sortInReadingOrder sorts fields as the guide writes them. All others follow in their order.
+func sortInReadingOrder(fields []pci.Field) []pci.Field {
 	first := []string{
 		"version", "labels", "tools", "rules", "name", "deny", "ask", "when", "above", "by", "within", "trial",
 		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "sum",

@@ -19,14 +19,14 @@ import (
 // voters never read a condition, and the rule would then apply to every call that it selects.
 func CheckConditions(rules []effect.Rule) error {
 	for i := range rules {
-		if _, err := usesOf(&rules[i]); err != nil {
+		if _, err := checkCondition(&rules[i]); err != nil {
 			return fmt.Errorf("invalid condition in rule %s: %w", rules[i].Name, err)
 		}
 	}
 	return nil
 }
 
-func usesOf(rule *effect.Rule) (condition.Uses, error) {
+func checkCondition(rule *effect.Rule) (condition.Uses, error) {
 	if rule.When.Text == "" {
 		return condition.Uses{}, nil
 	}
@@ -54,25 +54,25 @@ func (l ruleLint) warn(field, format string, args ...any) {
 
 // lint returns the faults of the file's conditions, and adds the warnings.
 func (f *File) lint() (problems constitution.Problems) {
-	all := Stacked(f.Policy)
+	all := StackLayers(f.Policy)
 	forAll := slices.DeleteFunc(slices.Clone(all.Rules), func(rule effect.Rule) bool {
 		return !alwaysApplies(&rule) || SelectsAgents(rule)
 	})
 	plain := policy.NewEvaluator(&settings.Policy{Rules: forAll, Labels: all.Labels, Tools: f.Policy.Tools})
 
-	for i, rule := range f.written() {
-		uses, err := usesOf(&rule)
+	for i, rule := range f.ownRules() {
+		uses, err := checkCondition(&rule)
 		if err != nil {
 			problems = append(problems, f.source.Problem(i, "when", err.Error()))
 			continue
 		}
 
 		lint := ruleLint{file: f, index: i, rule: &rule}
-		lint.selectors(all.Labels)
-		lint.spelling()
-		lint.condition(uses)
-		lint.overlaps(all.Rules)
-		lint.exemption(plain, forAll)
+		lint.lintSelectors(all.Labels)
+		lint.lintSpelling()
+		lint.lintCondition(uses)
+		lint.lintOverlaps(all.Rules)
+		lint.lintExemption(plain, forAll)
 	}
 	return problems
 }
@@ -85,13 +85,13 @@ func alwaysApplies(rule *effect.Rule) bool {
 	return rule.When.Text == "" && !rule.Above.IsSet() && !rule.Trial
 }
 
-func (l ruleLint) selectors(labels map[string][]string) {
+func (l ruleLint) lintSelectors(labels map[string][]string) {
 	match := &l.rule.Match
 	field := string(l.rule.Decision)
-	if slices.Contains(match.UnlessWho, effect.AgentPrefix+"*") || includes(match.UnlessWho, match.Who) {
+	if slices.Contains(match.UnlessWho, effect.AgentPrefix+"*") || matchesAll(match.UnlessWho, match.Who) {
 		l.warn(field, "can never match: unless_who exempts every agent that the rule selects")
 	}
-	if slices.Contains(match.UnlessTool, "*") || includes(match.UnlessTool, match.Tool) {
+	if slices.Contains(match.UnlessTool, "*") || matchesAll(match.UnlessTool, match.Tool) {
 		l.warn(field, "can never match: unless_tool exempts every tool that the rule selects")
 	}
 
@@ -107,8 +107,8 @@ func (l ruleLint) selectors(labels map[string][]string) {
 // typoBytesMin is the length from which two tools with nearly the same name are rarely meant to be different ones.
 const typoBytesMin = 5
 
-// spelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
-func (l ruleLint) spelling() {
+// lintSpelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
+func (l ruleLint) lintSpelling() {
 	if argument, hasPrefix := strings.CutPrefix(l.rule.Above.Sum, "args."); hasPrefix {
 		l.warn("above", "sum takes an argument name, not a condition: use sum: %s", argument)
 	}
@@ -129,7 +129,7 @@ func (l ruleLint) spelling() {
 	}
 }
 
-func (l ruleLint) condition(uses condition.Uses) {
+func (l ruleLint) lintCondition(uses condition.Uses) {
 	if uses.Never {
 		l.warn("when", "can never match: the condition is always false")
 	}
@@ -151,8 +151,8 @@ func (l ruleLint) condition(uses condition.Uses) {
 	}
 }
 
-// overlaps warns if nobody can ever approve a call that the rule asks about.
-func (l ruleLint) overlaps(others []effect.Rule) {
+// lintOverlaps warns if nobody can ever approve a call that the rule asks about.
+func (l ruleLint) lintOverlaps(others []effect.Rule) {
 	if l.rule.Decision != effect.Ask {
 		return
 	}
@@ -176,9 +176,9 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 	}
 }
 
-// exemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
+// lintExemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
 // payment. forAll has the rules that apply to everybody and always, and plain evaluates by these.
-func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
+func (l ruleLint) lintExemption(plain *policy.Evaluator, forAll []effect.Rule) {
 	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
 	if l.rule.Decision != effect.Ask || !exempts {
 		return
@@ -215,14 +215,14 @@ func covers(wide, narrow *effect.Match) bool {
 	wide = expandWord(wide)
 	narrow = expandWord(narrow)
 
-	agents := admits(wide.Who, narrow.Who) && (len(wide.UnlessWho) == 0 || includes(narrow.UnlessWho, wide.UnlessWho))
-	exemptsNoTool := len(wide.UnlessTool) == 0 || disjoint(wide.UnlessTool, narrow.Tool)
-	tools := admits(wide.Tool, narrow.Tool) && (exemptsNoTool || includes(narrow.UnlessTool, wide.UnlessTool))
-	effects := admits(wide.Does, narrow.Does) && admits(wide.What, narrow.What) && admits(wide.Where, narrow.Where)
+	agents := selectorCovers(wide.Who, narrow.Who) && (len(wide.UnlessWho) == 0 || matchesAll(narrow.UnlessWho, wide.UnlessWho))
+	exemptsNoTool := len(wide.UnlessTool) == 0 || matchesNone(wide.UnlessTool, narrow.Tool)
+	tools := selectorCovers(wide.Tool, narrow.Tool) && (exemptsNoTool || matchesAll(narrow.UnlessTool, wide.UnlessTool))
+	effects := selectorCovers(wide.Does, narrow.Does) && selectorCovers(wide.What, narrow.What) && selectorCovers(wide.Where, narrow.Where)
 	flags := (!wide.Whole || narrow.Whole) && (!wide.Lost || narrow.Lost)
 	origin := wide.Origin == "" || wide.Origin == narrow.Origin
 	sameCalls := agents && tools && origin
-	return sameCalls && effects && flags && admits(wide.Label, narrow.Label)
+	return sameCalls && effects && flags && selectorCovers(wide.Label, narrow.Label)
 }
 
 // expandWord replaces a lone declaration word by its meaning, so that `does: pays` can be compared with `what: money`.
@@ -240,13 +240,13 @@ func expandWord(match *effect.Match) *effect.Match {
 	return &expanded
 }
 
-// admits compares two lists of which an empty one selects everything.
-func admits[T ~string](wide, narrow []T) bool {
-	return len(wide) == 0 || slices.Contains(wide, "*") || includes(wide, narrow)
+// selectorCovers compares two lists of which an empty one selects everything.
+func selectorCovers[T ~string](wide, narrow []T) bool {
+	return len(wide) == 0 || slices.Contains(wide, "*") || matchesAll(wide, narrow)
 }
 
-// includes reports whether there are names, and the patterns match all that these stand for.
-func includes[T ~string](patterns, names []T) bool {
+// matchesAll reports whether there are names, and the patterns match all that these stand for.
+func matchesAll[T ~string](patterns, names []T) bool {
 	for _, name := range names {
 		if !slices.ContainsFunc(patterns, func(p T) bool { return effect.NameMatches(string(p), string(name)) }) {
 			return false
@@ -255,8 +255,8 @@ func includes[T ~string](patterns, names []T) bool {
 	return len(names) > 0
 }
 
-// disjoint reports whether there are names, and the patterns match nothing that these stand for.
-func disjoint(patterns, names []string) bool {
+// matchesNone reports whether there are names, and the patterns match nothing that these stand for.
+func matchesNone(patterns, names []string) bool {
 	for _, name := range names {
 		meets := func(p string) bool { return effect.NameMatches(p, name) || effect.NameMatches(name, p) }
 		if slices.ContainsFunc(patterns, meets) {
@@ -274,7 +274,7 @@ func (f *File) CheckNames(agents []wire.Agent) {
 		})
 	}
 
-	for i, rule := range f.written() {
+	for i, rule := range f.ownRules() {
 		lint := ruleLint{file: f, index: i, rule: &rule}
 		for _, name := range slices.Concat(rule.Match.Who, rule.Match.UnlessWho) {
 			// A copy of the default rules names a team that is usually empty.

@@ -24,13 +24,13 @@ type Active struct {
 
 // Fetch reads the rules of a region.
 func Fetch(ctx context.Context, region *client.Client) (*Active, error) {
-	answer, err := region.Policy(ctx)
+	response, err := region.Policy(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	rules := &Active{Response: answer}
-	rules.Constitution, rules.Region, err = operate.Layers(answer)
+	rules := &Active{Response: response}
+	rules.Constitution, rules.Region, err = operate.Layers(response)
 	return rules, err
 }
 

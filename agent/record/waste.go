@@ -24,16 +24,16 @@ import (
 // Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
 // in a proof.
 const (
-	wastedRed      = "red output" // a check failed, although its command reported no failure
-	wastedRepeated = "repeated"   // an earlier call had the same input and the same result
-	wastedReverted = "reverted"   // an edit undoes an earlier one
+	wastedFailedCheck = "red output" // a check failed, although its command reported no failure
+	wastedRepeated    = "repeated"   // an earlier call had the same input and the same result
+	wastedReverted    = "reverted"   // an edit undoes an earlier one
 )
 
 const (
-	loopCalls       = 5        // equal calls in a row that cause a warning
-	marksMax        = 64       // that a turn remembers
-	markBytes       = 4        // a collision only miscounts a call
-	scannedBytesMax = 16 << 10 // of a command, and of an output
+	loopWarningCalls = 5        // equal calls in a row that cause a warning
+	marksMax         = 64       // that a turn remembers
+	markBytes        = 4        // a collision only miscounts a call
+	scannedBytesMax  = 16 << 10 // of a command, and of an output
 )
 
 // The words with which a command runs a check, and those with which it only shows a text. The first such word counts.
@@ -45,8 +45,8 @@ const (
 		"git gh glab curl log logs journalctl cd mkdir rm cp mv "
 )
 
-// redLine matches how test runners, compilers and linters report a failure. Most hooks never need it.
-var redLine = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once
+// failureLinePattern matches how test runners, compilers and linters report a failure. Most hooks never need it.
+var failureLinePattern = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once
 	return regexp.MustCompile(`(?m)^(Output: )? *(--- FAIL|FAIL(ED|URES?)?\b|\(fail\)|not ok \d|` +
 		`error(\[E\d+\])?:|panic:|Traceback \(|(# |ℹ )fail [1-9]|\S+\.go:\d+:\d+: )|` +
 		`\b[1-9]\d* (fail|failed|failing|failures?)( *$|[,;|)]| in \d| \(| \|)|` +
@@ -55,10 +55,10 @@ var redLine = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals /
 		`npm (ERR!|error)|ELIFECYCLE|ERR_PNPM|Some tests failed|command not found`)
 })
 
-var colors = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
+var colorCodePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
 
-// isRed reports whether a command runs a check, and the beginning or the end of its output shows a failure.
-func isRed(command string, output []byte) bool {
+// isFailedCheck reports whether a command runs a check, and the beginning or the end of its output shows a failure.
+func isFailedCheck(command string, output []byte) bool {
 	if !runsCheck(command) {
 		return false
 	}
@@ -66,8 +66,8 @@ func isRed(command string, output []byte) bool {
 		output = slices.Concat(output[:half], []byte("…"), output[len(output)-half:])
 	}
 	// Each CLI has its own JSON around the text. So each string becomes lines, which also works for JSON that was cut.
-	lines := strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\t`, " ", `"`, "\n")
-	return redLine().MatchString(lines.Replace(colors().ReplaceAllString(string(output), "")))
+	splitLines := strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\t`, " ", `"`, "\n")
+	return failureLinePattern().MatchString(splitLines.Replace(colorCodePattern().ReplaceAllString(string(output), "")))
 }
 
 // runsCheck reports whether any part of a shell command runs a test, a build or a linter.
@@ -83,22 +83,22 @@ func runsCheck(command string) (runs bool) {
 	syntax.Walk(file, func(node syntax.Node) bool {
 		// The program "test" is the shell's own, and runs no tests.
 		if call, ok := node.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() != "test" {
-			runs = runs || isCheck(command[call.Args[0].Pos().Offset():call.End().Offset()])
+			runs = runs || isCheckCommand(command[call.Args[0].Pos().Offset():call.End().Offset()])
 		}
 		return !runs
 	})
 	return runs
 }
 
-// isCheck evaluates a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
-func isCheck(simple string) bool {
-	separates := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
-	for word := range strings.FieldsFuncSeq(simple, separates) {
-		listed := func(list string) bool { return strings.Contains(list, " "+word+" ") }
-		if listed(checkWords) {
+// isCheckCommand evaluates a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
+func isCheckCommand(simple string) bool {
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	for word := range strings.FieldsFuncSeq(simple, isSeparator) {
+		isIn := func(list string) bool { return strings.Contains(list, " "+word+" ") }
+		if isIn(checkWords) {
 			return true
 		}
-		if listed(viewerWords) {
+		if isIn(viewerWords) {
 			return false
 		}
 	}
@@ -107,18 +107,18 @@ func isCheck(simple string) bool {
 
 // observation is what the monitor keeps of a call and its result. A mark is a short digest.
 type observation struct {
-	failed, red bool
-	call        []byte // mark of the call with its result
-	edit, undo  []byte // marks of an edit and of its opposite; nil for other calls
+	failed, failedCheck bool
+	callMark            []byte // mark of the call with its result
+	editMark, undoMark  []byte // marks of an edit and of its opposite; nil for other calls
 }
 
-func observe(call *policy.Call, result Result) observation {
+func observeResult(call *policy.Call, result Result) observation {
 	input := readToolInput(call.Input)
-	seen := observation{red: !result.Failed && isRed(input.command, result.Output)}
-	seen.failed = result.Failed || seen.red
+	seen := observation{failedCheck: !result.Failed && isFailedCheck(input.command, result.Output)}
+	seen.failed = result.Failed || seen.failedCheck
 	if !seen.failed && input.before != input.after {
-		seen.edit = mark(nil, input.file, input.before, input.after)
-		seen.undo = mark(nil, input.file, input.after, input.before)
+		seen.editMark = computeMark(nil, input.file, input.before, input.after)
+		seen.undoMark = computeMark(nil, input.file, input.after, input.before)
 	}
 
 	// Beside a shell command there is only its description, which an agent varies. Of other calls, all counts.
@@ -127,7 +127,7 @@ func observe(call *policy.Call, result Result) observation {
 		identity = call.Input.Canonical()
 	}
 
-	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Dir, identity)
+	seen.callMark = computeMark(result.Output, call.Subagent, call.Tool, call.Dir, identity)
 	return seen
 }
 
@@ -141,9 +141,9 @@ func readToolInput(arguments pci.Value) (input toolInput) {
 		switch {
 		case field.Value.Kind() != pci.StringKind:
 		case strings.HasPrefix(text, "*** Begin Patch"):
-			input.file = linesAfter(text, "*** ")
-			input.before = linesAfter(text, "-")
-			input.after = linesAfter(text, "+")
+			input.file = linesWithPrefix(text, "*** ")
+			input.before = linesWithPrefix(text, "-")
+			input.after = linesWithPrefix(text, "+")
 		case name == "command" || name == "cmd":
 			input.command = text
 		case strings.HasSuffix(name, "path"):
@@ -157,7 +157,7 @@ func readToolInput(arguments pci.Value) (input toolInput) {
 	return input
 }
 
-func linesAfter(text, prefix string) string {
+func linesWithPrefix(text, prefix string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		if rest, ok := strings.CutPrefix(line, prefix); ok {
@@ -167,13 +167,13 @@ func linesAfter(text, prefix string) string {
 	return b.String()
 }
 
-func mark(output []byte, texts ...string) []byte {
+func computeMark(output []byte, texts ...string) []byte {
 	h := sha256.New()
 	h.Write(homefile.Marshal(texts))
 
 	// Some CLIs add a number to each output that differs every time.
-	for _, varies := range [...]string{"Wall time: ", "PGID: ", "shellId: "} {
-		if before, after, found := bytes.Cut(output, []byte(varies)); found {
+	for _, label := range [...]string{"Wall time: ", "PGID: ", "shellId: "} {
+		if before, after, found := bytes.Cut(output, []byte(label)); found {
 			h.Write(before)
 			output = bytes.TrimLeft(after, "0123456789.")
 		}
@@ -185,27 +185,27 @@ func mark(output []byte, texts ...string) []byte {
 // addTo adds the call to a turn, and returns which kind of waste it is, or "".
 func (o observation) addTo(turn *store.Turn) (wasted string) {
 	switch {
-	case o.red:
-		wasted = wastedRed
-	case o.undo != nil && bytes.Contains(turn.Marks, o.undo):
+	case o.failedCheck:
+		wasted = wastedFailedCheck
+	case o.undoMark != nil && bytes.Contains(turn.Marks, o.undoMark):
 		wasted = wastedReverted
-	case bytes.Contains(turn.Marks, o.call):
+	case bytes.Contains(turn.Marks, o.callMark):
 		wasted = wastedRepeated
 	}
 
-	if !bytes.HasSuffix(turn.Marks, o.call) {
+	if !bytes.HasSuffix(turn.Marks, o.callMark) {
 		turn.Same = 0
 	}
 
 	turn.Same++
-	turn.Marks = slices.Concat(turn.Marks, o.edit, o.call)
+	turn.Marks = slices.Concat(turn.Marks, o.editMark, o.callMark)
 	turn.Marks = turn.Marks[max(len(turn.Marks)-marksMax*markBytes, 0):]
 	return wasted
 }
 
-// loopWarning returns a warning after each [loopCalls] equal calls in a row, and otherwise "".
+// loopWarning returns a warning after each [loopWarningCalls] equal calls in a row, and otherwise "".
 func loopWarning(turn *store.Turn, tool string) string {
-	if turn.Same%loopCalls != 0 {
+	if turn.Same%loopWarningCalls != 0 {
 		return ""
 	}
 	return fmt.Sprintf("bizra: the same %s call returned the same result %d times in a row. "+

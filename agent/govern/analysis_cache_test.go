@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/guard/origin"
 )
 
-func TestExaminedCalls_AreBoundedAndMatchExactly(t *testing.T) {
+func TestAnalysisCache_IsBoundedAndMatchesExactly(t *testing.T) {
 	command := func(id int, text string) *policy.Call {
 		input, err := policy.ParseInput([]byte(`{"command":"` + text + `"}`))
 		if err != nil {
@@ -18,13 +18,13 @@ func TestExaminedCalls_AreBoundedAndMatchExactly(t *testing.T) {
 		return &policy.Call{Session: "s", ID: strconv.Itoa(id), Tool: "Bash", Input: input}
 	}
 
-	var examined examinedCalls
+	var cache analysisCache
 	ruled := &policy.Ruling{Traced: &origin.Call{}}
-	for id := range examinedMax + 1 {
-		examined.add(command(id, "ls"), ruled)
+	for id := range cachedAnalysesMax + 1 {
+		cache.add(command(id, "ls"), ruled)
 	}
-	long := command(1, strings.Repeat("a", examinedInputBytesMax))
-	examined.add(long, ruled)
+	long := command(1, strings.Repeat("a", cachedInputBytesMax))
+	cache.add(long, ruled)
 
 	for _, test := range []struct {
 		name  string
@@ -37,7 +37,7 @@ func TestExaminedCalls_AreBoundedAndMatchExactly(t *testing.T) {
 		{"a running call", command(1, "ls"), true},
 		{"a finished call", command(1, "ls"), false},
 	} {
-		if got := examined.take(test.call); (got.traced != nil) != test.known || got.isRead != test.known {
+		if got := cache.take(test.call); (got.traced != nil) != test.known || got.isRead != test.known {
 			t.Errorf("%s: %+v, want known = %t", test.name, got, test.known)
 		}
 	}

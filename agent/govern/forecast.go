@@ -12,13 +12,13 @@ import (
 // [policy.Call.CheckOnly]. If it requires approval, it is treated like any other, so its request is filed. Otherwise
 // the governor records nothing, and uses neither an approval nor a limit.
 
-// forecast predicts what [Governor.Before] would decide about an attempt. It changes nothing.
-func (p *pipeline) forecast(ctx context.Context, att *record.Attempt) approval.Forecast {
+// forecastDecision predicts what [Governor.Before] would decide about an attempt. It changes nothing.
+func (p *pipeline) forecastDecision(ctx context.Context, att *record.Attempt) approval.Forecast {
 	ruled := att.Ruling
 	switch {
 	case ruled.RatingErr != nil, len(ruled.Secrets) > 0: // only the region can confirm a false alarm
 		return approval.Undecided
-	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0:
+	case p.isObserveMode(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0:
 		return approval.Ready
 	case ruled.Verdict == effect.Deny, !ruled.MayNeedApproval():
 		return approval.Undecided

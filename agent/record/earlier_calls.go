@@ -18,11 +18,11 @@ import (
 
 // earlierKey is equal for a call and its repeats, also at a hook after the gateway.
 func earlierKey(active *settings.Settings, call *policy.Call) string {
-	return homefile.KeyOf(call.ID + "\x00" + gist(active, call.Tool, call.Input))
+	return homefile.KeyOf(call.ID + "\x00" + matchDigest(active, call.Tool, call.Input))
 }
 
-// asEarlier returns what the store keeps of a call if it is allowed, or nil if no rule needs it.
-func (att *Attempt) asEarlier() *store.EarlierCall {
+// toEarlierCall returns what the store keeps of a call if it is allowed, or nil if no rule needs it.
+func (att *Attempt) toEarlierCall() *store.EarlierCall {
 	if !att.Ruling.Keep {
 		return nil
 	}
@@ -34,24 +34,24 @@ func (att *Attempt) asEarlier() *store.EarlierCall {
 	}
 }
 
-// keepAsEarlier adds a call that may run to its conversation. record is the id under which its result will be logged.
-func (att *Attempt) keepAsEarlier(tx *store.Tx, record string) {
-	if kept := att.asEarlier(); kept != nil {
+// addToEarlierCalls adds a call that may run to its conversation. record is the id under which its result will be logged.
+func (att *Attempt) addToEarlierCalls(tx *store.Tx, record string) {
+	if kept := att.toEarlierCall(); kept != nil {
 		kept.Record = record
 		tx.AddEarlier(att.Call.Session, *kept)
 	}
 }
 
-// Earlier returns the calls of a conversation that have run or may be running.
-func (r *Recorder) Earlier(call *policy.Call) ([]condition.EarlierCall, error) {
+// EarlierCalls returns the calls of a conversation that have run or may be running.
+func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, error) {
 	var stored []store.EarlierCall
 	var complete bool
 	var first *Pending
 
-	unevaluated := r.unevaluated(call)
+	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
 		stored, complete = tx.Earlier(call.Session)
-		first = r.findFirstIntegration(tx, unevaluated)
+		first = r.findFirstIntegration(tx, probe)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("failed to read earlier calls: %w", err)

@@ -27,16 +27,16 @@ func (e *Evaluator) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
 
 // ReadsEarlier reports whether a rule about a tool may read the earlier calls of a conversation.
 func (e *Evaluator) ReadsEarlier(tool string) bool {
-	return effect.Decide(e.earlierReaders, effect.Call{Tool: tool}).Verdict != effect.Allow
+	return effect.Decide(e.historyRules, effect.Call{Tool: tool}).Verdict != effect.Allow
 }
 
-// earlierReaders returns the rules that may read earlier calls, reduced to their tools. p may be nil.
-func earlierReaders(p *settings.Policy) []effect.Rule {
+// findHistoryRules returns the rules that may read earlier calls, reduced to their tools. p may be nil.
+func findHistoryRules(p *settings.Policy) []effect.Rule {
 	if p == nil {
 		return nil
 	}
 
-	readers := earlierReaders(p.Floor)
+	readers := findHistoryRules(p.Floor)
 	for _, rule := range slices.Concat(p.Rules, constitution.Stack(p.Person).Rules) {
 		if condition.MayReadEarlier(rule.When.Text) {
 			tools := effect.Match{Tool: rule.Match.Tool, UnlessTool: rule.Match.UnlessTool}

@@ -15,18 +15,18 @@ import (
 // calls are recorded already. An agent may find a way to write them, so they never decide: a repeat is evaluated again,
 // and is not recorded if it gets the same decision. A call without an id has no repeats.
 
-// callKeys are digests that are equal for a message and its repeats. They ignore the agent, which two integrations may
+// dedupKeys are digests that are equal for a message and its repeats. They ignore the agent, which two integrations may
 // name differently.
-type callKeys struct {
-	question string
-	result   string // it ignores the folder, which the call may have changed
+type dedupKeys struct {
+	attempt string
+	result  string // it ignores the folder, which the call may have changed
 }
 
-func (r *Recorder) keysOf(call *policy.Call) callKeys {
+func (r *Recorder) dedupKeysOf(call *policy.Call) dedupKeys {
 	const digits = 32
 	names := homefile.Marshal([]string{call.Session, call.ID, call.Tool})
 	result := r.home.KeyedDigest("repeat", string(call.Input.AppendCanonical(names)))[:digits]
-	return callKeys{question: r.home.KeyedDigest("question", result+call.Dir)[:digits], result: result}
+	return dedupKeys{attempt: r.home.KeyedDigest("question", result+call.Dir)[:digits], result: result}
 }
 
 // decision is what an agent is told about an attempt.
@@ -43,7 +43,7 @@ func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision)
 	if last.Summary != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
 		return false
 	}
-	if att.Awaits != nil || att.Refused { // see [Recorder.storeFurtherAttempt]
+	if att.Awaits != nil || att.Refused { // see [Recorder.storeAlreadyRequested]
 		return false
 	}
 	if decided.verdict == effect.Deny {
@@ -53,7 +53,7 @@ func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision)
 	// If the earlier call is recorded already, this answer lets it run again. And if another agent or process has asked
 	// about it, there are two calls that happen to have one id.
 	earlier := readPending(tx, att.Pending.Key, last.Record)
-	return earlier != nil && !earlier.Overdue && earlier.isOf(att.Pending.Agent, att.Pending.Owner)
+	return earlier != nil && !earlier.Overdue && earlier.belongsTo(att.Pending.Agent, att.Pending.Owner)
 }
 
 // LockCall waits until no other goroutine or process decides about a call with this id. The calls share 256 files.

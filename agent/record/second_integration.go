@@ -38,21 +38,21 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 	}
 
 	for _, first := range decodePending(tx.PendingWithKey(att.Pending.Key)) {
-		if !first.isOpenTo(call) {
+		if !first.canBeJoinedBy(call) {
 			continue
 		}
 		if first.Data.Meta.Event != call.Event && first.Input == att.Pending.Input && call.HasTool(first.Tool) {
 			return first
 		}
-		if first.Gist != "" && first.Gist == gist(r.home.Settings, call.Tool, call.Input) {
+		if first.MatchDigest != "" && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
 			return first
 		}
 	}
-	return r.findAtGateway(tx, att)
+	return r.findGatewayCallForSDK(tx, att)
 }
 
-// unevaluated returns just enough of an attempt for [Recorder.findFirstIntegration].
-func (r *Recorder) unevaluated(call *policy.Call) *Attempt {
+// newUnevaluatedAttempt returns just enough of an attempt for [Recorder.findFirstIntegration].
+func (r *Recorder) newUnevaluatedAttempt(call *policy.Call) *Attempt {
 	return r.NewAttempt(call, &policy.Ruling{}, &store.LogLine{}, time.Time{})
 }
 
@@ -63,15 +63,15 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 		return call.ConversationName()
 	}
 
-	first, err := r.FirstIntegration(r.unevaluated(call))
+	first, err := r.FirstIntegration(r.newUnevaluatedAttempt(call))
 	if err != nil || first == nil {
 		return call.ConversationName()
 	}
 	return first.CLI
 }
 
-// isOpenTo reports whether a call with the same id can be this one, as a further integration sees it.
-func (p *Pending) isOpenTo(call *policy.Call) bool {
+// canBeJoinedBy reports whether a call with the same id can be this one, as a further integration sees it.
+func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 	// Only a proxy does not know the CLI's session.
 	if call.Event != policy.EventMCP {
 		return p.CLI == call.Session
@@ -83,9 +83,9 @@ func (p *Pending) isOpenTo(call *policy.Call) bool {
 	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
 }
 
-// gist returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
+// matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
 // only the command or the patch, under other names, and Claude Code adds a default.
-func gist(active *settings.Settings, tool string, input pci.Value) string {
+func matchDigest(active *settings.Settings, tool string, input pci.Value) string {
 	arguments := leaderanalysis.Arguments(input)
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
 		return active.KeyedDigest("command", command)
@@ -104,28 +104,28 @@ func gist(active *settings.Settings, tool string, input pci.Value) string {
 	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, fields})))
 }
 
-// takeOver ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
+// supersedeGatewayCall ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
 // became of the call.
-func (r *Recorder) takeOver(tx *store.Tx, first *Pending, call *policy.Call) error {
+func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *policy.Call) error {
 	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
 		return nil
 	}
-	return r.finishUnreported(tx, first, store.ResultBlocked, "the gateway allowed a tool call, but a hook blocked it")
+	return r.completeUnreported(tx, first, store.ResultBlocked, "the gateway allowed a tool call, but a hook blocked it")
 }
 
-// PassedByGateway returns the pending call with the agent, the session and the id of a call, if the gateway has passed
+// FindGatewayCall returns the pending call with the agent, the session and the id of a call, if the gateway has passed
 // it and no integration has reported its result. Otherwise it returns nil.
-func (r *Recorder) PassedByGateway(call *policy.Call) (*Pending, error) {
+func (r *Recorder) FindGatewayCall(call *policy.Call) (*Pending, error) {
 	var pending *Pending
 	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
-	if err != nil || pending == nil || pending.Gist == "" || pending.Agent != r.home.AgentID(call.Agent) {
+	if err != nil || pending == nil || pending.MatchDigest == "" || pending.Agent != r.home.AgentID(call.Agent) {
 		return nil, err
 	}
 	return pending, nil
 }
 
-// join adds what the second integration knows to the first one's pending call.
-func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
+// mergeIntoFirst adds what the second integration knows to the first one's pending call.
+func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKeys) {
 	// The hook reports the result in its own session, so the proxy's report must count as a repeat.
 	if second.Call.Event == policy.EventMCP {
 		tx.PutResponse(keys.result, store.Response{Record: first.Record})
@@ -140,26 +140,26 @@ func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
 	}
 
 	first.Input = second.Pending.Input // the result comes with this form of the input
-	describeTool(second.Call, &first.Data.Meta)
+	addToolToMeta(second.Call, &first.Data.Meta)
 	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.Call.Event, Effects: second.Ruling.Effects}
 	first.save(tx)
-	second.keepAsEarlier(tx, first.Record)
+	second.addToEarlierCalls(tx, first.Record)
 }
 
-// findAtGateway returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
+// findGatewayCallForSDK returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
 // An SDK has its own ids and sessions, so the tool and the arguments must be equal, and the agent or the folder.
-func (r *Recorder) findAtGateway(tx *store.Tx, att *Attempt) *Pending {
+func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	if !att.Call.FromSDK() {
 		return nil
 	}
 	offered := decodePending(tx.PendingOffered(att.Call.Tool))
-	if isRepeat := len(offered) > 0 && len(pendingLike(tx, att.Call)) > 0; isRepeat {
+	if isRepeat := len(offered) > 0 && len(pendingWithSameKey(tx, att.Call)) > 0; isRepeat {
 		return nil
 	}
 
 	for _, first := range slices.Backward(offered) {
 		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
-		if sameProgram && !first.IsForAnother(att.Call) && r.wasWrittenAs(att.Call, first.Arguments) {
+		if sameProgram && !first.IsForAnother(att.Call) && r.matchesModelArguments(att.Call, first.Arguments) {
 			return first
 		}
 	}
@@ -194,8 +194,8 @@ func (p *Pending) IsForAnother(call *policy.Call) bool {
 // MatchesWritten reports whether a call is the one that a model wrote with a tool and an input.
 func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Value) bool {
 	active := r.home.Settings
-	sameCall := call.HasTool(tool) && r.wasWrittenAs(call, argumentDigests(active, written, nil))
-	return sameCall || gist(active, tool, written) == gist(active, call.Tool, call.Input)
+	sameCall := call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil))
+	return sameCall || matchDigest(active, tool, written) == matchDigest(active, call.Tool, call.Input)
 }
 
 // argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
@@ -227,11 +227,11 @@ func argumentDigests(active *settings.Settings, input pci.Value, except []string
 	return digests
 }
 
-// wasWrittenAs reports whether a call has all arguments that a model wrote, and adds only defaults.
-func (r *Recorder) wasWrittenAs(call *policy.Call, written []string) bool {
+// matchesModelArguments reports whether a call has all arguments that a model wrote, and adds only defaults.
+func (r *Recorder) matchesModelArguments(call *policy.Call, written []string) bool {
 	all := argumentDigests(r.home.Settings, call.Input, nil)
-	chosen := argumentDigests(r.home.Settings, call.Input, call.Defaults)
-	return all != nil && written != nil && containsAll(all, written) && containsAll(written, chosen)
+	nonDefault := argumentDigests(r.home.Settings, call.Input, call.Defaults)
+	return all != nil && written != nil && containsAll(all, written) && containsAll(written, nonDefault)
 }
 
 func containsAll(set, elements []string) bool {

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestIsRed(t *testing.T) {
+func TestIsFailedCheck(t *testing.T) {
 	const fail = "--- FAIL: TestCart (0.00s)\n"
 	filler := strings.Repeat("ok\n", scannedBytesMax)
 	for _, c := range []struct {
@@ -45,14 +45,14 @@ func TestIsRed(t *testing.T) {
 		{"", fail, false},
 	} {
 		for _, form := range []string{`%s`, `{"stdout":%s,"stderr":""}`, `{"llmContent":[{"text":%s}]}`} {
-			if got := isRed(c.command, fmt.Appendf(nil, form, homefile.Marshal(c.output))); got != c.red {
+			if got := isFailedCheck(c.command, fmt.Appendf(nil, form, homefile.Marshal(c.output))); got != c.red {
 				t.Errorf("%.60q with the output %.60q in %s: red is %v, want %v", c.command, c.output, form, got, c.red)
 			}
 		}
 	}
 }
 
-func TestObserve_DetectsRepeatsAndReverts(t *testing.T) {
+func TestObserveResult_DetectsRepeatsAndReverts(t *testing.T) {
 	patch := func(from, to string) string {
 		return fmt.Sprintf(`{"command":"*** Begin Patch\n*** Update File: a\n@@\n-%s\n+%s\n*** End Patch"}`, from, to)
 	}
@@ -60,7 +60,7 @@ func TestObserve_DetectsRepeatsAndReverts(t *testing.T) {
 	add := func(input, output string) string {
 		in, err := policy.ParseInput([]byte(input))
 		check.NoError(t, err)
-		return observe(&policy.Call{Input: in}, Result{Output: []byte(output)}).addTo(&seen)
+		return observeResult(&policy.Call{Input: in}, Result{Output: []byte(output)}).addTo(&seen)
 	}
 
 	for _, c := range []struct{ input, output, wasted string }{

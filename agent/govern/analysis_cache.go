@@ -1,0 +1,72 @@
+package govern
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/guard/origin"
+)
+
+// Limits of [analysisCache]. A call beyond them is examined again for its result.
+const (
+	cachedAnalysesMax   = 256
+	cachedInputBytesMax = 16 << 10
+)
+
+// analysisCache has what the guard found about the latest calls that may run, until their results are reported.
+type analysisCache struct {
+	mu      sync.Mutex
+	entries []cachedAnalysis // oldest first
+}
+
+type cachedAnalysis struct {
+	key    analysisKey
+	traced *origin.Call
+	isRead bool // see [policy.Ruling.MayChange]
+}
+
+// analysisKey has the input and the directory, because another hook or the call itself may change them.
+type analysisKey struct {
+	session, id, tool, dir string
+	input                  string // in canonical form
+}
+
+func analysisKeyOf(call *policy.Call) analysisKey {
+	input := call.Input.Canonical()
+	return analysisKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: input}
+}
+
+func (e *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
+	if len(call.Input.Canonical()) > cachedInputBytesMax {
+		return
+	}
+	added := cachedAnalysis{key: analysisKeyOf(call), traced: ruled.Traced, isRead: !ruled.MayChange(call)}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	// The files that the guard has read may have changed since an earlier attempt.
+	e.entries = slices.DeleteFunc(e.entries, func(known cachedAnalysis) bool { return known.key == added.key })
+	if len(e.entries) == cachedAnalysesMax {
+		e.entries = slices.Delete(e.entries, 0, 1)
+	}
+	e.entries = append(e.entries, added)
+}
+
+// take removes and returns what is known about a call. That is the zero value if nothing is.
+func (e *analysisCache) take(call *policy.Call) cachedAnalysis {
+	key := analysisKeyOf(call)
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	at := slices.IndexFunc(e.entries, func(known cachedAnalysis) bool { return known.key == key })
+	if at < 0 {
+		return cachedAnalysis{}
+	}
+
+	found := e.entries[at]
+	e.entries = slices.Delete(e.entries, at, at+1)
+	return found
+}
