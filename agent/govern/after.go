@@ -54,6 +54,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 			return err
 		}
 
+		// Records of reads are batched, because a submission costs about as much as the rest of a call.
 		if analysis.isRead {
 			return p.home.Outbox().SubmitSoon(ctx)
 		}
@@ -61,6 +62,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 	})
 }
 
+// recordResult stores a call's result. From then on, a repeat of the call needs a new approval.
 func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result Result) error {
 	if call.ID != "" {
 		p.gate.Finished(call.Session, call.ID)
@@ -87,6 +89,7 @@ func (p *pipeline) trackResult(ctx context.Context, call *policy.Call, traced *o
 	return err
 }
 
+// warn passes a nonempty text to [Result.Warn], if that is set.
 func (r *Result) warn(text string) {
 	if text != "" && r.Warn != nil {
 		r.Warn(text)

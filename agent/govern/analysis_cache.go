@@ -14,7 +14,7 @@ const (
 	cachedInputBytesMax = 16 << 10
 )
 
-// analysisCache has what the guard found about the latest calls that may run, until their results are reported.
+// analysisCache keeps the guard's analysis of the latest allowed calls until their results are reported.
 type analysisCache struct {
 	mu      sync.Mutex
 	entries []cachedAnalysis // oldest first
@@ -37,6 +37,7 @@ func analysisKeyOf(call *policy.Call) analysisKey {
 	return analysisKey{session: call.Session, id: call.ID, tool: call.Tool, dir: call.Dir, input: input}
 }
 
+// add caches the analysis of a call, unless its input is too large. If the cache is full, it evicts the oldest entry.
 func (e *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
 	if len(call.Input.Canonical()) > cachedInputBytesMax {
 		return
@@ -54,7 +55,7 @@ func (e *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
 	e.entries = append(e.entries, added)
 }
 
-// take removes and returns what is known about a call. That is the zero value if nothing is.
+// take removes and returns the analysis of a call, or the zero value if there is none.
 func (e *analysisCache) take(call *policy.Call) cachedAnalysis {
 	key := analysisKeyOf(call)
 

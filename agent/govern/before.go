@@ -24,7 +24,7 @@ import (
 // Any other repeat, with the same id and input, gets the same decision and is not recorded again. If the decision has
 // changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
 // once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
-// that is asked about again after it was recorded may run again, and is recorded again.
+// that is sent again after it was recorded may run again, and is recorded again.
 func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	began := time.Now()
 	if err := call.Validate(); err != nil {
@@ -41,6 +41,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 
 	callCopy := *call // newAttempt may clear its key and conversation, and the caller may share the original
 	call = pipe.evaluator.Declare(&callCopy)
+	// Without the lock, two concurrent calls could both find that they are the first of their conversation.
 	if pipe.evaluator.ReadsEarlier(call.Tool) {
 		lock, err := pipe.recorder.LockConversation(ctx, call)
 		if err != nil {
@@ -83,6 +84,8 @@ func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attemp
 	return p.newAttemptWithFacts(call, p.factsOf(call), began)
 }
 
+// newAttemptWithFacts evaluates a tool call, and determines whether it keeps its idempotency key and must be submitted
+// ahead. It may clear the key and the conversation of call.
 func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, began time.Time) *record.Attempt {
 	ruled, line := p.evaluate(call, facts, began)
 	line.Observed = p.isObserveMode() && ruled.Verdict != effect.Allow
@@ -114,9 +117,9 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 // earlierAlarm marks an attempt as one with an untrusted target.
 const earlierAlarm = "In an earlier attempt, a target of this call did not come from you."
 
-// matchRequestedOrigin returns an attempt with an untrusted target, if a call with a key has requested approval only with one.
-// Otherwise it returns att. An approval covers the origin of the targets. But a new instance does not know it, and the
-// first one trusts an approved target. Without this, a retry would require a second approval.
+// matchRequestedOrigin returns att, or the same attempt with an untrusted target if only that variant has an approval
+// request. An approval covers the origin of the targets. But a new instance does not know the origin, and the first one
+// trusts an approved target, so a retry would otherwise require a second approval.
 func (p *pipeline) matchRequestedOrigin(ctx context.Context, att *record.Attempt) *record.Attempt {
 	ruled := att.Ruling
 	requiresApproval := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
@@ -132,6 +135,8 @@ func (p *pipeline) matchRequestedOrigin(ctx context.Context, att *record.Attempt
 	return att
 }
 
+// hasUntrustedTarget reports whether a target of the attempt came from untrusted input, or its conversation has an
+// alarm.
 func hasUntrustedTarget(att *record.Attempt) bool {
 	return len(att.Ruling.Rating.Noise) > 0 || att.Ruling.Rating.Alarm != ""
 }
@@ -148,14 +153,15 @@ func (p *pipeline) withOppositeOrigin(att *record.Attempt) *record.Attempt {
 	return p.newAttemptWithFacts(att.Call, facts, att.Began)
 }
 
-// needsReceipt reports whether a call has a key, and may run only with the region's receipt.
+// needsReceipt reports whether a call has an idempotency key and may change something, so that it may run only with the
+// region's receipt.
 func (p *pipeline) needsReceipt(att *record.Attempt) bool {
 	if att.Call.Key == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
 		return false
 	}
 
 	// If the gateway or a hook has passed the call, its record is the only one, and may have used the approval.
-	first, _ := p.recorder.FirstIntegration(att) // the attempt fails later
+	first, _ := p.recorder.FirstIntegration(att) // if the store is unreadable, storing the attempt fails too
 	return first == nil
 }
 
@@ -165,9 +171,9 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 	return ruled.ClearedByTime && !p.home.IsLocal()
 }
 
-// denyRejected denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat
-// the call, which would then run with the person's signature and without a question to the application. That does not
-// stop the retry of a call that has been allowed, because its approval is spent and has no request.
+// denyRejected denies a call that the application has rejected, and withdraws its request. Otherwise the model could
+// repeat the call, which would then run with the person's signature and without asking the application. That does not
+// stop the retry of an allowed call, because its approval is spent and has no request.
 func (p *pipeline) denyRejected(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
 	err := p.gate.Inquiry(att).Withdraw(ctx)
@@ -182,22 +188,24 @@ func (p *pipeline) denyRejected(ctx context.Context, att *record.Attempt) Decisi
 	return denied
 }
 
+// decideAttempt checks that the region admits the agent, decides and stores the attempt, and adds advice to a decision
+// that stops the call.
 func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decision {
 	// This comes before any approval is used, and before a repeat gets its earlier decision.
 	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
-	admissionErr := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
-	if admissionErr != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
-		p.recorder.StoreNotAdmitted(ctx, att, admissionErr)
+	admitErr := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
+	if admitErr != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
+		p.recorder.StoreNotAdmitted(ctx, att, admitErr)
 		return Decision{
 			Verdict: effect.Deny,
-			Reason:  "bizra blocked this call because it can't be recorded. Tell the user: " + admissionErr.Error(),
-			Warning: "bizra is denying all calls from this agent: " + admissionErr.Error(),
+			Reason:  "bizra blocked this call because it can't be recorded. Tell the user: " + admitErr.Error(),
+			Warning: "bizra is denying all calls from this agent: " + admitErr.Error(),
 		}
 	}
 
 	// The region may confirm or end a false alarm, so the call is evaluated again.
 	falseAlarmHint := ""
-	if admissionErr == nil && len(att.Ruling.Secrets) > 0 {
+	if admitErr == nil && len(att.Ruling.Secrets) > 0 {
 		falseAlarmHint = p.gate.SettleFalseAlarms(ctx, att)
 		*att = *p.matchRequestedOrigin(ctx, p.newAttempt(att.Call, att.Began))
 	}
@@ -231,8 +239,11 @@ const reportHint = "If that text is a prompt injection, the user can report it w
 const unsignedHint = "Also tell the user that changes to bizra's rules or settings are waiting for their signature. " +
 	"`bizra status` lists the changes."
 
-// decideWithRetry decides about a tool call, and stores all that follows from the decision in one transaction.
-func (p *pipeline) decideWithRetry(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
+// decideWithRetry decides and stores an attempt. It starts over if a concurrent call has taken the approval or the
+// budget that the decision relied on.
+func (p *pipeline) decideWithRetry(
+	ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry,
+) (Decision, error) {
 	// A call is submitted ahead outside of the transaction. A repeat waits for that, or it would be submitted too.
 	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
 	if needsRegion && att.Call.ID != "" {
@@ -252,6 +263,7 @@ func (p *pipeline) decideWithRetry(ctx context.Context, att *record.Attempt, inq
 	}
 }
 
+// decideAndStore applies the turn's budget and the ruling, and stores the attempt with its decision in one transaction.
 func (p *pipeline) decideAndStore(
 	ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry,
 ) (Decision, error) {
@@ -259,7 +271,7 @@ func (p *pipeline) decideAndStore(
 		return Decision{}, err
 	}
 
-	decision, err := p.enforceRuling(ctx, att, inquiry)
+	decision, err := p.enforce(ctx, att, inquiry)
 	if err != nil {
 		return decision, err
 	}
@@ -274,8 +286,8 @@ func (p *pipeline) decideAndStore(
 // ruleBudget takes the place of a rule's name if a call is denied because its turn has used the budget.
 const ruleBudget = "budget"
 
-// enforceTurnBudget denies an attempt for which its turn has no budget left. It comes before any approval is used. The region
-// learns of most calls after they have run, so it cannot enforce the budget of a turn.
+// enforceTurnBudget overrules an attempt with a denial if its turn has no budget left. It must run before any approval
+// is used. The region learns of most calls after they have run, so it cannot enforce this budget.
 func (p *pipeline) enforceTurnBudget(att *record.Attempt) error {
 	if !att.Call.PerTurn || att.Ruling.Verdict == effect.Deny || p.isObserveMode() {
 		return nil
@@ -290,12 +302,14 @@ func (p *pipeline) enforceTurnBudget(att *record.Attempt) error {
 	return err
 }
 
-// enforceRuling turns a ruling into the decision for the agent. It may use an approval or a limit in the region.
-func (p *pipeline) enforceRuling(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
+// enforce turns a ruling into the decision for the agent. It may use an approval or a limit in the region.
+func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
 	ruled := att.Ruling
 	switch {
+	// Without the rating of its targets, the verdict may be too lenient.
 	case ruled.RatingErr != nil:
 		return Decision{}, ruled.RatingErr
+	// The call runs without the region. An approval that it requested while the breaker was open is now obsolete.
 	case p.isObserveMode(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.WriteAhead:
 		inquiry.EndBreakerWait(ctx)
 		return p.decisionOf(approval.Response{Verdict: effect.Allow}), nil
@@ -307,7 +321,8 @@ func (p *pipeline) enforceRuling(ctx context.Context, att *record.Attempt, inqui
 	return p.decisionOf(response), err
 }
 
-// deliverDenial submits a stored denial. The region names its approval request, or makes the denial final.
+// deliverDenial submits a stored denial, and returns it with the region's response: the ID of its approval request, or
+// a final denial.
 func deliverDenial(ctx context.Context, inquiry *approval.Inquiry, denial Decision) Decision {
 	if final, isChanged := inquiry.Deliver(ctx); isChanged {
 		denial.Reason = final.Reason

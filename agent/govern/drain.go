@@ -33,7 +33,7 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	return g.home.Outbox().Flush(ctx)
 }
 
-// deleteExpiredFiles deletes expired requests and excerpts, and the unfinished files of killed processes.
+// deleteExpiredFiles deletes expired approval requests and excerpts, and the temporary files of killed processes.
 func (g *Governor) deleteExpiredFiles() {
 	approval.NewManager(g.home).ForgetExpired()
 	injection.ExcerptsOf(g.home).ForgetExpired()

@@ -62,12 +62,12 @@ func Example_door() {
 	for _, line := range []string{
 		`1 Bash {"command": "go test ./..."}`,
 		`2 Bash {"command": "rm -rf ~/Documents"}`,
-		`2 Bash {"command": "rm -rf ~/Documents"}`, // the agent has lost the answer
+		`2 Bash {"command": "rm -rf ~/Documents"}`, // the agent has lost the response
 		`3 Bash {"command": "git reset --hard"}`,
 	} {
-		answer, err := runTool(ctx, g, line)
+		response, err := runTool(ctx, g, line)
 		must(err)
-		fmt.Println(answer)
+		fmt.Println(response)
 	}
 	must(g.End(ctx, record.Session{Agent: "line-agent", ID: "run-1"}))
 	for r, err := range home.Store.Records() {

@@ -16,8 +16,8 @@ import (
 // not run. But the agent must still be able to work, because it often finds the fault. So a call that only reads and
 // that no rule forbids runs without a record. All other calls are denied, with an explanation.
 
-// handleFault decides about a tool call whose attempt could not be stored, and tries to log that decision. This succeeds
-// if only the outbox is full.
+// handleFault returns the decision for a tool call whose attempt could not be stored, and tries to log it. Logging
+// succeeds if only the outbox is full.
 func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault error) Decision {
 	if errors.Is(fault, outbox.ErrFull) && p.home.IsLocal() {
 		fault = fmt.Errorf("%w: local mode stores at most %d records: run `bizra up`", outbox.ErrFull, outbox.ItemsMax)
@@ -48,7 +48,7 @@ func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault e
 	return decision
 }
 
-// WithoutHome decides about a call if [homedir.Open] has failed for the directory dir. It applies the built-in rules.
+// WithoutHome returns the decision for a call if [homedir.Open] has failed for dir. It applies the built-in rules.
 func WithoutHome(call *policy.Call, dir string, fault error) Decision {
 	ruled := policy.EvaluateByDefault(call, dir)
 	decision := decideOnFault(call, ruled, fault)
@@ -57,6 +57,8 @@ func WithoutHome(call *policy.Call, dir string, fault error) Decision {
 	return decision
 }
 
+// decideOnFault allows a call that cannot be recorded only if it just reads, and no rule forbids, counts or remembers
+// it.
 func decideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decision {
 	why := record.Explain(fault)
 	switch {

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Governor decides about the calls of a home's agents, and has them recorded. It is safe for concurrent use, and
-// applies the latest settings and rules to each call. A process needs one for each home.
+// Governor evaluates and records the calls of a home's agents. It is safe for concurrent use, and applies the latest
+// settings and rules to each call. A process needs one for each home.
 type Governor struct {
 	home *homedir.Home
 
@@ -48,7 +48,8 @@ type pipeline struct {
 	rulesErr error // why the evaluator has the built-in rules in place of the region's
 }
 
-// currentPipeline returns the pipeline for the settings and rules that are active now.
+// currentPipeline returns the pipeline for the active settings and rules. It builds a new one only if they have
+// changed.
 func (g *Governor) currentPipeline() (*pipeline, error) {
 	active, err := g.home.Settings.Current()
 	if err != nil {
@@ -81,7 +82,8 @@ func (g *Governor) currentPipeline() (*pipeline, error) {
 	return p, nil
 }
 
-// refreshedPipeline is [Governor.currentPipeline] before a call of an agent is evaluated; see [outbox.Outbox.RefreshIdentity].
+// refreshedPipeline is [Governor.currentPipeline] after refreshing what the region says about an agent: its circuit
+// breaker, its identity and the rules.
 func (g *Governor) refreshedPipeline(ctx context.Context, agent string) (*pipeline, error) {
 	p, err := g.currentPipeline()
 	if err != nil {
@@ -96,13 +98,13 @@ func (g *Governor) refreshedPipeline(ctx context.Context, agent string) (*pipeli
 	return p, nil
 }
 
-// runLogged calls do with the current pipeline; see [record.Recorder.Try].
-func (g *Governor) runLogged(ctx context.Context, event *policy.Call, work func(context.Context, *pipeline) error) error {
+// runLogged runs fn with the current pipeline and a deadline, and logs its error; see [record.Recorder.Try].
+func (g *Governor) runLogged(ctx context.Context, event *policy.Call, fn func(context.Context, *pipeline) error) error {
 	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
-	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return work(ctx, p) })
+	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return fn(ctx, p) })
 }
 
 // factsOf returns what the rules know about a call that an agent makes now.
@@ -132,5 +134,5 @@ func (p *pipeline) evaluate(call *policy.Call, facts *policy.Facts, at time.Time
 	return ruled, line
 }
 
-// isObserveMode reports whether all calls run, and the log only has the decisions.
+// isObserveMode reports whether verdicts are only logged, so that all calls run.
 func (p *pipeline) isObserveMode() bool { return p.home.Config.Mode == settings.Observe }

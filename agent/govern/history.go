@@ -61,7 +61,8 @@ func (g *Governor) Recall(
 	})
 }
 
-// runTracked is [Governor.runLogged] for work whose failure hides a text from the tracker.
+// runTracked is [Governor.runLogged] for work that passes a text to the injection tracker. After a failure, it notes
+// that the tracker has missed part of the conversation.
 func (g *Governor) runTracked(
 	ctx context.Context, event *policy.Call, work func(context.Context, *pipeline) error,
 ) error {

@@ -60,8 +60,8 @@ func (r *Review) ClearSecrets(
 	return cleared
 }
 
-// Attempt chooses the ruling that counts, and returns the attempt that will be recorded. describe adds what the log
-// should say about the operation. The methods below need an attempt.
+// Attempt builds the attempt for the ruling that the caller has chosen. describe adds what the log should say about the
+// operation. Call it before any of the methods below.
 func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *record.Attempt {
 	line := record.NewLine(r.call, ruled, r.began)
 	describe(line)
@@ -72,16 +72,17 @@ func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *r
 	return r.att
 }
 
-// Inquiry replaces the methods below for an operation that the caller submits to the region itself, with its approval.
+// Inquiry returns the attempt's approval inquiry. A caller that submits the operation to the region itself uses it
+// instead of the methods below.
 func (r *Review) Inquiry() *approval.Inquiry { return r.inquiry }
 
 // Admit returns an error if the region takes no records of the agent. It has then recorded the denial.
 func (r *Review) Admit(ctx context.Context) error {
-	admissionErr := r.pipeline.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
-	if admissionErr != nil {
-		r.pipeline.recorder.StoreNotAdmitted(ctx, r.att, admissionErr)
+	admitErr := r.pipeline.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
+	if admitErr != nil {
+		r.pipeline.recorder.StoreNotAdmitted(ctx, r.att, admitErr)
 	}
-	return admissionErr
+	return admitErr
 }
 
 // Fail ends the review with a denial, because a check of the caller could not be made.
@@ -106,7 +107,7 @@ func (r *Review) Deny(ctx context.Context, rule, reason, summary string) Decisio
 // region. With Allow, the attempt's call is pending. Any other decision must go through [Review.Deliver].
 func (r *Review) Decide(ctx context.Context) Decision {
 	att := r.att
-	decision, err := r.pipeline.enforceRuling(ctx, att, r.inquiry)
+	decision, err := r.pipeline.enforce(ctx, att, r.inquiry)
 	if err == nil {
 		err = r.pipeline.recorder.Store(ctx, att, decision.Verdict)
 	}

@@ -19,7 +19,7 @@ import (
 // EventMCP is [Call.Event] for a proxy in front of an MCP server.
 const EventMCP = "tools/call"
 
-// EventGateway is [Call.Event] for the gateway, which finds the call in a model's answer.
+// EventGateway is [Call.Event] for the gateway, which finds the call in a model's response.
 const EventGateway = "model's answer"
 
 // ContextBytesMax limits [Call.Context], as JSON.
@@ -29,7 +29,7 @@ const ContextBytesMax = 4 << 10
 //
 // A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval.
 // For that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that
-// is not the hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none
+// is not the hook's. An adapter also sets the CLI's Session, Tool and Dir; its Agent may differ. A proxy knows none
 // of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a
 // proxy's ID must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the
 // CLI's Session. An SDK sets no Event, and finds the gateway's call by its tool and its arguments.
@@ -39,9 +39,9 @@ type Call struct {
 	ID      string    // the agent's id of the call; "" if it has none
 	Tool    string    // name of the tool; the guard knows common ones, such as "Bash"
 	Input   pci.Value // arguments of the tool; see [ParseInput]
-	Dir     string    // working directory; "" is the user's home folder
-	Bases   []string  // other folders from which the tool may resolve a relative path
-	Granted []string  // folders that the user gave to the tool; a write there counts as one in the project
+	Dir     string    // working directory; "" is the user's home directory
+	Bases   []string  // other directories from which the tool may resolve a relative path
+	Granted []string  // directories that the user gave to the tool; a write there counts as one in the project
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 	PerTurn bool      // the integration reports the turns of a person, each of which has one budget
 
@@ -135,7 +135,7 @@ func (c *Call) KeyFor(agent string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// KeyedInput returns the input as the key covers it, so that equal keys have equal inputs.
+// KeyedInput returns the input as the idempotency key covers it, with trailing zeros removed from its numbers.
 func (c *Call) KeyedInput() pci.Value {
 	input, _ := ParseInput([]byte(withoutTrailingZeros(c.Input.Canonical()))) // it was valid before
 	return input
@@ -151,18 +151,18 @@ func withoutTrailingZeros(text string) string {
 	})
 }
 
-// MayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an
-// equal id is a new call.
+// MayRepeat reports whether the integration may send one call twice. The gateway and a proxy never do, so there an
+// equal ID is a new call.
 func (c *Call) MayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
 
-// FromSDK reports whether an SDK asks about the call.
+// FromSDK reports whether the call comes from an SDK.
 func (c *Call) FromSDK() bool { return c.Event == "" }
 
-// ConversationName is the name under which the origins of a call's conversation are kept.
+// ConversationName returns the name under which the call's conversation is tracked: Conversation, or else Session.
 func (c *Call) ConversationName() string { return cmp.Or(c.Conversation, c.Session) }
 
-// HasTool reports whether another integration's name of a tool is that of the call. A CLI and the proxy have their own
-// names for a server.
+// HasTool reports whether other is the call's tool as another integration names it. For a proxy's call, it ignores the
+// server in mcp__SERVER__TOOL, because a CLI has its own name for that.
 func (c *Call) HasTool(other string) bool {
 	if other == c.Tool {
 		return true

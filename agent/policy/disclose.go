@@ -27,7 +27,7 @@ const RecordedBytesMax = 32 << 10
 // ruleDisclose takes the place of a rule's name if a call is denied because its input cannot be sent.
 const ruleDisclose = "fate/disclose"
 
-// directories is data.folders of a call.
+// directories are the working, home and project directories that a step discloses together with its input.
 type directories struct {
 	Dir     string `json:"dir"`
 	Home    string `json:"home"`
@@ -36,7 +36,7 @@ type directories struct {
 
 // Disclosure is what the region gets of a call's input. The zero value is a private input.
 type Disclosure struct {
-	Input, Directories string // canonical JSON; Folders may be ""
+	Input, Directories string // canonical JSON; Directories may be ""
 	Masked             bool   // Input has placeholders for secrets
 	Obstacle           string // why the input cannot be sent
 
@@ -44,8 +44,9 @@ type Disclosure struct {
 	analysis *outcome.Analysis // as the leader will make it; nil for a private input
 }
 
-// predictRegionView decides whether the input of a call is sent, and returns the findings that the region will add.
-func (e *Evaluator) predictRegionView(about *subject, findings []guard.Finding) (sent Disclosure, added []guard.Finding) {
+// predictRegion returns what the region will receive of a call's input, and the findings that it will add to the
+// guard's.
+func (e *Evaluator) predictRegion(about *subject, findings []guard.Finding) (sent Disclosure, added []guard.Finding) {
 	if about.isMemory {
 		return Disclosure{}, nil
 	}
@@ -73,7 +74,8 @@ func (e *Evaluator) predictRegionView(about *subject, findings []guard.Finding) 
 	return sent, added
 }
 
-// disclosureMatchesFor returns the matches of the constitution's disclose that can select an agent, which may be unknown.
+// disclosureMatchesFor returns the selectors under the constitution's disclose that can apply to an agent. who is nil
+// if the agent is unknown.
 func (e *Evaluator) disclosureMatchesFor(who *effect.Who) []effect.Match {
 	if who != nil || e.policy.Standalone {
 		return e.policy.Disclose
@@ -85,8 +87,9 @@ func (e *Evaluator) disclosureMatchesFor(who *effect.Who) []effect.Match {
 	})
 }
 
-// prepareDisclosure prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret or a
-// memory is sent only if it is needed, and then masked.
+// prepareDisclosure prepares the input of a call for the region, and analyzes it as the leader will. An input with a
+// secret or a memory is sent only if it is needed, and then masked. If it cannot be sent, the result has only the
+// obstacle.
 func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
 	if needed && !isExactPayment(sent.Input, signed) && len(sent.Input) <= attachment.TextBytesMax {
@@ -110,6 +113,7 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 		return Disclosure{Obstacle: "looks like a digest"}
 	}
 
+	// The leader must be able to read the input, and masking must not hide an amount or an argument from its rules.
 	sent.analysis = e.analyzeAsLeader(about, signed, &sent)
 	switch {
 	case needed && sent.analysis.Gap == outcome.GapUnreadable:
@@ -122,7 +126,7 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 	return sent
 }
 
-// findInputObstacle is [FindObstacle] for the input of a call, which is masked if it is needed.
+// findInputObstacle is [FindObstacle] for a call's input. A needed input is already masked, and may be larger.
 func findInputObstacle(about *subject, text string, needed bool) string {
 	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
 	switch {
@@ -167,7 +171,7 @@ func MaskInput(tool string, input pci.Value) []byte {
 	return redact.MaskedInFull([]byte(input.Canonical()))
 }
 
-// analyzeAsLeader returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
+// analyzeAsLeader predicts the leader's analysis of a disclosure. It builds only the fields of the step that the leader
 // reads.
 func (e *Evaluator) analyzeAsLeader(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
 	var attachments []attachment.Attachment
@@ -184,12 +188,15 @@ func (e *Evaluator) analyzeAsLeader(about *subject, signed []effect.Effect, sent
 	}
 
 	step := struct {
-		To      string          `json:"to"`
-		Tool    string          `json:"tool,omitempty"`
-		Input   json.RawMessage `json:"input,omitempty"`
-		Folders json.RawMessage `json:"folders,omitempty"`
-		Effects []effect.Effect `json:"effects,omitzero"`
-	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Directories), Effects: signed}
+		To          string          `json:"to"`
+		Tool        string          `json:"tool,omitempty"`
+		Input       json.RawMessage `json:"input,omitempty"`
+		Directories json.RawMessage `json:"folders,omitempty"`
+		Effects     []effect.Effect `json:"effects,omitzero"`
+	}{
+		To: "computing", Tool: about.Tool, Effects: signed,
+		Input: attach(sent.Input), Directories: attach(sent.Directories),
+	}
 
 	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
 	return e.analyzer().Analyze(data, attachments, about.Now.UnixMicro())
@@ -202,7 +209,8 @@ func (e *Evaluator) masksCondition(about *subject, signed []effect.Effect, sent 
 		return false
 	}
 
-	unmasked := e.analyzeAsLeader(about, signed, &Disclosure{Input: about.Args.Canonical(), Directories: sent.Directories})
+	original := &Disclosure{Input: about.Args.Canonical(), Directories: sent.Directories}
+	unmasked := e.analyzeAsLeader(about, signed, original)
 	return unmasked == nil || slices.ContainsFunc(sent.analysis.Cleared, func(id string) bool {
 		return slices.Contains(unmasked.Held, id)
 	})
@@ -231,7 +239,7 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 	return findSizeOrSecretObstacle(text, bytesMax)
 }
 
-// findSizeOrSecretObstacle is [FindObstacle] for a text without the words of memories.
+// findSizeOrSecretObstacle is [FindObstacle] without the check for memories.
 func findSizeOrSecretObstacle(text string, bytesMax int) string {
 	switch {
 	case len(text) > bytesMax:

@@ -30,7 +30,8 @@ func (e *Evaluator) ReadsEarlier(tool string) bool {
 	return effect.Decide(e.historyRules, effect.Call{Tool: tool}).Verdict != effect.Allow
 }
 
-// findHistoryRules returns the rules that may read earlier calls, reduced to their tools. p may be nil.
+// findHistoryRules returns the rules whose conditions may read earlier calls, reduced to their tool selectors. p may be
+// nil.
 func findHistoryRules(p *settings.Policy) []effect.Rule {
 	if p == nil {
 		return nil

@@ -75,14 +75,14 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 	}
 }
 
-// localGuardCall returns what the guard needs to know about a call on this machine. dir is [Facts.Own].
+// localGuardCall returns the guard's input for a call on this machine. bizraHome is [Facts.Own].
 func localGuardCall(c *Call, bizraHome string) guard.Call {
 	absolute, _ := filepath.Abs(bizraHome) // without a working directory, the guard knows only ~/.bizra
 	return Environment{Own: absolute}.GuardCall(c)
 }
 
-// EvaluateByDefault evaluates a tool call against the built-in rules, for a machine whose own cannot be read. own is
-// [Facts.Own].
+// EvaluateByDefault evaluates a tool call against the built-in rules, for a machine whose own cannot be read. bizraHome
+// is [Facts.Own].
 func EvaluateByDefault(call *Call, bizraHome string) *Ruling {
 	return new(NewEvaluator(settings.DefaultPolicy()).EvaluateAnonymous(localGuardCall(call, bizraHome)))
 }

@@ -75,7 +75,7 @@ func (e *Evaluator) tierFor(perTurn bool) budget.Tier {
 	return e.policy.Budget.TierMax
 }
 
-// Declare returns a call with the constitution's declaration of its tool, if there is one.
+// Declare returns a copy of call with the constitution's declaration of its tool, or call itself if there is none.
 func (e *Evaluator) Declare(call *Call) *Call {
 	declaration := e.policy.Tools.Find(call.Tool)
 	if declaration == nil {
@@ -113,6 +113,7 @@ type Facts struct {
 	IsFalseAlarm func(secret.Credential) bool
 }
 
+// newSubject combines a call and its facts into the input of the rules.
 func (f *Facts) newSubject(call *Call) *subject {
 	return &subject{
 		Facts:       call.conditionFacts(f.Now, f.Earlier),
@@ -125,6 +126,7 @@ func (f *Facts) newSubject(call *Call) *subject {
 	}
 }
 
+// conditionFacts returns the variables that the conditions of rules can read.
 func (c *Call) conditionFacts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
 	return condition.Facts{Tool: c.Tool, Args: c.Input, Context: c.Context, Now: now, Earlier: earlier}
 }
@@ -134,6 +136,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 	var secrets []secret.Credential
 	seen := map[string]bool{}
 
+	// The guard reports each suspected secret here. Collect them, so that a person can declare them false alarms.
 	guardCall := localGuardCall(call, facts.Own)
 	guardCall.FalseAlarm = func(found secret.Credential) bool {
 		if !seen[found.Value] {
@@ -151,6 +154,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 		ruled.withholdMemories()
 	}
 
+	// Later conditions may read this call, but its arguments are not stored if they may quote a memory.
 	if len(e.historyRules) > 0 {
 		ruled.Keep = true
 		if args := e.AsEarlier(call, facts.Now).Args; !ruled.Private && args.Kind() == pci.ObjectKind {
@@ -185,7 +189,7 @@ func (e *Evaluator) EvaluateAnonymous(call guard.Call) Ruling {
 	return e.evaluateToolCall(&subject{Facts: facts, project: call.Project}, call)
 }
 
-// Trace follows a tool call on this machine to the places that it reads and reaches. own is [Facts.Own].
+// Trace follows a tool call on this machine to the places that it reads and reaches. bizraHome is [Facts.Own].
 func (e *Evaluator) Trace(call *Call, bizraHome string) *origin.Call {
 	return e.trace(localGuardCall(call, bizraHome), call.FromSDK())
 }
@@ -194,7 +198,7 @@ func (e *Evaluator) trace(call guard.Call, fromSDK bool) *origin.Call {
 	return &origin.Call{Call: call, Trace: e.guard.Trace(call), FromSDK: fromSDK}
 }
 
-// evaluateToolCall decides about a tool call.
+// evaluateToolCall finds the effects of a tool call with the guard, rates its targets, and applies all layers of rules.
 func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
 	traced := e.trace(call, about.fromSDK)
 	original := *traced
@@ -217,7 +221,8 @@ func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
 	rating, err := about.rateTargets(traced)
 	ruled := e.evaluateWithRating(about, traced, rating)
 
-	// Others make the patterns, so one must not deny a call, even under a rule that denies outside targets.
+	// An alarm comes from a pattern that others have reported, so it alone must not deny a call, even under a rule that
+	// denies outside targets.
 	if ruled.Verdict == effect.Deny && rating.Alarm != "" && len(rating.Noise) == 0 {
 		ruled = e.softenPatternDenial(about, traced, rating)
 	}
@@ -227,7 +232,9 @@ func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
 	return ruled
 }
 
-// softenPatternDenial decides again about a denied call whose only noise is a pattern.
+// softenPatternDenial evaluates a denied call again if only a reported pattern made it suspect. The call stays denied
+// if it is denied without the alarm too. Otherwise it requires approval if the rules other than the project's say so,
+// or else gets the verdict without the alarm.
 func (e *Evaluator) softenPatternDenial(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
 	withoutAlarm := rating
 	withoutAlarm.Alarm = ""
@@ -236,7 +243,7 @@ func (e *Evaluator) softenPatternDenial(about *subject, traced *origin.Call, rat
 		return ruledWithoutAlarm
 	}
 
-	// A stranger may have written the project's rules, so their denial must not take the question away.
+	// A stranger may have written the project's rules, so their denial must not cancel the approval.
 	withoutProject := *about
 	withoutProject.project = ""
 	if asked := e.evaluateWithRating(&withoutProject, traced, rating); asked.Verdict == effect.Ask {
@@ -246,6 +253,8 @@ func (e *Evaluator) softenPatternDenial(about *subject, traced *origin.Call, rat
 	return ruledWithoutAlarm
 }
 
+// evaluateWithRating applies all layers to a traced call. If the rating has noise, it first marks the origin of the
+// effects.
 func (e *Evaluator) evaluateWithRating(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
 	counts := countTargets(rating)
 	withOrigin := func(findings []guard.Finding) []guard.Finding {
@@ -261,7 +270,7 @@ func (e *Evaluator) evaluateWithRating(about *subject, traced *origin.Call, rati
 	return ruled
 }
 
-// rateTargets rates a call that acts or opens a link. Most calls do neither, and need no store.
+// rateTargets rates the targets of a call that acts or opens a link. Most calls do neither, and need no store.
 func (s *subject) rateTargets(call *origin.Call) (origin.Rating, error) {
 	if s.rate == nil {
 		return origin.Rating{}, nil
@@ -273,7 +282,7 @@ func (s *subject) rateTargets(call *origin.Call) (origin.Rating, error) {
 	return s.rate(targets)
 }
 
-// countTargets returns the counts of a rating for a proof. An alarm counts as one more target.
+// countTargets returns the numbers of trusted and untrusted targets for a proof. An alarm counts as an untrusted one.
 func countTargets(rating origin.Rating) effect.Targets {
 	noise := int64(len(rating.Noise))
 	if rating.Alarm != "" {

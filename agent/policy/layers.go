@@ -27,7 +27,7 @@ import (
 type subject struct {
 	condition.Facts
 	who     *effect.Who
-	project string                         // root folder; "" has no layer
+	project string                         // root directory; with "", no project rules apply
 	fits    func(*effect.Rule, int64) bool // see [Environment.Fits]
 
 	directories   directories // zero for a model call
@@ -40,7 +40,7 @@ type subject struct {
 	rate    func([]origin.Target) (origin.Rating, error) // may be nil
 }
 
-// evaluation is the work on one decision.
+// evaluation is the state of one pass through the layers. ruled is the ruling so far.
 type evaluation struct {
 	evaluator *Evaluator
 	about     *subject
@@ -52,7 +52,8 @@ type evaluation struct {
 	problems         map[string]string // by the name of a rule
 }
 
-// applyAllLayers decides about a call. examine returns its findings again, with the labels of another guard.
+// applyAllLayers applies the shared rules, the floor, the person's and the project's rules, and the FATE gate. Each can
+// only make the ruling stricter. examine analyzes the call again with a guard that has other labels.
 func (e *Evaluator) applyAllLayers(
 	about *subject, findings []guard.Finding, targets effect.Targets, examine func(*guard.Guard) []guard.Finding,
 ) Ruling {
@@ -65,7 +66,7 @@ func (e *Evaluator) applyAllLayers(
 		problems:         map[string]string{},
 	}
 
-	sent, added := e.predictRegionView(about, findings)
+	sent, added := e.predictRegion(about, findings)
 	ev.ruled = Ruling{
 		Verdict: effect.Allow,
 		Policy:  e.policy.Hash,
@@ -86,6 +87,7 @@ func (e *Evaluator) applyAllLayers(
 	}
 	ev.applyLocalLayer(e.policy.Person, effect.Ask)
 
+	// A project's rules can deny a call, but cannot make it require approval.
 	if ev.ruled.Verdict != effect.Deny {
 		ev.applyLocalLayer(e.policy.ProjectLayer(about.project), effect.Deny)
 	}
@@ -94,7 +96,7 @@ func (e *Evaluator) applyAllLayers(
 	return ev.ruled
 }
 
-// applySharedRules applies the rules of the federation and the region.
+// applySharedRules applies the rules of the federation and the region, and fills in the fields that go into the proof.
 func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 	rules := ev.evaluator.policy.Rules
 	ruled := &ev.ruled
@@ -132,7 +134,8 @@ func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 	ruled.ClearedByTime = slices.ContainsFunc(rules, ev.isClearedByTime)
 }
 
-// isClearedByTime reports whether an enforced rule depends on the time at which the call's proof is signed.
+// isClearedByTime reports whether an enforced rule's condition is false now but reads the time, so that the leader may
+// find it true when the proof arrives.
 func (ev *evaluation) isClearedByTime(rule effect.Rule) bool {
 	// With a private input, the region takes this machine's word.
 	analysis := ev.ruled.Sent.analysis
@@ -159,7 +162,7 @@ func (ev *evaluation) countTowardLimit(rule *effect.Rule) {
 	ev.ruled.Amounts[rule.Above.Sum] = amount
 }
 
-// applyLocalLayer applies the layer of a person or a project, which may be nil.
+// applyLocalLayer applies the layer of a person or a project, which may be nil. It ignores a verdict below mildest.
 func (ev *evaluation) applyLocalLayer(layer *constitution.Layer, mildest effect.Verdict) {
 	if layer == nil {
 		return
@@ -192,12 +195,15 @@ func (ev *evaluation) applyRules(rules []effect.Rule, findings []guard.Finding, 
 	}
 }
 
+// matchRules returns what one list of rules decides about effects. It does not change the ruling.
 func (ev *evaluation) matchRules(rules []effect.Rule, effects []effect.Effect) effect.Decision {
-	call := effect.Call{Who: ev.about.who, Tool: ev.about.Tool, Effects: effects, Clears: ev.isConditionFalse, Fits: ev.fitsLimit}
-	return effect.Decide(rules, call)
+	return effect.Decide(rules, effect.Call{
+		Who: ev.about.who, Tool: ev.about.Tool, Effects: effects, Clears: ev.isConditionFalse, Fits: ev.fitsLimit,
+	})
 }
 
-// tightenRuling adds the rules that ask, and takes over a stricter verdict. findings is nil for the effects of a proof.
+// tightenRuling adds a decision's approval rules to the ruling, and adopts its verdict and message if it is stricter.
+// findings is nil for the effects of a proof.
 func (ev *evaluation) tightenRuling(rules []effect.Rule, decision *effect.Decision, findings []guard.Finding) {
 	ruled := &ev.ruled
 	for _, i := range decision.Asking {
@@ -225,6 +231,7 @@ func (ev *evaluation) tightenRuling(rules []effect.Rule, decision *effect.Decisi
 		ruled.Part = finding.Part
 		ruled.Main = &finding.Effect
 		message = cmp.Or(finding.Advice, message)
+		// A deny rule that matches only a guessed effect requires approval instead.
 		if rule.Decision == effect.Deny && decision.Verdict == effect.Ask {
 			message = "This is a heuristic match, so the call can be approved. " + message
 		}
@@ -232,7 +239,8 @@ func (ev *evaluation) tightenRuling(rules []effect.Rule, decision *effect.Decisi
 	ruled.Message = strings.TrimSpace(message + " " + ruled.Problem)
 }
 
-// isConditionFalse evaluates the condition of a rule, once for a call.
+// isConditionFalse reports whether a rule's condition is false for the call, and caches the result. A condition that
+// cannot be evaluated counts as true, so its rule applies.
 func (ev *evaluation) isConditionFalse(rule *effect.Rule) bool {
 	if holds, known := ev.conditionResults[rule.When]; known {
 		return !holds
@@ -255,9 +263,11 @@ func (ev *evaluation) isConditionFalse(rule *effect.Rule) bool {
 	return !holds
 }
 
-// projectTimeMax limits the time for a project's conditions. An agent CLI may go on if an answer takes too long.
+// projectTimeMax limits the time for a project's conditions. An agent CLI may proceed if a hook takes too long.
 const projectTimeMax = 2 * time.Second
 
+// conditionRunFor returns the evaluation whose cost limit a rule's condition shares, and starts it on first use. Each
+// layer has its own, and so do its audit-mode rules. A project's also has a deadline and sees fewer facts.
 func (ev *evaluation) conditionRunFor(rule *effect.Rule) *condition.Evaluation {
 	share := condition.ShareOf(rule)
 
@@ -280,7 +290,8 @@ func factsForProject(all *condition.Facts) *condition.Facts {
 	return &condition.Facts{Tool: all.Tool, Args: all.Args, Now: all.Now, Programs: all.Programs, Earlier: hidden}
 }
 
-// fitsLimit reports whether the call can be within a rule's limit. Only the region knows how much of that is used.
+// fitsLimit reports whether the call can be within a rule's limit, and notes the reason if it cannot. Only the region
+// knows how much of the limit is used.
 func (ev *evaluation) fitsLimit(rule *effect.Rule) bool {
 	limit := &rule.Above
 	amount, err := ev.amountFor(limit)
@@ -307,13 +318,14 @@ func (ev *evaluation) amountFor(limit *effect.Limit) (int64, error) {
 	return condition.Amount(ev.about.Args, limit.Sum)
 }
 
-// regionTracksLimit is false for a limit that only [settings.Policy.Floor] has.
+// regionTracksLimit reports whether the region counts toward a rule's limit. It does not if only the floor has the
+// rule.
 func (e *Evaluator) regionTracksLimit(rule *effect.Rule) bool {
 	isSame := func(other effect.Rule) bool { return settings.SameRule(&other, rule) }
 	return e.policy.Floor == nil || slices.ContainsFunc(e.policy.Rules, isSame)
 }
 
-// applyFateGate applies what the FATE gate demands besides the rules: Disclosure, a closed breaker and the SNR.
+// applyFateGate applies what the FATE gate requires besides the rules: a disclosed input, a closed breaker and the SNR.
 func (ev *evaluation) applyFateGate() {
 	ruled := &ev.ruled
 	if ruled.Sent.required && ruled.Sent.Input == "" {

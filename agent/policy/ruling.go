@@ -84,7 +84,7 @@ func (r *Ruling) Reason() string {
 	return strings.TrimSpace(fmt.Sprintf("The rule %s %s %s. %s", r.Rule, verb, part, r.Explanation()))
 }
 
-// Limits of the explanation in a question.
+// Limits of the explanation in an approval prompt.
 const (
 	targetsShownMax = 3
 	targetBytesMax  = 80
@@ -120,6 +120,8 @@ func (r *Ruling) ExplainRating() string {
 	return strings.Join(sentences, " ")
 }
 
+// explainTarget returns a sentence that says why a target is untrusted. incomplete says that bizra has missed part of
+// the conversation's untrusted input.
 func explainTarget(target origin.Target, incomplete bool) string {
 	shown := redact.OneLine(target.Text, targetBytesMax)
 	if target.Kind == origin.Name {
@@ -144,6 +146,7 @@ func explainTarget(target origin.Target, incomplete bool) string {
 	return shown + " did not come from you or from any tool result, and this session has read untrusted input."
 }
 
+// backquote encloses text in backquotes, and replaces those inside it.
 func backquote(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }
 
 // ruleLicense takes the place of a rule's name for the License gate.
@@ -166,7 +169,7 @@ func (r *Ruling) Limits() []*effect.Rule {
 	return limits
 }
 
-// RegionalRules returns the rules about which this machine cannot decide alone.
+// RegionalRules returns the rules that need the region: those that require approval, and the limits.
 func (r *Ruling) RegionalRules() []*effect.Rule { return slices.Concat(r.Asking, r.Limits()) }
 
 // MayNeedApproval reports whether a rule requires an approval, now or once its limit is reached.
@@ -240,7 +243,7 @@ func (r *Ruling) Overrule(verdict effect.Verdict, rule, remark string) {
 	}
 }
 
-// withholdMemories cuts the parts of a call that a ruling quotes, where a memory's words may begin.
+// withholdMemories truncates the quoted parts of the call where the text of a memory may begin.
 func (r *Ruling) withholdMemories() {
 	r.Part = redact.CutAtMemory(r.Part)
 	for i := range r.Findings {

@@ -38,6 +38,8 @@ func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
 		isOutside := found.Where == effect.InHome || found.Where == effect.InSystem || found.Where == effect.InCache
 		return isOutside && slices.Contains(scope.Match.Where, found.Where)
 	})
+
+	// If the rule matches any other effect whose place is unknown, that effect may be outside the project.
 	approvedRule := effect.Rule{Name: scope.Rule, Decision: effect.Ask, Match: scope.Match}
 	elsewhere := effect.Call{Tool: call.Tool, Effects: unplaced}
 	if len(unplaced) > 0 && effect.Decide([]effect.Rule{approvedRule}, elsewhere).Verdict != effect.Allow {

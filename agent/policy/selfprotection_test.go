@@ -172,7 +172,7 @@ func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 	}
 
 	if got := decide("exec_command", input{"cmd": "cd .. && rm -rf *", "workdir": "/tmp/a/b"}); got != effect.Allow {
-		t.Errorf("a tool that has a folder argument: %s", got)
+		t.Errorf("a tool that has a directory argument: %s", got)
 	}
 
 	many := input{
@@ -192,7 +192,7 @@ func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 	}
 }
 
-// checkCommand decides about a shell command in a folder. For own, see [Environment].
+// checkCommand evaluates a shell command in a directory. For own, see [Environment].
 func (e *Evaluator) checkCommand(command, dir, own string) Ruling {
 	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: dir})
 	call.Input = map[string]any{"command": command}

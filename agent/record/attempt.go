@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Attempt is one question about a call, on its way to a decision.
+// Attempt is one request to evaluate a call. A call that waits for approval, or is repeated, has several attempts.
 type Attempt struct {
 	Call    *policy.Call
 	Ruling  *policy.Ruling
@@ -60,7 +60,7 @@ type Ticket struct {
 // unusedSession is a session in the ledger whose call does not run. It must still be closed.
 type unusedSession struct{ agent, id string }
 
-// NewLine returns the first line of a call for the log, without its input.
+// NewLine returns the log line that records a call's ruling, without its input. The result gets a second line.
 func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
 	var trials []string
 	for _, rule := range ruled.Trials {
@@ -118,18 +118,19 @@ func (att *Attempt) DigestInput() {
 		pending.Data.Input = att.privateInputDigest()
 	}
 
+	// A hook or an SDK may see the same call in another form, and finds it by these digests.
 	if call.Event == policy.EventGateway {
 		pending.MatchDigest = matchDigest(att.settings, call.Tool, call.Input)
 		pending.Arguments = argumentDigests(att.settings, call.Input, nil)
 	}
 }
 
-// privateInputDigest returns data.input for a step that does not disclose the call's input.
+// privateInputDigest returns a salted digest of the call's input. It is data.input in a step that does not disclose it.
 func (att *Attempt) privateInputDigest() json.RawMessage {
 	return homefile.Marshal(att.settings.SaltedDigest(att.Call.Input.AppendCanonical(nil)))
 }
 
-// Overrule is [policy.Ruling.Overrule], and changes the record accordingly.
+// Overrule replaces the verdict as [policy.Ruling.Overrule] does, and updates the log line and its digest in the step.
 func (att *Attempt) Overrule(verdict effect.Verdict, rule, remark string) {
 	att.Ruling.Overrule(verdict, rule, remark)
 
@@ -156,7 +157,8 @@ func (att *Attempt) DenyInDoubt(session, rule, remark string) {
 	att.inDoubtSession = session
 }
 
-// KeepSubmittedRuling keeps the decision that the call's submitted step covers in the log, before it is overruled.
+// KeepSubmittedRuling saves the log line's decision before it is overruled. The step that was already submitted has a
+// digest of that decision, so [Recorder.Compare] needs it.
 func (att *Attempt) KeepSubmittedRuling() {
 	line := att.Line
 	line.Overruled = &store.Ruling{Decision: line.Decision, Rule: line.Rule, Message: line.Message, Part: line.Part}

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ToolAudit stands for the tool in the record of an audit.
+// ToolAudit is the tool name in the record of an audit.
 const ToolAudit = "audit"
 
 // StoreAudit records the verdict about a model's receipt, in a session of its own. It returns the id of the record in

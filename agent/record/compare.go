@@ -22,14 +22,14 @@ import (
 
 const logDigestDigits = 32
 
-// logDigest returns a keyed digest of what the log said about a call before it ran.
+// logDigest returns a keyed digest of what the log said about a call before it ran, or "" if the line is malformed.
 func logDigest(active *settings.Settings, line *store.LogLine) string {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(line.First(), &fields) != nil {
 		return ""
 	}
 
-	// The proof was signed before the region denied the call.
+	// The proof was signed before the region denied the call, so restore the ruling that it covers.
 	if submitted, overruled := fields["overruled"]; overruled {
 		for _, name := range [...]string{"overruled", "decision", "rule", "message", "part"} {
 			delete(fields, name)
@@ -52,25 +52,25 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 
 // Logged has the facts about a log record that a proof contains.
 type Logged struct {
-	ID             string // of the record
-	At             string // time of the call
-	homeID         string // beginning of the session's name, which differs between homes
-	Digest         string // see [logDigest]
-	Result         string // "" if the proof has none
-	Click          bool   // the user approved the call in the agent CLI
-	responseDigest string // see [ResponseDigest]
+	ID       string // of the record
+	At       string // time of the call
+	homeID   string // beginning of the session's name, which differs between homes
+	Digest   string // see [logDigest]
+	Result   string // "" if the proof has none
+	Click    bool   // the user approved the call in the agent CLI
+	response string // see [ResponseDigest]
 
 	Verdict outcome.Verdict // of the proof's entry; [LoggedIn] does not know it
 
 	lacksSignedApproval bool // it records a call that neither used a signed approval nor waited for one
 }
 
-// LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
+// LoggedIn extracts what a proof's data says about a log record. The ID is "" if the proof refers to none.
 func LoggedIn(data pci.Value) Logged {
 	meta := wire.ReadCallMeta(data)
 	homeID, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
 
-	// A stand-in has the click in its meta.
+	// A stand-in, which the outbox submits in place of a rejected step, has the click in its meta.
 	approvalID := data.At("approval").String()
 	click := approvalID == outcome.ApprovalClick || meta.Approval == outcome.ApprovalClick
 	hasSignedApproval := approvalID != "" && !click
@@ -83,7 +83,7 @@ func LoggedIn(data pci.Value) Logged {
 		Digest:              meta.Log.Digest,
 		Result:              outbox.ResultIn(&meta),
 		Click:               click,
-		responseDigest:      meta.Response,
+		response:            meta.Response,
 		lacksSignedApproval: isCall && !hasSignedApproval && meta.Awaits == "",
 	}
 }
@@ -93,13 +93,15 @@ func (l Logged) mayHaveRun() bool {
 	return l.Result != "" && l.Result != outbox.ResultNone && l.Result != store.ResultBlocked
 }
 
-// Compare returns the part of a record that differs from its proof, or "".
+// Compare returns the name of the first part of a log record that differs from its proof, or "" if they agree.
 func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 	switch {
 	case proof.ID != record.ID || proof.Digest != logDigest(r.home.Settings, record):
 		return "call or decision"
+	// The digest does not cover an overruling decision, so a call that ran could be made to look denied.
 	case record.Overruled != nil && (record.Decision != effect.Deny || proof.mayHaveRun()):
 		return "call or decision"
+	// Nor does it cover the approval and the other fields below, which are logged later.
 	case record.Approval == outcome.ApprovalClick && !proof.Click:
 		return "approval"
 	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.lacksSignedApproval:
@@ -108,7 +110,7 @@ func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 		return "result"
 	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
 		return "verdict"
-	case record.Response != nil && proof.responseDigest != "" && proof.responseDigest != ResponseDigest(record.Response):
+	case record.Response != nil && proof.response != "" && proof.response != ResponseDigest(record.Response):
 		return "answer"
 	}
 	return ""
@@ -156,7 +158,7 @@ const (
 )
 
 // CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller
-// passes the region's proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of
+// passes the region's proofs, latest first. CompareLog reads no more of them than it needs. It returns the number of
 // calls whose proof says the same.
 func (r *Recorder) CompareLog(
 	proofs iter.Seq2[Entry, error], onlyIDs ...string,
@@ -208,6 +210,7 @@ func (c *comparison) isSelected(id string) bool {
 	return len(c.onlyIDs) == 0 || slices.Contains(c.onlyIDs, id)
 }
 
+// readLog loads the selected log records, reports duplicate IDs, and sets the start of the period to compare.
 func (c *comparison) readLog() error {
 	c.records = map[string]*store.LogLine{}
 	for record, err := range c.recorder.home.Store.Records() {
@@ -236,7 +239,7 @@ func (c *comparison) readLog() error {
 	})
 }
 
-// compareWithLedger compares each call with its newest proof.
+// compareWithLedger compares each call with its latest proof. It stops at the first entry that is older than the log.
 func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 	homeID := c.recorder.home.ID()
 	c.proven = map[string]bool{}
@@ -271,8 +274,8 @@ func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 	return nil
 }
 
-// ResponseDigest is in the step that names a call's line in the log, so that a later change of the counts in the log
-// can be detected.
+// ResponseDigest returns the digest of a model response's metadata. The step includes it, so that a later change of the
+// token counts in the log can be detected.
 func ResponseDigest(response *wire.ModelResponse) string {
 	return homefile.ShortDigest(homefile.Marshal(response))
 }

@@ -35,11 +35,15 @@ func (r *Recorder) Store(ctx context.Context, att *Attempt, verdict effect.Verdi
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeAttempt(tx, att, verdict) })
 }
 
+// storeUnlessDuplicate stores an attempt, unless another integration or an earlier attempt has already recorded its
+// call.
 func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKeys, decided decision) error {
 	first := r.findFirstIntegration(tx, att)
+	// The attempt relies on the approval of another integration's call, which is no longer available to it.
 	if att.Shares != "" && (first == nil || first.Record != att.Shares) {
 		return ErrOvertaken
 	}
+	// An allowed call shares the first integration's record, unless it already has its own step in the ledger.
 	if first != nil {
 		if decided.verdict == effect.Allow && !att.Pending.InLedger() {
 			mergeIntoFirst(tx, first, att, keys)
@@ -91,8 +95,8 @@ func (att *Attempt) isAlreadyRequested(tx *store.Tx) bool {
 	return att.Awaits != nil && !att.Refused && att.Awaits.IsSent(tx)
 }
 
-// storeAlreadyRequested stores an attempt whose approval is requested already. The first one in each session is recorded
-// as a denial. The others only poll, and need no record.
+// storeAlreadyRequested stores an attempt whose approval is already requested. The first one in each session is
+// recorded as a denial. The others only poll, and need no record.
 func (r *Recorder) storeAlreadyRequested(tx *store.Tx, att *Attempt) error {
 	if !att.Awaits.AddSession(tx) {
 		tx.Sync() // the process that stored the request may have been killed before its sync
@@ -112,8 +116,9 @@ func (r *Recorder) storeAlreadyRequested(tx *store.Tx, att *Attempt) error {
 	})
 }
 
-// alreadyRequestedStep returns the step of an attempt that waits for another session's request. It suspends the session, so the
-// region does not evaluate it, and notifies nobody. It has no attachments, which an erasure would have to find.
+// alreadyRequestedStep returns the step of an attempt that waits for another session's request. It suspends the
+// session, so the region does not evaluate it, and notifies nobody. It has no attachments, which an erasure would have
+// to find.
 func (att *Attempt) alreadyRequestedStep(awaits string) store.Step {
 	data := att.deniedStepData()
 	data.To = outbox.StateSuspended
@@ -129,6 +134,7 @@ func (att *Attempt) alreadyRequestedStep(awaits string) store.Step {
 	return data.Step()
 }
 
+// writeLogLine adds the attempt's line to the log, with the time that the decision took.
 func (att *Attempt) writeLogLine(tx *store.Tx) {
 	att.Line.Micros = cmp.Or(att.Line.Micros, time.Since(att.Began).Microseconds())
 	tx.Log(att.Line)
@@ -140,7 +146,8 @@ const (
 	denialBytesMax = 400
 )
 
-// addDenial adds a call that a rule has denied to the outbox. It calls newItem only if the call needs a record.
+// addDenial counts a denial in its turn, and adds its record to the outbox. It calls newItem only if the ledger does
+// not have the denial yet.
 func (r *Recorder) addDenial(tx *store.Tx, att *Attempt, newItem func(*store.Tx) *store.Item) error {
 	turn := tx.Turn(att.Call.Session)
 	turn.Denied++
@@ -157,7 +164,7 @@ func (r *Recorder) addDenial(tx *store.Tx, att *Attempt, newItem func(*store.Tx)
 	return r.home.Outbox().Add(tx, turn, newItem(tx))
 }
 
-// denialItem returns the record of a call that did not run.
+// denialItem returns the outbox item of a denied call: its approval request if it waits for one, or else the denial.
 func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 	if att.Awaits != nil {
 		id, step := att.Awaits.Queue(tx, att.deniedStepData())
@@ -167,6 +174,7 @@ func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 	}
 
 	data := att.deniedStepData()
+	// The ledger may have a step that allows the call, so the same session must show that it did not run.
 	if att.inDoubtSession != "" {
 		data.To = outbox.StateSuspended
 		data.Reason = "the region did not confirm a call, so it did not run"
@@ -184,6 +192,7 @@ func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
 	return att.Pending.outboxItem(store.ItemDenied, data.Step())
 }
 
+// closeUnusedSessions closes the ledger sessions that were passed to [Attempt.AbandonSession].
 func (r *Recorder) closeUnusedSessions(tx *store.Tx, att *Attempt) error {
 	for _, session := range att.unusedSessions {
 		if err := r.home.Outbox().CloseSession(tx, tx.Turn(att.Call.Session), session.agent, session.id); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// An integration may ask twice about one call, for example after it lost the response. The stored responses say which
+// An integration may send one call twice, for example after it lost the response. The stored responses say which
 // calls are recorded already. An agent may find a way to write them, so they never decide: a repeat is evaluated again,
 // and is not recorded if it gets the same decision. A call without an id has no repeats.
 
@@ -19,9 +19,10 @@ import (
 // name differently.
 type dedupKeys struct {
 	attempt string
-	result  string // it ignores the folder, which the call may have changed
+	result  string // it ignores the directory, which the call may have changed
 }
 
+// dedupKeysOf returns the keys under which the responses to a call's attempt and to its result are stored.
 func (r *Recorder) dedupKeysOf(call *policy.Call) dedupKeys {
 	const digits = 32
 	names := homefile.Marshal([]string{call.Session, call.ID, call.Tool})
@@ -38,25 +39,27 @@ type decision struct {
 // summary is equal for two decisions that need only one record.
 func (d decision) summary() string { return string(d.verdict) + d.approvalID }
 
-// isRepeat reports whether an attempt needs no record, because the last one about its call got the same answer.
+// isRepeat reports whether an attempt needs no record, because the call's last attempt got the same decision.
 func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision) bool {
 	if last.Summary != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
 		return false
 	}
-	if att.Awaits != nil || att.Refused { // see [Recorder.storeAlreadyRequested]
+
+	// [Recorder.storeAlreadyRequested] deduplicates pending approvals. And a step in the ledger needs its log line.
+	if att.Awaits != nil || att.Refused {
 		return false
 	}
 	if decided.verdict == effect.Deny {
 		return true
 	}
 
-	// If the earlier call is recorded already, this answer lets it run again. And if another agent or process has asked
-	// about it, there are two calls that happen to have one id.
+	// If the earlier call is already recorded, this decision lets it run again. And if another agent or process sent
+	// it, these are two calls that happen to have one ID.
 	earlier := readPending(tx, att.Pending.Key, last.Record)
 	return earlier != nil && !earlier.Overdue && earlier.belongsTo(att.Pending.Agent, att.Pending.Owner)
 }
 
-// LockCall waits until no other goroutine or process decides about a call with this id. The calls share 256 files.
+// LockCall waits until no other goroutine or process evaluates a call with this id. The calls share 256 files.
 func (r *Recorder) LockCall(ctx context.Context, call *policy.Call) (*os.File, error) {
 	name := homefile.KeyOf(call.Session + "\x00" + call.ID)[:2]
 	return durable.Lock(ctx, r.home.Path("locks", name), durable.LockPoll)

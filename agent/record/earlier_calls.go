@@ -16,12 +16,12 @@ import (
 
 // A condition can read the earlier tool calls of its conversation. The store keeps them only while a rule needs them.
 
-// earlierKey is equal for a call and its repeats, also at a hook after the gateway.
+// earlierKey identifies a call among the earlier calls. It is equal for its repeats, and at the gateway and a hook.
 func earlierKey(active *settings.Settings, call *policy.Call) string {
 	return homefile.KeyOf(call.ID + "\x00" + matchDigest(active, call.Tool, call.Input))
 }
 
-// toEarlierCall returns what the store keeps of a call if it is allowed, or nil if no rule needs it.
+// toEarlierCall returns the call as later conditions will see it, or nil if no rule reads earlier calls.
 func (att *Attempt) toEarlierCall() *store.EarlierCall {
 	if !att.Ruling.Keep {
 		return nil
@@ -34,7 +34,8 @@ func (att *Attempt) toEarlierCall() *store.EarlierCall {
 	}
 }
 
-// addToEarlierCalls adds a call that may run to its conversation. record is the id under which its result will be logged.
+// addToEarlierCalls adds an allowed call to its conversation's history. record is the ID under which its result is
+// logged.
 func (att *Attempt) addToEarlierCalls(tx *store.Tx, record string) {
 	if kept := att.toEarlierCall(); kept != nil {
 		kept.Record = record
@@ -56,6 +57,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	if err != nil {
 		return nil, fmt.Errorf("failed to read earlier calls: %w", err)
 	}
+	// Fail closed: a condition could miss the one call that it looks for.
 	if !complete {
 		return nil, fmt.Errorf("this conversation has more than %d calls, "+
 			"or its earliest calls are no longer stored: start a new conversation", store.EarlierMax)
@@ -84,7 +86,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	return calls, nil
 }
 
-// LockConversation waits until no other goroutine or process decides about a call of a conversation. That keeps two
+// LockConversation waits until no other goroutine or process evaluates a call of a conversation. That keeps two
 // simultaneous calls from both finding that they are the first. The conversations share 256 files.
 func (r *Recorder) LockConversation(ctx context.Context, call *policy.Call) (*os.File, error) {
 	return durable.Lock(ctx, r.home.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), durable.LockPoll)

@@ -27,7 +27,8 @@ func Explain(fault error) string {
 	return fault.Error()
 }
 
-// StoreFault stores an attempt with the verdict that the agent gets because of a fault, as far as that is possible.
+// StoreFault stores an attempt with the verdict that the agent gets because of a fault. It is best effort: a denial
+// that cannot be stored waits in memory for [Recorder.StoreLateDenials].
 func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.Verdict, fault error) {
 	if errors.Is(fault, store.ErrNotSynced) { // the store has the attempt
 		return
@@ -35,7 +36,7 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	att.Line.Error = format.Truncate(fault.Error(), store.ErrorMax)
 
 	if verdict == effect.Allow {
-		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the answer has a warning
+		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the decision already has a warning
 			att.writeLogLine(tx)
 			att.Pending.save(tx)
 			return nil
@@ -53,12 +54,13 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 // lateDenialsMax limits the denials that wait in memory. Further ones get no record.
 const lateDenialsMax = 256
 
-// denialQueue has the calls that were denied because of a fault, until the store works again or the process ends.
+// denialQueue holds the calls that were denied because of a fault, until the store works again or the process ends.
 type denialQueue struct {
 	mu       sync.Mutex
 	attempts []*Attempt
 }
 
+// add queues attempts, and drops those beyond [lateDenialsMax].
 func (u *denialQueue) add(attempts ...*Attempt) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -96,6 +98,7 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 	}
 }
 
+// storeFaultDenial logs a call that was denied because of a fault, and adds its record to the outbox.
 func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
 	const reason = "the hook failed to process a tool call"
 
@@ -120,7 +123,7 @@ func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) er
 	return nil
 }
 
-// storeWithheld logs and records a call that is denied for another reason than a rule. fault may be "".
+// storeWithheld logs a call that is denied for a reason other than a rule, and adds it to the outbox. fault may be "".
 func (r *Recorder) storeWithheld(tx *store.Tx, att *Attempt, reason, fault string) error {
 	att.Line.Decision = effect.Deny
 	att.Line.Overruled = nil
@@ -155,9 +158,11 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admission
 	err := r.home.Outbox().CheckRoomFor(att.Call.Agent)
 	if err == nil {
 		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
-			return r.storeWithheld(tx, att, "the region accepted no records from the agent", "the agent was not admitted")
+			const reason = "the region accepted no records from the agent"
+			return r.storeWithheld(tx, att, reason, "the agent was not admitted")
 		})
 	}
+	// With a full disk, the denial waits in memory. After any other failure, it gets only a log line.
 	if IsDiskFull(err) {
 		r.StoreFault(ctx, att, effect.Deny, err)
 	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
@@ -168,7 +173,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admission
 	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
 }
 
-// ExplainUnsent says that a request to a model is denied because of a fault.
+// ExplainUnsent returns the message for a model request that is denied because of a fault.
 func ExplainUnsent(fault error) string {
 	return "bizra blocked this request because it can't be recorded: " + Explain(fault)
 }

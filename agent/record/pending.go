@@ -40,18 +40,19 @@ type Pending struct {
 	Noisy *injection.NoisyTargets `json:"noisy,omitempty"`
 
 	Request     json.RawMessage `json:"request,omitempty"`  // the approval request of a call that was submitted ahead
-	Checked     []string        `json:"checked,omitempty"`  // the rules for which it was
+	Checked     []string        `json:"checked,omitempty"`  // the rules for which it was submitted ahead
 	MatchDigest string          `json:"gist,omitempty"`     // only at the gateway; see [matchDigest]
 	Arguments   []string        `json:"arguments,omitzero"` // only at the gateway; see [argumentDigests]
 
 	Model *wire.Inference     `json:"model,omitempty"` // only of a model call
-	Lost  *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
+	Lost  *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the response ends
 }
 
-// ModelKey is the key of all pending calls of models. They outlast the end of a turn, because an answer may.
+// ModelKey is the key of all pending calls of models. They outlast the end of a turn, because a response may.
 const ModelKey = "model"
 
-// pendingKey is equal for the calls with one id. If there is no id, it is equal for the calls with one input.
+// pendingKey returns the key by which a result finds its call: a digest of the ID, or without one, of the tool and
+// input.
 func pendingKey(call *policy.Call) string {
 	if call.ID == "" {
 		return homefile.KeyOf("is:" + call.Tool + "\x00" + call.Input.Canonical())
@@ -59,7 +60,7 @@ func pendingKey(call *policy.Call) string {
 	return homefile.KeyOf("id:" + call.ID)
 }
 
-// belongsTo reports whether an agent has asked about the call through a process; see [Recorder.OwnCalls].
+// belongsTo reports whether the call came from the given agent and owner process; see [Recorder.OwnCalls].
 func (p *Pending) belongsTo(agentID, owner string) bool {
 	return p.Agent == agentID && p.Owner == owner
 }
@@ -67,15 +68,18 @@ func (p *Pending) belongsTo(agentID, owner string) bool {
 // InLedger reports whether the first step of the call was submitted ahead, and accepted.
 func (p *Pending) InLedger() bool { return p.Session != "" }
 
+// save inserts or updates the pending call.
 func (p *Pending) save(tx *store.Tx) {
 	row := store.Pending{Record: p.Record, Session: p.CLI, Key: p.Key, Call: homefile.Marshal(p)}
+	// Until another integration has joined a gateway's call, an SDK can find it by its tool.
 	if p.Arguments != nil && p.Data.Meta.Second == nil && !p.Overdue {
 		row.Offered = p.Tool
 	}
 	tx.PutPending(row)
 }
 
-// decodePending leaves out the rows that another program has damaged. Their results are recorded as unevaluated calls.
+// decodePending decodes stored calls. It skips the rows that another program has damaged, whose results are then
+// recorded as unevaluated calls.
 func decodePending(rows []store.Pending) (calls []*Pending) {
 	for _, row := range rows {
 		call := &Pending{CLI: row.Session, Key: row.Key}
@@ -86,7 +90,7 @@ func decodePending(rows []store.Pending) (calls []*Pending) {
 	return calls
 }
 
-// decodeToolCalls is like decodePending, but leaves out the calls of models.
+// decodeToolCalls is like [decodePending], but skips model calls.
 func decodeToolCalls(rows []store.Pending) []*Pending {
 	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Key == ModelKey }))
 }
@@ -103,8 +107,7 @@ func readPending(tx *store.Tx, key, record string) *Pending {
 	return nil
 }
 
-// IsRunning reports whether an earlier attempt of a call, with an id in the log, has no result yet. It is false if the
-// store cannot be read.
+// IsRunning reports whether the attempt's call is still pending under logID. It is false if the store cannot be read.
 func (r *Recorder) IsRunning(att *Attempt, logID string) (running bool) {
 	_ = r.home.Store.View(func(tx *store.Tx) { running = readPending(tx, att.Pending.Key, logID) != nil })
 	return running
@@ -126,7 +129,7 @@ func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
 // findPending returns the pending call whose result is reported, or nil. input is the digest of the reported input.
 //
 // Another hook may have changed the input, or the report may not have it. If no call has the input, findPending returns
-// the newest one with the id. Without an id, it returns the only pending call of the tool.
+// the latest one with the id. Without an id, it returns the only pending call of the tool.
 func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *Pending {
 	if candidates := pendingWithSameKey(tx, call); len(candidates) > 0 {
 		return cmp.Or(r.findByInput(candidates, call, input), candidates[len(candidates)-1])
@@ -143,7 +146,7 @@ func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *P
 	return ofTool[0]
 }
 
-// findByInput returns the newest candidate with an input, or nil. It prefers one of the same agent and process.
+// findByInput returns the latest candidate with an input, or nil. It prefers one of the same agent and process.
 func (r *Recorder) findByInput(candidates []*Pending, call *policy.Call, input string) (fallback *Pending) {
 	agentID := r.home.AgentID(call.Agent)
 	for _, pending := range slices.Backward(candidates) {
@@ -177,8 +180,7 @@ func (r *Recorder) Complete(tx *store.Tx, pending *Pending, result *store.LogLin
 	return r.moveToOutbox(tx, tx.Turn(pending.CLI), pending, result, step)
 }
 
-// moveToOutbox moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
-// does all that, a call is recorded exactly once.
+// moveToOutbox is [Recorder.Complete] for a turn that the caller has already loaded.
 func (r *Recorder) moveToOutbox(
 	tx *store.Tx, turn *store.Turn, pending *Pending, result *store.LogLine, step store.Step,
 ) error {
@@ -203,7 +205,7 @@ func (r *Recorder) moveToOutbox(
 	return r.home.Outbox().Add(tx, turn, item)
 }
 
-// completeUnreported is [Recorder.moveToOutbox] for a call whose result nobody has reported.
+// completeUnreported is [Recorder.Complete] for a call whose result nobody has reported.
 func (r *Recorder) completeUnreported(tx *store.Tx, pending *Pending, result, reason string) error {
 	step := pending.unreportedStep(result, reason)
 	return r.moveToOutbox(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: result}, step)

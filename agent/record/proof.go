@@ -26,8 +26,8 @@ type Text struct {
 	Obstacle string // why a full record lacks the text
 }
 
-// NewText returns a text as the configuration says: in full or as a digest. A private text may have the words of a
-// memory.
+// NewText prepares a text for a proof: in full if the configuration says so, and otherwise as a digest. private says
+// that it may quote a memory, which prevents sending it.
 func NewText(active *settings.Settings, text []byte, private bool) Text {
 	if active.Config.Record != settings.RecordFull {
 		return Text{Digest: active.SaltedDigest(text)}
@@ -35,7 +35,8 @@ func NewText(active *settings.Settings, text []byte, private bool) Text {
 	return newFullText(active, text, private)
 }
 
-// newFullText is [NewText] for a text that is sent unless there is an obstacle.
+// newFullText prepares a text to be sent in full. If it is too large, or has a secret or a memory, the result has only
+// its digest and the obstacle.
 func newFullText(active *settings.Settings, text []byte, private bool) Text {
 	result := Text{Digest: active.SaltedDigest(text)}
 	value, err := pci.Parse(text, pci.Limits{BytesMax: policy.RecordedBytesMax, DepthMax: redact.InputDepthMax})
@@ -67,11 +68,12 @@ func DigestBecause(obstacle string) string {
 	return settings.RecordDigest + ", because the text " + obstacle
 }
 
+// inputDigest returns a keyed digest of a call's input, by which a result is matched with the input that was evaluated.
 func (r *Recorder) inputDigest(call *policy.Call) string {
 	return r.home.KeyedDigest("input", string(call.Input.AppendCanonical(nil)))
 }
 
-// newPending returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
+// newPending builds the pending call of an attempt, with its first step. A private input has no digest in the step yet.
 func (r *Recorder) newPending(att *Attempt) *Pending {
 	step := outbox.StepData{
 		To:      outbox.StateComputing,
@@ -119,12 +121,14 @@ func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 		step.Meta.CLISession = "" // it may be the same name
 	}
 
+	// A node rejects an attachment that seems to contain a secret, so such a name is hashed.
 	conversation := wire.Conversation{Name: call.Conversation}
 	isRefused := func() bool { return redact.NodeRefuses(string(homefile.Encode(conversation))) }
 	if isRefused() {
 		conversation.Name = wire.HashedName(call.Conversation)
 	}
 
+	// The context is sent only together with the input.
 	if att.Ruling.Sent.Input != "" && len(call.Context.Fields()) > 0 {
 		conversation.Context = policy.MaskContext(call.Context.AppendCanonical(nil), att.Ruling.Effects)
 		if isRefused() { // despite the masks
@@ -140,7 +144,7 @@ func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	}
 }
 
-// attachInput gives a step the input and the folders of a call, which must not be private.
+// attachInput attaches a call's disclosed input and directories to its step.
 func attachInput(step *outbox.StepData, sent *policy.Disclosure) {
 	step.Input = step.Attach(sent.Input)
 	step.Directories = step.Attach(sent.Directories)
@@ -151,6 +155,7 @@ func attachInput(step *outbox.StepData, sent *policy.Disclosure) {
 	}
 }
 
+// newCallMeta returns the meta of a call's step: who made the call, where, and which log line describes it.
 func (r *Recorder) newCallMeta(att *Attempt) wire.CallMeta {
 	call := att.Call
 	host, _ := os.Hostname() // the field is optional
@@ -199,7 +204,7 @@ func (att *Attempt) deniedStepData() outbox.StepData {
 	data.Approval = ""
 	data.Meta.Rule = att.Pending.ViolatedRule
 
-	// Honest agents meet questions, rejections and limits too, so those must not cost reputation.
+	// Honest agents meet approvals, rejections and limits too, so those must not cost reputation.
 	data.Meta.Verdict = wire.VerdictWithheld
 	if att.Ruling.Forbidden {
 		data.Meta.Verdict = wire.VerdictDenied
@@ -207,7 +212,8 @@ func (att *Attempt) deniedStepData() outbox.StepData {
 	return data
 }
 
-// suspendedStepData returns the data of a step that records the call, but only suspends the session. No rule denies that.
+// suspendedStepData returns the data of a step that records the call, but only suspends the session. No rule denies
+// that.
 func (p *Pending) suspendedStepData(reason string) *outbox.StepData {
 	data := p.Data
 	data.To = outbox.StateSuspended
@@ -221,6 +227,8 @@ func (p *Pending) Ended() *outbox.StepData {
 	case p.InLedger():
 		// The step names the call's line in the log, because the call's own proof has no result to compare with.
 		return &outbox.StepData{To: outbox.StateTerminated, Meta: wire.CallMeta{Log: p.Data.Meta.Log, At: p.At}}
+	// The call ran anyway: the hook may only observe, another hook may change the input, or the CLI may not ask. The
+	// region would deny a transition to computing, as if the call had not run.
 	case p.violatesRule():
 		data := p.suspendedStepData("a call ran even though it violates a rule")
 		data.Meta.Verdict = wire.VerdictNotEnforced
@@ -255,13 +263,11 @@ func (p *Pending) elapsedMillis() int64 {
 }
 
 // violatesRule reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
-// Such a call may still run: the hook may only observe, another hook may change the input, or the CLI may not ask.
-// The region would refuse a transition to computing, as if the call had not run.
 func (p *Pending) violatesRule() bool {
 	return p.ViolatedRule != "" && p.Data.Approval == "" && !p.InLedger()
 }
 
-// inferResult returns what is known about a call without a reported result.
+// inferResult returns the result and reason to record for a call that reported none. findRefusal may be nil.
 func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string) {
 	if findRefusal != nil {
 		result = findRefusal(p.Transcript, p.Call)
@@ -275,8 +281,8 @@ func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string)
 	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited"
 }
 
-// unreportedStep returns the step for a call without a reported result. It may have run or not, so the step only suspends
-// the session.
+// unreportedStep returns the step for a call without a reported result. It may or may not have run, so the step only
+// suspends the session, unless the ledger already has the call.
 func (p *Pending) unreportedStep(result, reason string) store.Step {
 	data := p.suspendedStepData(reason)
 	if p.InLedger() {

@@ -5,6 +5,9 @@
 // messages, overlapping integrations and crashes never lose or duplicate a record. [Recorder.CompareLog] detects later
 // changes to the log.
 //
+// A call is submitted ahead if the region commits its first step before it runs. A turn is an agent's work between two
+// prompts. A fault is a failure of bizra itself, such as a full disk. A repeat is a second message about the same call.
+//
 // The package makes no decisions. Because an agent may tamper with the store, a stored call is never treated as an
 // approval. The tests that compare the log with a ledger are in agent/integration.
 package record
@@ -39,12 +42,12 @@ type processState struct {
 // New returns the recorder of a home.
 func New(home *homedir.Home) *Recorder { return &Recorder{home: home, processState: &processState{}} }
 
-// With returns the same recorder under other settings of its home.
+// With returns a recorder that uses the home's current settings, and shares this one's in-memory state.
 func (r *Recorder) With(current *homedir.Home) *Recorder {
 	return &Recorder{home: current, processState: r.processState}
 }
 
-// Try calls do with the time limit [Timeout], and writes its error to the log as that of an event.
+// Try runs work with the deadline [Timeout]. If it fails, Try logs the error with the agent, session and name of event.
 func (r *Recorder) Try(ctx context.Context, event *policy.Call, work func(context.Context) error) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)

@@ -28,7 +28,7 @@ type resultReport struct {
 	warning string // [Recorder.storeResult] sets it
 }
 
-// errNeedsRuling ends a transaction that finds no decision about the input that ran. That is rare.
+// errNeedsRuling aborts a transaction that finds no ruling for the input that ran.
 var errNeedsRuling = errors.New("the call must be evaluated first")
 
 // Finish records the result of a tool call durably, unless that is recorded already. It returns a warning if the agent
@@ -48,6 +48,7 @@ func (r *Recorder) Finish(
 	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report, result.Output) }
 
 	err = r.home.Store.Update(ctx, storeResult)
+	// Evaluating is too slow to do while the store is locked, so it happens between two transactions.
 	if errors.Is(err, errNeedsRuling) {
 		ruled, line := evaluate()
 		report.reevaluated = r.newAttemptAfterRun(call, ruled, line)
@@ -59,7 +60,8 @@ func (r *Recorder) Finish(
 	return report.warning, nil
 }
 
-// newAttemptAfterRun returns the attempt of a call that has run. Its line has no decision, because the agent got none.
+// newAttemptAfterRun returns the attempt of a call that has already run. Its line has no decision, because the agent
+// got none.
 func (r *Recorder) newAttemptAfterRun(call *policy.Call, ruled *policy.Ruling, line *store.LogLine) *Attempt {
 	line.Decision = ""
 	line.Rule = ""
@@ -71,7 +73,7 @@ func (r *Recorder) newAttemptAfterRun(call *policy.Call, ruled *policy.Ruling, l
 	return att
 }
 
-// storeResult finds the call of a result and finishes it, unless the result is recorded already.
+// storeResult finds the call of a result and moves it to the outbox, unless the result is already recorded.
 func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte) error {
 	call := report.call
 	pending, isDuplicate := r.findCallOfResult(tx, report)
@@ -86,6 +88,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		return errNeedsRuling
 	}
 
+	// The record must describe the input that ran.
 	line := &store.LogLine{Result: store.ResultDone}
 	switch {
 	case pending == nil:
@@ -98,6 +101,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		line.Ran = report.reevaluated.Line.Input
 	}
 
+	// Only the pending call knows whether its output differs from the default: never sent, or always.
 	switch {
 	case pending.Private:
 		report.output = NewText(r.home.Settings, output, true)
@@ -121,15 +125,16 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	return r.moveToOutbox(tx, turn, pending, line, pending.resultStep(line, report.output))
 }
 
-// trustApprovedTargets follows a call that has run. Before that, its repeats must have the effects that the person approved.
+// trustApprovedTargets makes the untrusted targets of an approved call count as trusted, if it ran with the approved
+// input. This waits until the call has run, because its repeats must have the effects that the person approved.
 func (r *Recorder) trustApprovedTargets(tx *store.Tx, ran *Pending) {
 	if ran.Noisy != nil && ran.Data.Approval != "" && !ran.InputChanged {
 		ran.Noisy.Accept(tx, r.home.Settings)
 	}
 }
 
-// findCallOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
-// result is recorded already.
+// findCallOfResult returns the pending call that a result belongs to, or nil. isDuplicate is true if there is none
+// because the result is already recorded.
 func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending *Pending, isDuplicate bool) {
 	call := report.call
 
@@ -148,7 +153,8 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	return pending, pending == nil
 }
 
-// replaceInput takes over the input that ran. Another hook changed it after this one had evaluated the call.
+// replaceInput replaces everything that depends on the input with that of ran. Another hook changed the input after
+// this one had evaluated the call.
 func (p *Pending) replaceInput(ran *Pending) {
 	p.InputChanged = true
 	p.Private = p.Private || ran.Private

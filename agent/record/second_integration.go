@@ -33,6 +33,7 @@ func (r *Recorder) FirstIntegration(att *Attempt) (first *Pending, err error) {
 // findFirstIntegration returns the pending call of another integration with the same id, tool and input, or nil.
 func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 	call := att.Call
+	// The gateway is always the first to see a call.
 	if call.ID == "" || call.Event == policy.EventGateway {
 		return nil
 	}
@@ -44,6 +45,7 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 		if first.Data.Meta.Event != call.Event && first.Input == att.Pending.Input && call.HasTool(first.Tool) {
 			return first
 		}
+		// The gateway saw the call as the model wrote it, which may differ from what the CLI shows to its hook.
 		if first.MatchDigest != "" && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
 			return first
 		}
@@ -70,23 +72,23 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 	return first.CLI
 }
 
-// canBeJoinedBy reports whether a call with the same id can be this one, as a further integration sees it.
+// canBeJoinedBy reports whether call, which has the same ID, may be this pending call as another integration sees it.
 func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 	// Only a proxy does not know the CLI's session.
 	if call.Event != policy.EventMCP {
 		return p.CLI == call.Session
 	}
 
-	// A proxy asks once for each run, so a second question means that its client has repeated the id. But it may be
+	// A proxy asks once for each run, so a second attempt means that its client has repeated the id. But it may be
 	// the third integration, after the gateway and a hook.
 	second := p.Data.Meta.Second
 	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
 }
 
-// matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
-// only the command or the patch, under other names, and Claude Code adds a default.
+// matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks.
 func matchDigest(active *settings.Settings, tool string, input pci.Value) string {
 	arguments := leaderanalysis.Arguments(input)
+	// Codex shows only the command or the patch, under other names.
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
 		return active.KeyedDigest("command", command)
 	}
@@ -94,6 +96,7 @@ func matchDigest(active *settings.Settings, tool string, input pci.Value) string
 		return active.KeyedDigest("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
 	}
 
+	// Claude Code adds the default of replace_all.
 	fields := redact.Fields(input)
 	if arguments["replace_all"] == false {
 		delete(fields, "replace_all")
@@ -104,17 +107,19 @@ func matchDigest(active *settings.Settings, tool string, input pci.Value) string
 	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, fields})))
 }
 
-// supersedeGatewayCall ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
-// became of the call.
+// supersedeGatewayCall records the gateway's pending call as blocked, if a hook does not simply allow it. The hook's
+// own record says what became of the call. It does nothing for other pairs of integrations.
 func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *policy.Call) error {
 	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
 		return nil
 	}
-	return r.completeUnreported(tx, first, store.ResultBlocked, "the gateway allowed a tool call, but a hook blocked it")
+
+	const reason = "the gateway allowed a tool call, but a hook blocked it"
+	return r.completeUnreported(tx, first, store.ResultBlocked, reason)
 }
 
-// FindGatewayCall returns the pending call with the agent, the session and the id of a call, if the gateway has passed
-// it and no integration has reported its result. Otherwise it returns nil.
+// FindGatewayCall returns the pending call with the agent, session and ID of call, if the gateway has allowed it and no
+// integration has reported its result. Otherwise it returns nil.
 func (r *Recorder) FindGatewayCall(call *policy.Call) (*Pending, error) {
 	var pending *Pending
 	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
@@ -146,13 +151,14 @@ func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKey
 	second.addToEarlierCalls(tx, first.Record)
 }
 
-// findGatewayCallForSDK returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
-// An SDK has its own ids and sessions, so the tool and the arguments must be equal, and the agent or the folder.
+// findGatewayCallForSDK returns the pending gateway call that an SDK's attempt is about, or nil. An SDK has its own IDs
+// and sessions, so the tool and the arguments must be equal, and the agent or the directory.
 func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	if !att.Call.FromSDK() {
 		return nil
 	}
 	offered := decodePending(tx.PendingOffered(att.Call.Tool))
+	// An SDK that repeats its own pending call must not claim a second one of the gateway.
 	if isRepeat := len(offered) > 0 && len(pendingWithSameKey(tx, att.Call)) > 0; isRepeat {
 		return nil
 	}
@@ -166,8 +172,8 @@ func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	return nil
 }
 
-// IsForAnother reports whether a call was submitted ahead for another conversation or context than an SDK's call has.
-// That shows only if both integrations know one.
+// IsForAnother reports whether the pending call was submitted ahead for a different conversation or context than an
+// SDK's call has. It compares only what both integrations know.
 func (p *Pending) IsForAnother(call *policy.Call) bool {
 	if p.Request == nil {
 		return false
@@ -191,7 +197,8 @@ func (p *Pending) IsForAnother(call *policy.Call) bool {
 	return err == nil && len(call.Context.Fields()) > 0 && facts.Canonical() != call.Context.Canonical()
 }
 
-// MatchesWritten reports whether a call is the one that a model wrote with a tool and an input.
+// MatchesWritten reports whether call is the one that a model wrote as tool and written, although a framework or CLI
+// may have added defaults or renamed it.
 func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Value) bool {
 	active := r.home.Settings
 	sameCall := call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil))
@@ -201,8 +208,8 @@ func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Va
 // argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
 const argumentsMax = 64
 
-// argumentDigests returns a digest of each argument with its name, except for some. It returns nil for an input that is
-// no object, or has too many.
+// argumentDigests returns a digest of each argument's name and value, omitting the names in except. It returns nil if
+// input is not an object, or has more than [argumentsMax] arguments.
 func argumentDigests(active *settings.Settings, input pci.Value, except []string) []string {
 	const digits, exactMax = 32, 1 << 53
 
@@ -227,7 +234,8 @@ func argumentDigests(active *settings.Settings, input pci.Value, except []string
 	return digests
 }
 
-// matchesModelArguments reports whether a call has all arguments that a model wrote, and adds only defaults.
+// matchesModelArguments reports whether a call has all arguments that a model wrote, and adds only defaults. written is
+// a result of [argumentDigests].
 func (r *Recorder) matchesModelArguments(call *policy.Call, written []string) bool {
 	all := argumentDigests(r.home.Settings, call.Input, nil)
 	nonDefault := argumentDigests(r.home.Settings, call.Input, call.Defaults)

@@ -32,6 +32,7 @@ func (r *Recorder) End(ctx context.Context, session Session) error {
 	return r.Try(ctx, event, func(ctx context.Context) error { return r.endTurn(ctx, session) })
 }
 
+// endTurn records the session's pending tool calls as unreported, and closes its turn.
 func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 	var rows []store.Pending
 	if err := r.home.Store.View(func(tx *store.Tx) { rows = tx.PendingIn(session.ID) }); err != nil {
@@ -55,6 +56,7 @@ func (r *Recorder) NextTurn(ctx context.Context, session Session) error {
 	return r.Try(ctx, event, func(ctx context.Context) error { return r.closeTurn(ctx, session) })
 }
 
+// closeTurn stores the summary of a session's turn, ends the turn, and submits the outbox. An empty turn stays open.
 func (r *Recorder) closeTurn(ctx context.Context, session Session) error {
 	project := settings.ProjectOf(session.Dir)
 	err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
@@ -71,7 +73,8 @@ func (r *Recorder) closeTurn(ctx context.Context, session Session) error {
 	return r.home.Outbox().SubmitNow(ctx)
 }
 
-// updateIfPending calls change in a transaction, unless the call has been recorded since it was read.
+// updateIfPending reloads a call in a transaction and passes it to change, unless it has been recorded since it was
+// read.
 func (r *Recorder) updateIfPending(
 	ctx context.Context, seen *Pending, change func(*store.Tx, *Pending) error,
 ) error {
@@ -151,6 +154,7 @@ func (r *Recorder) EndAbandoned(ctx context.Context) {
 	}
 }
 
+// endCallsOf records the pending tool calls of an owner process, and ends their turns.
 func (r *Recorder) endCallsOf(ctx context.Context, owner string) error {
 	calls, err := r.pendingToolCalls()
 	for _, pending := range calls {
@@ -168,8 +172,9 @@ const (
 	OverdueKept  = 7 * 24 * time.Hour // then no result is expected any more
 )
 
-// StoreOverdue records the calls whose result has not come for long. If an agent CLI is killed, for example by its own
-// call, it reports neither the result nor the end of its turn. After an error, the next attempt finds the call again.
+// StoreOverdue records the calls that have had no result for [OverdueAfter], and forgets recorded ones after
+// [OverdueKept]. If an agent CLI is killed, for example by its own call, it reports neither the result nor the end of
+// its turn. After an error, the next run finds the call again.
 func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The monitor finds the calls of a turn that were wasted. It records and warns, and never decides about a call.
+// Waste detection labels the calls of a turn that made no progress. It records and warns, and never affects a verdict.
 
 // Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
 // in a proof.
@@ -57,7 +57,8 @@ var failureLinePattern = sync.OnceValue(func() *regexp.Regexp { //nolint:gocheck
 
 var colorCodePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
 
-// isFailedCheck reports whether a command runs a check, and the beginning or the end of its output shows a failure.
+// isFailedCheck reports whether a command runs a test, build or linter, and the start or end of its output shows a
+// failure.
 func isFailedCheck(command string, output []byte) bool {
 	if !runsCheck(command) {
 		return false
@@ -90,7 +91,7 @@ func runsCheck(command string) (runs bool) {
 	return runs
 }
 
-// isCheckCommand evaluates a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
+// isCheckCommand classifies a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
 func isCheckCommand(simple string) bool {
 	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for word := range strings.FieldsFuncSeq(simple, isSeparator) {
@@ -105,13 +106,14 @@ func isCheckCommand(simple string) bool {
 	return false
 }
 
-// observation is what the monitor keeps of a call and its result. A mark is a short digest.
+// observation is what waste detection keeps of a call and its result. A mark is a short digest.
 type observation struct {
 	failed, failedCheck bool
 	callMark            []byte // mark of the call with its result
 	editMark, undoMark  []byte // marks of an edit and of its opposite; nil for other calls
 }
 
+// observeResult computes the marks by which a later call is recognized as a repeat of this one, or as undoing its edit.
 func observeResult(call *policy.Call, result Result) observation {
 	input := readToolInput(call.Input)
 	seen := observation{failedCheck: !result.Failed && isFailedCheck(input.command, result.Output)}
@@ -134,6 +136,7 @@ func observeResult(call *policy.Call, result Result) observation {
 // toolInput has the arguments of a shell command or an edit, whatever a CLI calls them.
 type toolInput struct{ command, file, before, after string }
 
+// readToolInput extracts a shell command, or the file and the old and new text of an edit or patch.
 func readToolInput(arguments pci.Value) (input toolInput) {
 	for _, field := range arguments.Fields() {
 		name := strings.ToLower(field.Name)
@@ -157,6 +160,7 @@ func readToolInput(arguments pci.Value) (input toolInput) {
 	return input
 }
 
+// linesWithPrefix returns the lines of text that start with prefix, concatenated and without it.
 func linesWithPrefix(text, prefix string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -167,6 +171,7 @@ func linesWithPrefix(text, prefix string) string {
 	return b.String()
 }
 
+// computeMark returns a short digest of texts and a tool's output.
 func computeMark(output []byte, texts ...string) []byte {
 	h := sha256.New()
 	h.Write(homefile.Marshal(texts))

@@ -94,12 +94,13 @@ func strictestHits(hits []hit) (certain, possible hit) {
 	return certain, possible
 }
 
+// compareHits returns how a call's decision changes between the hits of two policies, or nil if it certainly does not.
 func compareHits(was, now []hit) *Change {
 	from, fromAtMost := strictestHits(was)
 	to, toAtMost := strictestHits(now)
 
-	// An open question matters only if one policy alone has it, and its answer could change that policy's verdict.
-	for _, open := range []hit{findUnsharedUncertainty(now, was, to.verdict), findUnsharedUncertainty(was, now, from.verdict)} {
+	// An uncertain hit matters only if one policy alone has it, and it could change that policy's verdict.
+	for _, open := range []hit{findUnsharedHit(now, was, to.verdict), findUnsharedHit(was, now, from.verdict)} {
 		if open.unknown != "" {
 			return &Change{Rule: open.rule, Unknown: open.unknown}
 		}
@@ -116,7 +117,7 @@ func compareHits(was, now []hit) *Change {
 		cause = to.rule
 	}
 
-	// A question that both have can still hide the change.
+	// An uncertain hit that both have can still hide the change.
 	switch {
 	case toAtMost.verdict != to.verdict:
 		return &Change{Rule: cause, Unknown: toAtMost.unknown}
@@ -166,7 +167,9 @@ func requiredSigners(hits []hit) (by []string) {
 	return slices.Compact(by)
 }
 
-func findUnsharedUncertainty(hits, others []hit, certain effect.Verdict) hit {
+// findUnsharedHit returns the first hit that is stricter than the certain verdict and is not among others, or
+// the zero value.
+func findUnsharedHit(hits, others []hit, certain effect.Verdict) hit {
 	for _, one := range hits {
 		if one.verdict.Stricter(certain) && !slices.Contains(others, one) {
 			return one
@@ -337,7 +340,8 @@ func (s *side) mayExceed(rule *effect.Rule, call recordedCall, one *hit, costs m
 	return one.used.most+cost.most > rule.Above.Most
 }
 
-// chargeLimits counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
+// chargeLimits adds a call's costs to the limits, as far as it runs. If it requires approval, the approver is assumed
+// to decide as they did, if they were asked.
 func (s *side) chargeLimits(costs map[window]usage, hits []hit, call *wire.Call) {
 	certain, possible := strictestHits(hits)
 	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && call.Verdict == outcome.Held) {

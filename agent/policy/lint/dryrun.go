@@ -116,8 +116,8 @@ func (m *Impact) addCall(change *Change, id string, rows map[Change]int) {
 	row.Example = id
 }
 
-// isExcludedFromDryRun is true for an event of the region, a call that another check refused, and an attempt that another entry
-// represents: the retry of a request, or an approved request.
+// isExcludedFromDryRun is true for an event of the region, a call that another check refused, and an attempt that
+// another entry represents: the retry of a request, or an approved request.
 func isExcludedFromDryRun(call wire.Call) bool {
 	isRetry := call.RequestEntry != 0 && call.Verdict != outcome.Allowed && !isFirstRequest(&call)
 	return call.IsEvent() || call.Gate != "" || isRetry || call.RequestState == outcome.RequestApproved

@@ -120,7 +120,7 @@ func TestDryRun(t *testing.T) {
 		{"a denied sum", "", rule("deny: " + upTo10), fakeLedger{pays(6, ""), pays(6, ""), pays(4, "")}, "1 a r allow>deny"},
 		{"an unrecorded sum", "", rule("deny: " + upTo10), fakeLedger{{}, pays(1, "")}, "2 a r >limit"},
 		{"an unchanged sum", rule("deny: " + upTo10), rule("deny: " + upTo10), fakeLedger{{}, pays(1, "")}, ""},
-		{"an open answer", "", rule("ask: " + upTo10), fakeLedger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
+		{"an unknown approval", "", rule("ask: " + upTo10), fakeLedger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
 		{"an approval", "", rule("ask: " + upTo10), fakeLedger{pays(11, outcome.Allowed), pays(1, "")}, "2 a r allow>ask"},
 		{"a rejection", "", rule("ask: " + upTo10), fakeLedger{pays(11, outcome.Held), pays(1, "")}, "1 a r allow>ask"},
 		{"a pattern", labeled + "labels: {l: [a]}", labeled + "labels: {l: [a, b]}", fakeLedger{writes, {}}, "1 a r >label"},

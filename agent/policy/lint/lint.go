@@ -26,6 +26,7 @@ func CheckConditions(rules []effect.Rule) error {
 	return nil
 }
 
+// checkCondition compiles a rule's condition and returns what it reads. A project's must not read context or earlier.
 func checkCondition(rule *effect.Rule) (condition.Uses, error) {
 	if rule.When.Text == "" {
 		return condition.Uses{}, nil
@@ -176,8 +177,8 @@ func (l ruleLint) lintOverlaps(others []effect.Rule) {
 	}
 }
 
-// lintExemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
-// payment. forAll has the rules that apply to everybody and always, and plain evaluates by these.
+// lintExemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about
+// every payment. forAll has the rules that apply to everybody and always, and plain evaluates by these.
 func (l ruleLint) lintExemption(plain *policy.Evaluator, forAll []effect.Rule) {
 	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
 	if l.rule.Decision != effect.Ask || !exempts {
@@ -215,14 +216,16 @@ func covers(wide, narrow *effect.Match) bool {
 	wide = expandWord(wide)
 	narrow = expandWord(narrow)
 
-	agents := selectorCovers(wide.Who, narrow.Who) && (len(wide.UnlessWho) == 0 || matchesAll(narrow.UnlessWho, wide.UnlessWho))
+	agents := subsumes(wide.Who, narrow.Who) &&
+		(len(wide.UnlessWho) == 0 || matchesAll(narrow.UnlessWho, wide.UnlessWho))
 	exemptsNoTool := len(wide.UnlessTool) == 0 || matchesNone(wide.UnlessTool, narrow.Tool)
-	tools := selectorCovers(wide.Tool, narrow.Tool) && (exemptsNoTool || matchesAll(narrow.UnlessTool, wide.UnlessTool))
-	effects := selectorCovers(wide.Does, narrow.Does) && selectorCovers(wide.What, narrow.What) && selectorCovers(wide.Where, narrow.Where)
+	tools := subsumes(wide.Tool, narrow.Tool) && (exemptsNoTool || matchesAll(narrow.UnlessTool, wide.UnlessTool))
+	effects := subsumes(wide.Does, narrow.Does) && subsumes(wide.What, narrow.What) &&
+		subsumes(wide.Where, narrow.Where)
 	flags := (!wide.Whole || narrow.Whole) && (!wide.Lost || narrow.Lost)
 	origin := wide.Origin == "" || wide.Origin == narrow.Origin
 	sameCalls := agents && tools && origin
-	return sameCalls && effects && flags && selectorCovers(wide.Label, narrow.Label)
+	return sameCalls && effects && flags && subsumes(wide.Label, narrow.Label)
 }
 
 // expandWord replaces a lone declaration word by its meaning, so that `does: pays` can be compared with `what: money`.
@@ -240,8 +243,8 @@ func expandWord(match *effect.Match) *effect.Match {
 	return &expanded
 }
 
-// selectorCovers compares two lists of which an empty one selects everything.
-func selectorCovers[T ~string](wide, narrow []T) bool {
+// subsumes compares two lists of which an empty one selects everything.
+func subsumes[T ~string](wide, narrow []T) bool {
 	return len(wide) == 0 || slices.Contains(wide, "*") || matchesAll(wide, narrow)
 }
 

@@ -78,7 +78,7 @@ func FindAgent(agents []wire.Agent, name string) *effect.Who {
 // LocalAgent returns the first agent of this machine that the region has told it about, or else one without a name.
 // The agents of a workstation have the same owner and teams, unless an operator has changed one of them.
 func LocalAgent(home *homedir.Home) *effect.Who {
-	keys, _ := os.ReadDir(home.Path(settings.DirKeys)) // without the folder, there is no agent
+	keys, _ := os.ReadDir(home.Path(settings.DirKeys)) // without the directory, there is no agent
 	for _, key := range keys {
 		if who := home.Outbox().Who(strings.TrimSuffix(key.Name(), ".key")); who != nil {
 			return who
