@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/guard/origin"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestAnalysisCache_IsBoundedAndMatchesExactly(t *testing.T) {
@@ -37,8 +38,10 @@ func TestAnalysisCache_IsBoundedAndMatchesExactly(t *testing.T) {
 		{"a running call", command(1, "ls"), true},
 		{"a finished call", command(1, "ls"), false},
 	} {
-		if got := cache.take(test.call); (got.traced != nil) != test.known || got.isRead != test.known {
-			t.Errorf("%s: %+v, want known = %t", test.name, got, test.known)
-		}
+		t.Run(test.name, func(t *testing.T) {
+			got := cache.take(test.call)
+			check.Equal(t, got.traced != nil, test.known)
+			check.Equal(t, got.isRead, test.known)
+		})
 	}
 }

@@ -30,8 +30,9 @@ func TestBefore_DeniesInvalidCall(t *testing.T) {
 		{Session: "s"},
 		{Session: "s", Tool: "Read", ID: strings.Repeat("x", redact.IDBytesMax+1)},
 	} {
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, govern.Result{}) == nil {
-			t.Errorf("%+v: %+v, want a denial and an error", c, d)
+		governtest.WantVerdict(t, h, fmt.Sprintf("the call %+v", c), c, effect.Deny)
+		if h.After(t.Context(), c, govern.Result{}) == nil {
+			t.Errorf("the result of %+v is accepted, want an error", c)
 		}
 	}
 }
@@ -115,16 +116,19 @@ func TestBefore_ExplainsUnsignedRuleRemoval(t *testing.T) {
 	if got := governtest.RunHook(t, h, governtest.BashBefore("s", "t2", "git reset --hard")).Reason(); !strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
-	if all := h.Approvals().PendingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
-		t.Errorf("the waiting call lacks its rule: %+v", all)
+	var rules []string
+	for _, pending := range h.Approvals().PendingCalls() {
+		rules = append(rules, pending.Rule)
 	}
+	check.Equal(t, rules, []string{"uncommitted-work"})
 }
 
 // FuzzEvent evaluates random events, and creates the records of the valid ones.
 func FuzzEvent(f *testing.F) {
 	files, err := filepath.Glob("../hook/agentcli/testdata/events/*.json")
-	if err != nil || len(files) == 0 {
-		f.Fatalf("no recorded events: %v", err)
+	check.NoError(f, err)
+	if len(files) == 0 {
+		f.Fatal("no recorded events")
 	}
 
 	for _, path := range files {
@@ -193,10 +197,29 @@ func BenchmarkRules(b *testing.B) {
 				}
 				call.ID = strconv.Itoa(i)
 				call.Session = strconv.Itoa(i / 20)
-				if got := h.Before(b.Context(), call); got.Verdict != effect.Allow || got.Warning != "" {
-					b.Fatalf("%+v, want an allowed call", got)
-				}
+				mustAllowSilently(b, h.Before(b.Context(), call))
 			}
 		})
 	}
+}
+
+// mustAllowSilently ends a benchmark unless a call is allowed without a message or a warning.
+func mustAllowSilently(b *testing.B, got govern.Decision) {
+	b.Helper()
+	if got.Verdict != effect.Allow {
+		b.Fatalf("got %+v, want an allowed call", got)
+	}
+	if text := got.Message() + got.Warning; text != "" {
+		b.Fatalf("the allowed call has the text %q, want none", text)
+	}
+}
+
+func TestBefore_DeniesCallOfAgentThatIsNotAdmitted(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	governtest.WantVerdict(t, h, "an admitted agent", governtest.ListCall(t), effect.Allow)
+
+	governtest.SetPause(t, h, store.Pause{Agent: h.AgentID(governtest.Bot), Problem: "revoked", Denies: true})
+	got := h.Before(t.Context(), governtest.ListCall(t))
+	check.Equal(t, got.Verdict, effect.Deny)
+	wantText(t, got.Reason, "revoked")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestFlush_DeletesOldTemporaryFiles creates the files that a killed process leaves.
@@ -28,7 +29,7 @@ func TestFlush_DeletesOldTemporaryFiles(t *testing.T) {
 	}
 
 	governtest.Flush(t, h)
-	if left, err := filepath.Glob(h.Path(settings.DirKeys, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
-		t.Errorf("%v is left, %v; want only the new file", left, err)
-	}
+	left, err := filepath.Glob(h.Path(settings.DirKeys, durable.TemporaryPrefix+"*"))
+	check.NoError(t, err)
+	check.Equal(t, left, []string{fresh})
 }

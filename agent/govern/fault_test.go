@@ -36,25 +36,27 @@ func TestFault_AllowsOnlyReads(t *testing.T) {
 			return governtest.WriteFile(h, store.File, "garbage")
 		},
 	} {
-		h := governtest.NewHome(t)
-		if err := spoil(h); err != nil {
-			t.Fatal(err)
-		}
-		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t1", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "Tell the user") ||
-			strings.Contains(s.Reason(), "observe") || !strings.Contains(s.Output.Message, "can't record") {
-			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off",
-				name, s)
-		}
+		t.Run(name, func(t *testing.T) {
+			h := governtest.NewHome(t)
+			if err := spoil(h); err != nil {
+				t.Fatal(err)
+			}
+			change := governtest.RunHook(t, h, governtest.BashBefore("s", "t1", "make test"))
+			check.Equal(t, change.Decision(), "deny")
+			wantText(t, change.Reason(), "Tell the user")
+			wantNoText(t, change.Reason(), "observe") // only the user may learn how to switch the rules off
+			wantText(t, change.Output.Message, "can't record")
 
-		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t2", "cat README.md")); s.Decision() != "" || !strings.Contains(s.Output.Message, "could not record") {
-			t.Errorf("%s, a call that reads: %+v, want a warning", name, s)
-		}
-		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t3", governtest.DeniedCommand)); s.Decision() != "deny" {
-			t.Errorf("%s, a harmful call: %+v, want a denial", name, s)
-		}
-		if s := governtest.RunHook(t, h, governtest.StopEvent("s")); s.Code != agentcli.ExitDone {
-			t.Errorf("%s, the end of a turn: %+v", name, s)
-		}
+			read := governtest.RunHook(t, h, governtest.BashBefore("s", "t2", "cat README.md"))
+			check.Equal(t, read.Decision(), "")
+			wantText(t, read.Output.Message, "could not record")
+			if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t3", governtest.DeniedCommand)); s.Decision() != "deny" {
+				t.Errorf("%s, a harmful call: %+v, want a denial", name, s)
+			}
+			if s := governtest.RunHook(t, h, governtest.StopEvent("s")); s.Code != agentcli.ExitDone {
+				t.Errorf("%s, the end of a turn: %+v", name, s)
+			}
+		})
 	}
 
 	h := governtest.NewHome(t)
@@ -63,9 +65,13 @@ func TestFault_AllowsOnlyReads(t *testing.T) {
 		"no JSON":      "x",
 		"a name twice": `{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"a":1,"a":2}}`,
 	} {
-		if s := governtest.RunHook(t, h, event); s.Code != agentcli.ExitBlocked || s.Stderr == "" {
-			t.Errorf("an event with %s: %+v, want it blocked", name, s)
-		}
+		t.Run(name, func(t *testing.T) {
+			got := governtest.RunHook(t, h, event)
+			check.Equal(t, got.Code, agentcli.ExitBlocked)
+			if got.Stderr == "" {
+				t.Error("stderr is empty, want the reason")
+			}
+		})
 	}
 
 	if s := governtest.RunHook(t, h, governtest.ToolEvent("PostToolUse", "s", "Bash", "t", `"tool_input":{"a":1,"a":2}`)); s.Code != agentcli.ExitFailed {
@@ -82,9 +88,9 @@ func TestFault_FullOutboxAllowsOnlyReads(t *testing.T) {
 	}
 
 	governtest.FillOutbox(t, h, 1)
-	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t2", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "outbox is full") {
-		t.Errorf("at the limit: %+v", s)
-	}
+	atLimit := governtest.RunHook(t, h, governtest.BashBefore("s1", "t2", "make test"))
+	check.Equal(t, atLimit.Decision(), "deny")
+	wantText(t, atLimit.Reason(), "outbox is full")
 	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t3", "ls")); s.Decision() != "" {
 		t.Errorf("at the limit, a call that reads: %+v", s)
 	}
@@ -129,9 +135,9 @@ func TestFault_AdvisesFreeingDiskSpace(t *testing.T) {
 	e := governtest.CallFromEvent(t, governtest.BashBefore("s", "t", "touch a"))
 	h := governtest.NewHome(t)
 	a := h.HandleFault(t, h.NewAttempt(t, e), fault)
-	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free up disk space") || strings.Contains(a.Warning, "observe") {
-		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
-	}
+	check.Equal(t, a.Verdict, effect.Deny)
+	wantText(t, a.Warning, "free up disk space")
+	wantNoText(t, a.Warning, "observe")
 }
 
 func TestGovernor_ReportsDamagedConfiguration(t *testing.T) {
@@ -148,7 +154,7 @@ func TestGovernor_ReportsDamagedConfiguration(t *testing.T) {
 		"End":            h.End(t.Context(), session),
 		"ResolveRefused": h.ResolveRefused(t.Context(), nil),
 	} {
-		if err == nil || !strings.Contains(err.Error(), "fix the file") {
+		if !strings.Contains(fmt.Sprint(err), "fix the file") {
 			t.Errorf("%s: %v, want the advice to fix the file", name, err)
 		}
 	}
@@ -158,7 +164,22 @@ func TestObserveMode_AllowsCallThatCannotBeRecorded(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	check.NoError(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }), governtest.WriteFile(h, store.File, "garbage"))
 	got := h.Before(t.Context(), governtest.BashCall(t, "touch notes"))
-	if got.Verdict != effect.Allow || !strings.Contains(got.Warning, "could not record this call") {
-		t.Errorf("got %+v, want that the call runs with a warning", got)
+	check.Equal(t, got.Verdict, effect.Allow)
+	wantText(t, got.Warning, "could not record this call")
+}
+
+// wantText fails the test unless text contains part.
+func wantText(t *testing.T, text, part string) {
+	t.Helper()
+	if !strings.Contains(text, part) {
+		t.Errorf("got %q, want it to contain %q", text, part)
+	}
+}
+
+// wantNoText fails the test if text contains part.
+func wantNoText(t *testing.T, text, part string) {
+	t.Helper()
+	if strings.Contains(text, part) {
+		t.Errorf("got %q, want it without %q", text, part)
 	}
 }

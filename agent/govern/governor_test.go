@@ -66,7 +66,7 @@ func TestGovernor_CommitsOneTransactionPerEvent(t *testing.T) {
 	}
 }
 
-// FuzzHome puts any text into the files and the tables of a home. An error is a good answer, a panic is not.
+// FuzzHome puts any text into the files and the tables of a home. An error is a good result, a panic is not.
 func FuzzHome(f *testing.F) {
 	f.Add(`{"version":4,"kind":"call","number":1,"signed":[{"seq":1,"submission":{}}]}`)
 	f.Add(`{"id":"kkkk","record":"kkkk","call":"00","effects":[{"does":"read"}],"at":"x"}`)
@@ -107,8 +107,7 @@ func BenchmarkCall(b *testing.B) {
 		}
 		c.ID = strconv.Itoa(i)
 		d := h.Before(b.Context(), c)
-		if err := h.After(b.Context(), c, govern.Result{Output: []byte(governtest.SuccessOutput)}); err != nil || d.Verdict != effect.Allow || d.Message()+d.Warning != "" {
-			b.Fatalf("%+v, %v", d, err)
-		}
+		check.NoError(b, h.After(b.Context(), c, govern.Result{Output: []byte(governtest.SuccessOutput)}))
+		mustAllowSilently(b, d)
 	}
 }

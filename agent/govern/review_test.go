@@ -26,24 +26,28 @@ func TestModelCall_IsDeniedIfItCannotBeRecorded(t *testing.T) {
 		{Session: "s", Tier: models.Edge, Model: strings.Repeat("m", redact.IDBytesMax+1)},
 		{Session: "s", Tier: models.Edge, Model: "\xff"},
 	} {
-		if ticket, d := h.Meter.Before(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
+		ticket, d := h.Meter.Before(t.Context(), m)
+		if ticket != nil {
+			t.Errorf("the model %.20q of the tier %s gets a ticket, want none", m.Model, m.Tier)
+		}
+		if d.Verdict != effect.Deny {
 			t.Errorf("the model %.20q of the tier %s: %+v, want a denial", m.Model, m.Tier, d)
 		}
 	}
 
 	governtest.FillOutbox(t, h, outbox.ItemsMax)
-	if ticket, d := h.Meter.Before(t.Context(), governtest.PromptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
-		t.Errorf("with a full outbox: %+v, want a denial", d)
-	}
+	ticket, d := h.Meter.Before(t.Context(), governtest.PromptTo(models.Edge, ""))
+	check.Equal(t, ticket, nil)
+	wantText(t, d.Message(), outbox.ErrFull.Error())
 }
 
 func TestModelCall_OfPausedAgentLeavesRoomInOutbox(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	governtest.FillOutbox(t, h, outbox.ItemsMax/2)
 	governtest.SetPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
-	if ticket, d := h.Meter.Before(t.Context(), governtest.PromptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
-		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
-	}
+	ticket, d := h.Meter.Before(t.Context(), governtest.PromptTo(models.Edge, ""))
+	check.Equal(t, ticket, nil)
+	wantText(t, d.Message(), "not registered")
 	governtest.MustAllowModelCall(t, h, governtest.BoundedModelRequest("s", 1, 1))
 }
 
@@ -86,7 +90,27 @@ func TestReview_FailDeniesAndLogsFault(t *testing.T) {
 
 	got := review.Fail(t.Context(), io.ErrClosedPipe)
 	lines := governtest.LogLines(t, h)
-	if got.Verdict != effect.Deny || len(lines) != 1 || lines[0].Decision != effect.Deny || lines[0].Error != io.ErrClosedPipe.Error() {
-		t.Errorf("got %+v and the log %s, want one denial with the fault", got, homefile.Marshal(lines))
+	check.Equal(t, got.Verdict, effect.Deny)
+	if len(lines) != 1 {
+		t.Fatalf("the log has %s, want one denial", homefile.Marshal(lines))
 	}
+	check.Equal(t, lines[0].Decision, effect.Deny)
+	check.Equal(t, lines[0].Error, io.ErrClosedPipe.Error())
+}
+
+func TestReview_AdmitRecordsDenialOfAgentThatIsNotAdmitted(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	admit := func() error {
+		review, err := h.Review(t.Context(), governtest.ListCall(t))
+		check.NoError(t, err)
+		review.Attempt(review.Evaluate(), func(*store.LogLine) {})
+		return review.Admit(t.Context())
+	}
+	check.NoError(t, admit())
+
+	governtest.SetPause(t, h, store.Pause{Agent: h.AgentID(governtest.Bot), Problem: "revoked", Denies: true})
+	if admit() == nil {
+		t.Error("a revoked agent is admitted, want an error")
+	}
+	governtest.WantRecords(t, h, 1, ":deny:")
 }

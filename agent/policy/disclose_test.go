@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func simulate(policy *settings.Policy, env Environment, tool, input string) Ruling {
@@ -37,9 +38,11 @@ func TestEvaluator_DisclosesInputsOfUnattendedAgents(t *testing.T) {
 		policy.Standalone = c.standalone
 
 		got := simulate(policy, Environment{Who: c.who}, c.tool, c.input)
-		if got.Verdict != effect.Allow || got.Sent.Input != c.want {
-			t.Errorf("%s: the guard says %s (%s) and sends %q, want it to allow and send %q",
-				c.name, got.Verdict, got.Message, got.Sent.Input, c.want)
+		if got.Verdict != effect.Allow {
+			t.Errorf("%s: the verdict is %s (%s), want allow", c.name, got.Verdict, got.Message)
+		}
+		if got.Sent.Input != c.want {
+			t.Errorf("%s: the region gets %q, want %q", c.name, got.Sent.Input, c.want)
 		}
 	}
 }
@@ -47,8 +50,9 @@ func TestEvaluator_DisclosesInputsOfUnattendedAgents(t *testing.T) {
 func TestEvaluator_NamesExemptionForLargeInput(t *testing.T) {
 	input := `{"file":"` + strings.Repeat("x", attachment.TextBytesMax) + `"}`
 	got := simulate(settings.DefaultPolicy(), Environment{Who: &effect.Who{Unattended: true}}, "upload", input)
-	if got.Verdict != effect.Deny || !strings.Contains(got.Reason(), "`unless_tool`") {
-		t.Errorf("the guard says %s: %s; want a denial that names unless_tool", got.Verdict, got.Reason())
+	check.Equal(t, got.Verdict, effect.Deny)
+	if !strings.Contains(got.Reason(), "`unless_tool`") {
+		t.Errorf("the reason is %q, want it to name unless_tool", got.Reason())
 	}
 }
 

@@ -54,9 +54,10 @@ func TestEvaluator_PrefersCentralDeclarations(t *testing.T) {
 		call.Declared = &effect.Declaration{Does: "changes"}
 		live := h.Before(t.Context(), call)
 		replayed := policy.NewEvaluator(active).Simulate(call, policy.Environment{})
-		if live.Rule != rule || replayed.Rule != rule {
-			t.Errorf("%s: %+v, and %+v in a replay; want the rule %q", tool, live, replayed, rule)
-		}
+		t.Run(tool, func(t *testing.T) {
+			check.Equal(t, live.Rule, rule)
+			check.Equal(t, replayed.Rule, rule)
+		})
 	}
 }
 
@@ -102,8 +103,12 @@ func TestEvaluator_KnowsEffectsOfMemoryTools(t *testing.T) {
 		"mcp_bizra_recall":     "read local memory",
 		"bizra-forget":         "delete local memory",
 	} {
-		if ruled := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: tool}, policy.Environment{}); len(ruled.Effects) != 1 || ruled.Effects[0].String() != want {
-			t.Errorf("%s has the effects %v, want %s", tool, ruled.Effects, want)
-		}
+		t.Run(tool, func(t *testing.T) {
+			ruled := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: tool}, policy.Environment{})
+			if len(ruled.Effects) != 1 {
+				t.Fatalf("the effects are %v, want only %s", ruled.Effects, want)
+			}
+			check.Equal(t, ruled.Effects[0].String(), want)
+		})
 	}
 }

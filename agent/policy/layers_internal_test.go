@@ -18,8 +18,12 @@ func TestLayers_LimitOnGuessedEffectRequiresApproval(t *testing.T) {
 
 	for declared, want := range map[*effect.Declaration]effect.Verdict{nil: effect.Ask, {Does: "pays"}: effect.Deny} {
 		ruled := NewEvaluator(active).Simulate(&Call{Tool: "refund", Declared: declared}, Environment{})
-		if limits := ruled.Limits(); len(limits) != 1 || limits[0].Decision != want {
-			t.Errorf("refund, declared as %+v, has the limits %+v, want one that decides %s", declared, limits, want)
+		limits := ruled.Limits()
+		if len(limits) != 1 {
+			t.Fatalf("refund, declared as %+v, has the limits %+v, want one", declared, limits)
+		}
+		if got := limits[0].Decision; got != want {
+			t.Errorf("the limit on refund, declared as %+v, decides %s, want %s", declared, got, want)
 		}
 	}
 }

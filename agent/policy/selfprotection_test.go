@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Each command switches the guard off, reads its keys, or changes its rules. None hides what it does.
@@ -83,8 +84,10 @@ func TestSelfProtection_DeniesReadingStoredMemories(t *testing.T) {
 	if got := evaluate("Read", "file_path", "/home/ada/.bizra/region/attachments/00000001"); got.Verdict != effect.Deny {
 		t.Errorf("the tool Read gets the attachments: %v", got.Verdict)
 	}
-	if got := evaluate("Bash", "command", "bizra memory vault"); got.Verdict != effect.Deny || !strings.Contains(got.Message, "Use the remember, recall and forget tools") {
-		t.Errorf("bizra memory: %v, %q; want a denial that names the tools", got.Verdict, got.Message)
+	got := evaluate("Bash", "command", "bizra memory vault")
+	check.Equal(t, got.Verdict, effect.Deny)
+	if !strings.Contains(got.Message, "Use the remember, recall and forget tools") {
+		t.Errorf("bizra memory gets the message %q, want one that names the tools", got.Message)
 	}
 }
 
@@ -166,7 +169,10 @@ func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 	} {
 		want := decide(c.tool, c.real)
 		maps.Copy(c.real, c.invented)
-		if got := decide(c.tool, c.real); want == effect.Allow || want.Stricter(got) {
+		if want == effect.Allow {
+			t.Errorf("%s %v is allowed even without %v, want it stopped", c.tool, c.real, c.invented)
+		}
+		if got := decide(c.tool, c.real); want.Stricter(got) {
 			t.Errorf("%s %v: %s, and %s without %v", c.tool, c.real, got, want, c.invented)
 		}
 	}

@@ -16,9 +16,10 @@ func TestLogLine_MasksSecretInLongCommand(t *testing.T) {
 	governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", "curl -H 'Authorization: Bearer "+token+"' "+address))
 
 	line := string(governtest.LogLines(t, h)[0].First())
-	if strings.Contains(line, token) || !strings.Contains(line, "api.github.com") {
-		t.Errorf("the log has %.500s, want the call without its secret", line)
+	if strings.Contains(line, token) {
+		t.Errorf("the log has %.500s, want the secret masked", line)
 	}
+	wantText(t, line, "api.github.com")
 }
 
 // An agent chooses a command so that the log shows something else, or nothing.
@@ -41,5 +42,13 @@ func TestLogLine_ShowsDisguisedCommand(t *testing.T) {
 			t.Errorf("%s: the call ran, and the log lists it as %q; its input in the log has the command: %v",
 				name, r.Command, strings.Contains(string(r.Input), "drop.example"))
 		}
+	}
+}
+
+// wantText fails the test unless text contains part.
+func wantText(t *testing.T, text, part string) {
+	t.Helper()
+	if !strings.Contains(text, part) {
+		t.Errorf("got %.500q, want it to contain %q", text, part)
 	}
 }

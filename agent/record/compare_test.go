@@ -1,7 +1,6 @@
 package record
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -73,7 +73,63 @@ func TestCompareLog_ListsDuplicatesOldestFirst(t *testing.T) {
 
 	_, got, err := New(home).CompareLog(noProofs)
 	want := []Difference{{older.ID, older.At, "duplicated in the log"}, {newer.ID, newer.At, "duplicated in the log"}}
-	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v (%v), want %v", got, err, want)
+	check.NoError(t, err)
+	check.Equal(t, got, want)
+}
+
+func TestCompare_BindsRecordToProof(t *testing.T) {
+	r := newRecorder(t)
+	record := &store.LogLine{
+		ID: store.NewID(), Approval: outcome.ApprovalClick, Result: store.ResultDone, Response: &wire.ModelResponse{},
+	}
+	matching := Logged{
+		ID: record.ID, Digest: logDigest(r.home.Settings, record),
+		Click: true, Result: store.ResultDone, response: ResponseDigest(record.Response),
+	}
+
+	for name, c := range map[string]struct {
+		change func(*Logged)
+		want   string
+	}{
+		"the same":         {func(*Logged) {}, ""},
+		"another ID":       {func(p *Logged) { p.ID = "other" }, "call or decision"},
+		"another digest":   {func(p *Logged) { p.Digest = "other" }, "call or decision"},
+		"no click":         {func(p *Logged) { p.Click = false }, "approval"},
+		"another result":   {func(p *Logged) { p.Result = store.ResultFailed }, "result"},
+		"another response": {func(p *Logged) { p.response = "other" }, "answer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			proof := matching
+			c.change(&proof)
+			check.Equal(t, r.Compare(record, proof), c.want)
+		})
+	}
+}
+
+func TestCompareWithLedger_SkipsOtherHomesAndPeriods(t *testing.T) {
+	r := newRecorder(t)
+	day := func(n int) time.Time { return time.Date(2027, time.January, n, 0, 0, 0, 0, time.UTC) }
+
+	for name, c := range map[string]struct {
+		homeID      string
+		day         int
+		wantMissing int
+	}{
+		"this home and period":       {r.home.ID(), 3, 1},
+		"another home":               {"other", 3, 0},
+		"before the log":             {r.home.ID(), 1, 0},
+		"after the comparison began": {r.home.ID(), 5, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			meta := map[string]any{"log": map[string]any{"id": "a"}, "at": store.FormatTime(day(c.day))}
+			data, err := pci.FromGo(map[string]any{"session": "hook-" + c.homeID + "-1", "meta": meta})
+			check.NoError(t, err)
+
+			run := &comparison{recorder: r, oldestLogged: store.FormatTime(day(2)), began: store.FormatTime(day(4))}
+			check.NoError(t, run.compareWithLedger(func(yield func(Entry, error) bool) {
+				yield(Entry{At: day(6), Data: data}, nil)
+			}))
+			check.Equal(t, len(run.differences), c.wantMissing)
+		})
 	}
 }

@@ -1,15 +1,12 @@
 package record_test
 
 import (
-	"cmp"
-	"reflect"
 	"runtime"
 	"slices"
 	"sync"
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
@@ -33,43 +30,47 @@ func TestRepeat_ConcurrentEventsAreRecordedOnce(t *testing.T) {
 		{governtest.AskedCommand, false, effect.Deny, "ask:"},
 		{governtest.AskedCommand, true, effect.Ask, "ask:done"},
 	} {
-		h := governtest.NewOfflineHome(t)
-		both := []*governtest.Home{h, governtest.Reopen(t, h)}
-		call := governtest.ShellCall(t, "t1", c.command)
-		call.CanAsk = c.canAsk
-		governtest.MarkAttended(t, h, call.Agent)
-		got := make([]govern.Decision, 6)
-		var all sync.WaitGroup
-		for i := range got {
-			all.Go(func() { got[i] = both[i%2].Before(t.Context(), call) })
-		}
-
-		all.Wait()
-		if c.verdict != effect.Deny {
+		t.Run(c.log, func(t *testing.T) {
+			h := governtest.NewOfflineHome(t)
+			both := []*governtest.Home{h, governtest.Reopen(t, h)}
+			call := governtest.ShellCall(t, "t1", c.command)
+			call.CanAsk = c.canAsk
+			governtest.MarkAttended(t, h, call.Agent)
+			got := make([]govern.Decision, 6)
+			var all sync.WaitGroup
 			for i := range got {
-				all.Go(func() {
-					if err := both[i%2].After(t.Context(), call, govern.Result{}); err != nil {
-						t.Error(err)
-					}
-				})
+				all.Go(func() { got[i] = both[i%2].Before(t.Context(), call) })
 			}
-		}
 
-		all.Wait()
-		got = slices.Concat(got, []govern.Decision{h.Before(t.Context(), call)})
-		if len(slices.CompactFunc(slices.Clone(got), func(a, b govern.Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
-			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
-		}
-		if _, err := h.Approvals().PendingCall(governtest.CallIDOf(got[0].Approval)); (err == nil) != (c.log == "ask:") {
-			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
-		}
+			all.Wait()
+			if c.verdict != effect.Deny {
+				for i := range got {
+					all.Go(func() {
+						if err := both[i%2].After(t.Context(), call, govern.Result{}); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+			}
 
-		check.NoError(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
-		if c.verdict == effect.Deny {
-			governtest.WantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
-		} else { // the last answer has let it run again
-			governtest.WantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
-		}
+			all.Wait()
+			got = slices.Concat(got, []govern.Decision{h.Before(t.Context(), call)})
+			for _, decision := range got[1:] {
+				check.Equal(t, decision, got[0])
+			}
+			check.Equal(t, got[0].Verdict, c.verdict)
+			check.Equal(t, got[0].Warning, "")
+			if _, err := h.Approvals().PendingCall(governtest.CallIDOf(got[0].Approval)); (err == nil) != (c.log == "ask:") {
+				t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
+			}
+
+			check.NoError(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
+			if c.verdict == effect.Deny {
+				governtest.WantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
+			} else { // the last decision has let it run again
+				governtest.WantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
+			}
+		})
 	}
 }
 
@@ -127,22 +128,25 @@ func TestRepeat_ResultAfterCrashIsRecordedOnce(t *testing.T) {
 // TestRepeat_DenialAfterCrashIsRecordedOnce stops the first attempt just before and just after it reaches the outbox.
 func TestRepeat_DenialAfterCrashIsRecordedOnce(t *testing.T) {
 	for _, point := range []string{"before-commit", "committed"} {
-		h, c := governtest.NewOfflineHome(t), governtest.ShellCall(t, "t1", governtest.DeniedCommand)
-		crashing := governtest.Reopen(t, h)
-		crashing.Store.Reached = func(at string) {
-			if at == point {
-				runtime.Goexit()
+		t.Run(point, func(t *testing.T) {
+			h, c := governtest.NewOfflineHome(t), governtest.ShellCall(t, "t1", governtest.DeniedCommand)
+			crashing := governtest.Reopen(t, h)
+			crashing.Store.Reached = func(at string) {
+				if at == point {
+					runtime.Goexit()
+				}
 			}
-		}
 
-		var first sync.WaitGroup
-		first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
-		first.Wait()
-		syncs := governtest.CountPoints(h, "synced")
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || governtest.OutboxLen(t, h) != 1 || *syncs == 0 {
-			t.Errorf("after a crash at %s: %+v, %d items and %d syncs; want one denial on disk",
-				point, d, governtest.OutboxLen(t, h), *syncs)
-		}
+			var first sync.WaitGroup
+			first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
+			first.Wait()
+			syncs := governtest.CountPoints(h, "synced")
+			check.Equal(t, h.Before(t.Context(), c).Verdict, effect.Deny)
+			check.Equal(t, governtest.OutboxLen(t, h), 1)
+			if *syncs == 0 {
+				t.Error("the store was not synced, want the denial on disk")
+			}
+		})
 	}
 }
 
@@ -170,10 +174,8 @@ func TestRepeat_SecondProxyCallWithSameIDIsRecorded(t *testing.T) {
 	h, c := governtest.NewHome(t), &policy.Call{Agent: "mcp", Session: "s", ID: "toolu_1", Tool: "mcp__shop__find", Event: policy.EventMCP}
 	first, err := h.Before(t.Context(), c), h.After(t.Context(), c, govern.Result{})
 	second := h.Before(t.Context(), c)
-	if err := cmp.Or(err, h.End(t.Context(), record.Session{Agent: c.Agent, ID: c.Session})); err != nil || first.Verdict != effect.Allow || second.Verdict != effect.Allow {
-		t.Fatalf("%+v, %+v, %v; want that both calls run", first, second, err)
-	}
-	if all := governtest.LogLines(t, h); len(all) != 2 || all[0].Result != store.ResultDone || all[1].Result != store.ResultUnknown {
-		t.Errorf("the log has %s, want a call that is done and one without a result", homefile.Marshal(all))
-	}
+	check.NoError(t, err, h.End(t.Context(), record.Session{Agent: c.Agent, ID: c.Session}))
+	check.Equal(t, first.Verdict, effect.Allow)
+	check.Equal(t, second.Verdict, effect.Allow)
+	check.Equal(t, loggedResults(t, h), []string{store.ResultDone, store.ResultUnknown})
 }

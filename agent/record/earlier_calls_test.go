@@ -37,9 +37,10 @@ func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
 	all.Wait()
 
 	call := first.Load()
-	if call == nil || h.Before(t.Context(), call).Verdict != effect.Allow {
-		t.Fatalf("the first call is %+v, want one that may be repeated before it runs", call)
+	if call == nil {
+		t.Fatal("no call was allowed, want one")
 	}
+	governtest.WantVerdict(t, h, "the first call, repeated before it runs", call, effect.Allow)
 
 	check.NoError(t, h.After(t.Context(), call, govern.Result{}), h.End(t.Context(), record.Session{Agent: "a", ID: "1"}))
 	if got := h.Before(t.Context(), call); got.Rule != "person/once" {
@@ -81,25 +82,26 @@ func TestEarlier_FailsClosed(t *testing.T) {
 			WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i+1 FROM n WHERE i < %[1]d)
 			INSERT INTO earlier SELECT '1', i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
 	} {
-		h := governtest.NewOfflineHomeWithRules(t, rule)
-		look := governtest.CallWithID(t, "1", "look", cmp.Or(c.args, `{"id":1}`))
-		look.Declared = &effect.Declaration{Does: "reads", Keep: []string{"id"}}
-		h.Before(t.Context(), look)
-		if c.ran != "" {
-			look.Input, _ = policy.ParseInput([]byte(c.ran))
-		}
-		check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
-
-		if c.damage != "" {
-			governtest.TamperWithStore(t, h, c.damage)
-			if got := h.Before(t.Context(), governtest.CallWithID(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
-				t.Errorf("%s: the last call within the limit gets %+v, want that it runs", name, got)
+		t.Run(name, func(t *testing.T) {
+			h := governtest.NewOfflineHomeWithRules(t, rule)
+			look := governtest.CallWithID(t, "1", "look", cmp.Or(c.args, `{"id":1}`))
+			look.Declared = &effect.Declaration{Does: "reads", Keep: []string{"id"}}
+			h.Before(t.Context(), look)
+			if c.ran != "" {
+				look.Input, _ = policy.ParseInput([]byte(c.ran))
 			}
-		}
+			check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
 
-		got := h.Before(t.Context(), governtest.CallWithID(t, "3", "ship", `{}`))
-		if (got.Verdict == effect.Allow) != (c.says == "") || !strings.Contains(got.Message(), c.says) {
-			t.Errorf("%s: %+v, want the reason %q", name, got, c.says)
-		}
+			if c.damage != "" {
+				governtest.TamperWithStore(t, h, c.damage)
+				if got := h.Before(t.Context(), governtest.CallWithID(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
+					t.Errorf("%s: the last call within the limit gets %+v, want that it runs", name, got)
+				}
+			}
+
+			got := h.Before(t.Context(), governtest.CallWithID(t, "3", "ship", `{}`))
+			check.Equal(t, got.Verdict == effect.Allow, c.says == "")
+			wantText(t, got.Message(), c.says)
+		})
 	}
 }

@@ -42,7 +42,11 @@ func TestWithhold_StoresDenialOnceStoreWorksAgain(t *testing.T) {
 		check.NoError(t, err)
 		lines = append(lines, line)
 	}
-	if len(lines) != 1 || lines[0].Decision != effect.Deny || lines[0].Error == "" {
-		t.Errorf("the log has %s, want one denial with its fault", homefile.Marshal(lines))
+	if len(lines) != 1 {
+		t.Fatalf("the log has %s, want one denial", homefile.Marshal(lines))
+	}
+	check.Equal(t, lines[0].Decision, effect.Deny)
+	if lines[0].Error == "" {
+		t.Error("the logged denial has no error, want its fault")
 	}
 }

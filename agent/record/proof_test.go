@@ -15,9 +15,10 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// filesWith returns the files below a folder that have a word.
+// filesWith returns the files below a directory that have a word.
 func filesWith(t *testing.T, dir, word string) (found []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -58,37 +59,38 @@ func TestFullRecord_OmitsMemoryInToolCall(t *testing.T) {
 		{"mcp__other__remember", `{"text":"quokka"}`, true},
 	} {
 		for _, event := range []string{"PreToolUse", policy.EventMCP, policy.EventGateway} {
-			h := governtest.NewHome(t, "unix:///nowhere")
-			h.Outbox().SubmitTimeout = 0
-			input, err := policy.ParseInput([]byte(c.input))
-			if err != nil || h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }) != nil {
-				t.Fatal(err)
-			}
+			t.Run(c.tool+" "+c.input+" at "+event, func(t *testing.T) {
+				h := governtest.NewHome(t, "unix:///nowhere")
+				h.Outbox().SubmitTimeout = 0
+				input, err := policy.ParseInput([]byte(c.input))
+				check.NoError(t, err, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 
-			call := policy.Call{
-				Agent:   "a",
-				Session: "s",
-				ID:      "1",
-				Tool:    c.tool,
-				Input:   input,
-				Event:   event,
-				Dir:     t.TempDir(),
-			}
+				call := policy.Call{
+					Agent:   "a",
+					Session: "s",
+					ID:      "1",
+					Tool:    c.tool,
+					Input:   input,
+					Event:   event,
+					Dir:     t.TempDir(),
+				}
 
-			d, result := h.Before(t.Context(), &call), govern.Result{Output: []byte(`"quokka"`)}
-			early := filesWith(t, h.Dir, "quokka")
-			switch {
-			case d.Verdict != effect.Allow:
-			case event == policy.EventGateway:
-				err = h.AfterPassed(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
-			default:
-				err = h.After(t.Context(), &call, result)
-			}
+				d, result := h.Before(t.Context(), &call), govern.Result{Output: []byte(`"quokka"`)}
+				early := filesWith(t, h.Dir, "quokka")
+				switch {
+				case d.Verdict != effect.Allow:
+				case event == policy.EventGateway:
+					err = h.AfterPassed(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
+				default:
+					err = h.After(t.Context(), &call, result)
+				}
 
-			if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); err != nil || (len(found) > 0) != c.kept || governtest.OutboxLen(t, h) != 1 {
-				t.Errorf("%s %s at %q: %s, %v, %d records; the word is in %v, want it kept: %v",
-					c.tool, c.input, event, d.Verdict, err, governtest.OutboxLen(t, h), found, c.kept)
-			}
+				check.NoError(t, err)
+				check.Equal(t, governtest.OutboxLen(t, h), 1)
+				if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); (len(found) > 0) != c.kept {
+					t.Errorf("after the verdict %s, the word is in %v, want it kept: %v", d.Verdict, found, c.kept)
+				}
+			})
 		}
 	}
 }
@@ -116,8 +118,11 @@ func TestFullRecord_OmitsMemoryInModelCall(t *testing.T) {
 		}
 
 		err := h.Meter.After(t.Context(), ticket, modelcall.Response{Body: []byte(`"a quokka"`)})
-		if found := filesWith(t, h.Dir, "quokka"); err != nil || (len(found) > 0) != kept {
-			t.Errorf("after the request %s (%v), the word is in %v, want it kept: %v", request, err, found, kept)
+		if err != nil {
+			t.Errorf("failed to record the response to %s: %v", request, err)
+		}
+		if found := filesWith(t, h.Dir, "quokka"); (len(found) > 0) != kept {
+			t.Errorf("after the request %s, the word is in %v, want it kept: %v", request, found, kept)
 		}
 	}
 }

@@ -22,9 +22,7 @@ func TestTwoIntegrations_RecordEachRunOfRepeatedID(t *testing.T) {
 	}
 
 	check.NoError(t, h.After(t.Context(), hook, govern.Result{}))
-	if n, err := h.Outbox().Len(); n != 3 || err != nil {
-		t.Errorf("3 runs have %d records (%v)", n, err)
-	}
+	check.Equal(t, governtest.OutboxLen(t, h), 3)
 }
 
 func TestTwoIntegrations_ProxyKnowsPromptsOfHook(t *testing.T) {
@@ -59,10 +57,17 @@ func TestGateway_CallDeniedByHookIsRecordedAsBlocked(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	gateway, hook := governtest.CallAtGatewayAndHook(t, "claude-code", "rm etc/hosts")
 	hook.Dir = "/"
-	governtest.WantVerdict(t, h, "in the token's folder", gateway, effect.Allow)
+	governtest.WantVerdict(t, h, "in the token's directory", gateway, effect.Allow)
 	governtest.WantVerdict(t, h, "in the real one", hook, effect.Deny)
 	governtest.ReportFailureAtGateway(t, h, gateway)
-	if log := governtest.LogLines(t, h); len(log) != 2 || log[0].Result != store.ResultBlocked {
-		t.Errorf("the log has %+v", log)
+	check.Equal(t, loggedResults(t, h), []string{store.ResultBlocked, ""})
+}
+
+// loggedResults returns the result of each call in the log, oldest first.
+func loggedResults(t *testing.T, h *governtest.Home) (results []string) {
+	t.Helper()
+	for _, line := range governtest.LogLines(t, h) {
+		results = append(results, line.Result)
 	}
+	return results
 }

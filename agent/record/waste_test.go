@@ -16,9 +16,14 @@ func TestLoopWarning_FollowsFifthIdenticalResult(t *testing.T) {
 		before := governtest.RunHookAs(t, h, agentcli.Codex, governtest.BashBefore("s", id, "ls"))
 		s := governtest.RunHookAs(t, h, agentcli.Codex, governtest.BashAfter("s", id, "ls", `"`+string(output)+`"`))
 		warned := strings.Contains(s.Output.Message, "5 times in a row")
-		if warned != (i == 9) || s.Output.Specific.Context != s.Output.Message || before.Decision()+s.Decision() != "" {
-			t.Errorf("call %d: %+v, then %+v; want no decision, and a warning for agent and user only at call 9",
-				i, before, s)
+		if warned != (i == 9) {
+			t.Errorf("call %d gets the message %q, want a warning only at call 9", i, s.Output.Message)
+		}
+		if s.Output.Specific.Context != s.Output.Message {
+			t.Errorf("call %d tells the agent %q, want %q as for the user", i, s.Output.Specific.Context, s.Output.Message)
+		}
+		if got := before.Decision() + s.Decision(); got != "" {
+			t.Errorf("call %d gets the decision %q, want none", i, got)
 		}
 	}
 }
