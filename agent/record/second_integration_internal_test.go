@@ -96,3 +96,12 @@ func TestMatchesWritten_RequiresSameTool(t *testing.T) {
 	check.Equal(t, r.MatchesWritten(call, "refund", call.Input), true)
 	check.Equal(t, r.MatchesWritten(call, "pay", call.Input), false)
 }
+
+func TestFindGatewayCall_RequiresSameAgent(t *testing.T) {
+	r, call := newRecorder(t), refundCall(policy.EventGateway)
+	savePending(t, r, allowedAttempt(r, call).Pending)
+	check.Equal(t, check.Must(r.FindGatewayCall(call)) != nil, true)
+
+	call.Agent = "b"
+	check.Equal(t, check.Must(r.FindGatewayCall(call)), nil)
+}
