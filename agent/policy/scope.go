@@ -23,14 +23,14 @@ type Scope struct {
 // Covers reports whether a tool call is within a scope: no other rule matches it, and it stays in the project. The call
 // may name files of other projects only if the rule is about such files.
 func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
-	live := liveCall(call, facts.Own)
-	live.FalseAlarm = facts.IsFalseAlarm
+	guardCall := localGuardCall(call, facts.Own)
+	guardCall.FalseAlarm = facts.IsFalseAlarm
 
-	stays := true
+	staysInProject := true
 	lookups := 0
-	unplaced := e.guard.Visit(live, func(path string, runsThere bool) {
+	unplaced := e.guard.Visit(guardCall, func(path string, runsThere bool) {
 		lookups += strings.Count(path, "/")
-		stays = stays && lookups <= ScopeLookupsMax && scope.coversPath(path, runsThere)
+		staysInProject = staysInProject && lookups <= ScopeLookupsMax && scope.coversPath(path, runsThere)
 	})
 
 	// An effect in the home or the system is outside by its nature, and the person has approved a rule that says so.
@@ -38,17 +38,19 @@ func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
 		isOutside := found.Where == effect.InHome || found.Where == effect.InSystem || found.Where == effect.InCache
 		return isOutside && slices.Contains(scope.Match.Where, found.Where)
 	})
+
+	// If the rule matches any other effect whose place is unknown, that effect may be outside the project.
 	approvedRule := effect.Rule{Name: scope.Rule, Decision: effect.Ask, Match: scope.Match}
 	elsewhere := effect.Call{Tool: call.Tool, Effects: unplaced}
 	if len(unplaced) > 0 && effect.Decide([]effect.Rule{approvedRule}, elsewhere).Verdict != effect.Allow {
 		return false
 	}
 
-	ruled := e.evaluate(facts.subjectOf(call), live)
-	isOther := func(rule *effect.Rule) bool {
+	ruled := e.evaluateToolCall(facts.newSubject(call), guardCall)
+	isOtherRule := func(rule *effect.Rule) bool {
 		return rule.Name != scope.Rule || !settings.SameMatch(rule.Match, scope.Match)
 	}
-	return stays && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOther)
+	return staysInProject && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOtherRule)
 }
 
 // coversPath reports whether a call within the scope may name a path, or run a program in it.

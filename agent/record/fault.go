@@ -27,7 +27,8 @@ func Explain(fault error) string {
 	return fault.Error()
 }
 
-// StoreFault stores an attempt with the verdict that the agent gets because of a fault, as far as that is possible.
+// StoreFault stores an attempt with the verdict that the agent gets because of a fault. It is best effort: a denial
+// that cannot be stored waits in memory for [Recorder.StoreLateDenials].
 func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.Verdict, fault error) {
 	if errors.Is(fault, store.ErrNotSynced) { // the store has the attempt
 		return
@@ -35,8 +36,8 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	att.Line.Error = format.Truncate(fault.Error(), store.ErrorMax)
 
 	if verdict == effect.Allow {
-		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the answer has a warning
-			att.log(tx)
+		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the decision already has a warning
+			att.writeLogLine(tx)
 			att.Pending.save(tx)
 			return nil
 		})
@@ -46,27 +47,28 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	// A denial may stay in memory for long, so it keeps only what its record needs, and not the input.
 	denied := &Attempt{Line: att.Line, Pending: att.Pending}
 	denied.Line.Micros = max(time.Since(att.Began).Microseconds(), 1)
-	r.unstored.add(denied)
+	r.lateDenials.add(denied)
 	r.StoreLateDenials(ctx)
 }
 
-// unstoredMax limits the denials that wait in memory. Further ones get no record.
-const unstoredMax = 256
+// lateDenialsMax limits the denials that wait in memory. Further ones get no record.
+const lateDenialsMax = 256
 
-// unstoredDenials has the calls that were denied because of a fault, until the store works again or the process ends.
-type unstoredDenials struct {
+// denialQueue holds the calls that were denied because of a fault, until the store works again or the process ends.
+type denialQueue struct {
 	mu       sync.Mutex
 	attempts []*Attempt
 }
 
-func (u *unstoredDenials) add(attempts ...*Attempt) {
+// add queues attempts, and drops those beyond [lateDenialsMax].
+func (u *denialQueue) add(attempts ...*Attempt) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	room := unstoredMax - len(u.attempts)
+	room := lateDenialsMax - len(u.attempts)
 	u.attempts = append(u.attempts, attempts[:min(len(attempts), room)]...)
 }
 
-func (u *unstoredDenials) takeAll() []*Attempt {
+func (u *denialQueue) takeAll() []*Attempt {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	taken := u.attempts
@@ -76,7 +78,7 @@ func (u *unstoredDenials) takeAll() []*Attempt {
 
 // StoreLateDenials stores the denials that wait in memory, until one fails.
 func (r *Recorder) StoreLateDenials(ctx context.Context) {
-	attempts := r.unstored.takeAll()
+	attempts := r.lateDenials.takeAll()
 	for i, att := range attempts {
 		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
 			// With a full outbox, the line in the log is all that can be stored.
@@ -86,7 +88,7 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 			return nil
 		})
 		if err != nil && !errors.Is(err, store.ErrNotSynced) {
-			r.unstored.add(attempts[i:]...)
+			r.lateDenials.add(attempts[i:]...)
 			return
 		}
 	}
@@ -96,21 +98,22 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 	}
 }
 
+// storeFaultDenial logs a call that was denied because of a fault, and adds its record to the outbox.
 func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
 	const reason = "the hook failed to process a tool call"
 
 	// The ledger has the digest of the first line, so a second line must say that the call did not run.
 	if att.Pending.InLedger() {
-		att.log(tx)
-		return r.finishUnreported(tx, att.Pending, store.ResultBlocked, reason)
+		att.writeLogLine(tx)
+		return r.completeUnreported(tx, att.Pending, store.ResultBlocked, reason)
 	}
-	return r.withhold(tx, att, reason, att.Line.Error)
+	return r.storeWithheld(tx, att, reason, att.Line.Error)
 }
 
 // Withhold records a call that is denied for another reason than a rule, and submits the record. After an error, the
 // denial is stored as [Recorder.StoreFault] does.
 func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) error {
-	err := r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.withhold(tx, att, reason, "") })
+	err := r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeWithheld(tx, att, reason, "") })
 	if err != nil {
 		r.StoreFault(ctx, att, effect.Deny, err)
 		return err
@@ -120,15 +123,15 @@ func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) er
 	return nil
 }
 
-// withhold logs and records a call that is denied for another reason than a rule. fault may be "".
-func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) error {
+// storeWithheld logs a call that is denied for a reason other than a rule, and adds it to the outbox. fault may be "".
+func (r *Recorder) storeWithheld(tx *store.Tx, att *Attempt, reason, fault string) error {
 	att.Line.Decision = effect.Deny
 	att.Line.Overruled = nil
 	att.Line.PendingID = ""
 	att.Line.Awaits = ""
-	att.log(tx)
+	att.writeLogLine(tx)
 
-	data := att.Pending.suspended(reason)
+	data := att.Pending.suspendedStepData(reason)
 	data.Approval = ""
 	data.Meta.Log.Digest = logDigest(r.home.Settings, att.Line) // the line has changed since the step was made
 	data.Meta.Verdict = wire.VerdictWithheld
@@ -137,7 +140,7 @@ func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) er
 
 	turn := tx.Turn(att.Pending.CLI)
 	turn.Withheld++
-	return r.home.Outbox().Add(tx, turn, att.Pending.item(store.ItemWithheld, data.Step()))
+	return r.home.Outbox().Add(tx, turn, att.Pending.outboxItem(store.ItemWithheld, data.Step()))
 }
 
 // ruleNotAdmitted takes the place of a rule's name if a call is denied because its agent is not admitted.
@@ -145,19 +148,21 @@ const ruleNotAdmitted = "not-admitted"
 
 // StoreNotAdmitted logs the denial of a call whose agent the region does not admit. Its record waits with the agent's
 // others.
-func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error) {
+func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admissionErr error) {
 	att.Line.Decision = effect.Deny
 	att.Line.Rule = ruleNotAdmitted
-	att.Line.Message = why.Error()
+	att.Line.Message = admissionErr.Error()
 	att.Line.Part = ""
 
 	// An agent that tries again and again must not fill the outbox of the others.
 	err := r.home.Outbox().CheckRoomFor(att.Call.Agent)
 	if err == nil {
 		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
-			return r.withhold(tx, att, "the region accepted no records from the agent", "the agent was not admitted")
+			const reason = "the region accepted no records from the agent"
+			return r.storeWithheld(tx, att, reason, "the agent was not admitted")
 		})
 	}
+	// With a full disk, the denial waits in memory. After any other failure, it gets only a log line.
 	if IsDiskFull(err) {
 		r.StoreFault(ctx, att, effect.Deny, err)
 	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
@@ -168,7 +173,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error
 	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
 }
 
-// ExplainUnsent says that a request to a model is denied because of a fault.
+// ExplainUnsent returns the message for a model request that is denied because of a fault.
 func ExplainUnsent(fault error) string {
 	return "bizra blocked this request because it can't be recorded: " + Explain(fault)
 }

@@ -33,26 +33,28 @@ func (r *Recorder) FirstIntegration(att *Attempt) (first *Pending, err error) {
 // findFirstIntegration returns the pending call of another integration with the same id, tool and input, or nil.
 func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 	call := att.Call
+	// The gateway is always the first to see a call.
 	if call.ID == "" || call.Event == policy.EventGateway {
 		return nil
 	}
 
 	for _, first := range decodePending(tx.PendingWithKey(att.Pending.Key)) {
-		if !first.isOpenTo(call) {
+		if !first.canBeJoinedBy(call) {
 			continue
 		}
 		if first.Data.Meta.Event != call.Event && first.Input == att.Pending.Input && call.HasTool(first.Tool) {
 			return first
 		}
-		if first.Gist != "" && first.Gist == gist(r.home.Settings, call.Tool, call.Input) {
+		// The gateway saw the call as the model wrote it, which may differ from what the CLI shows to its hook.
+		if first.MatchDigest != "" && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
 			return first
 		}
 	}
-	return r.findAtGateway(tx, att)
+	return r.findGatewayCallForSDK(tx, att)
 }
 
-// unevaluated returns just enough of an attempt for [Recorder.findFirstIntegration].
-func (r *Recorder) unevaluated(call *policy.Call) *Attempt {
+// newUnevaluatedAttempt returns just enough of an attempt for [Recorder.findFirstIntegration].
+func (r *Recorder) newUnevaluatedAttempt(call *policy.Call) *Attempt {
 	return r.NewAttempt(call, &policy.Ruling{}, &store.LogLine{}, time.Time{})
 }
 
@@ -63,30 +65,30 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 		return call.ConversationName()
 	}
 
-	first, err := r.FirstIntegration(r.unevaluated(call))
+	first, err := r.FirstIntegration(r.newUnevaluatedAttempt(call))
 	if err != nil || first == nil {
 		return call.ConversationName()
 	}
 	return first.CLI
 }
 
-// isOpenTo reports whether a call with the same id can be this one, as a further integration sees it.
-func (p *Pending) isOpenTo(call *policy.Call) bool {
+// canBeJoinedBy reports whether call, which has the same ID, may be this pending call as another integration sees it.
+func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 	// Only a proxy does not know the CLI's session.
 	if call.Event != policy.EventMCP {
 		return p.CLI == call.Session
 	}
 
-	// A proxy asks once for each run, so a second question means that its client has repeated the id. But it may be
+	// A proxy asks once for each run, so a second attempt means that its client has repeated the id. But it may be
 	// the third integration, after the gateway and a hook.
 	second := p.Data.Meta.Second
 	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
 }
 
-// gist returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
-// only the command or the patch, under other names, and Claude Code adds a default.
-func gist(active *settings.Settings, tool string, input pci.Value) string {
+// matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks.
+func matchDigest(active *settings.Settings, tool string, input pci.Value) string {
 	arguments := leaderanalysis.Arguments(input)
+	// Codex shows only the command or the patch, under other names.
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
 		return active.KeyedDigest("command", command)
 	}
@@ -94,6 +96,7 @@ func gist(active *settings.Settings, tool string, input pci.Value) string {
 		return active.KeyedDigest("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
 	}
 
+	// Claude Code adds the default of replace_all.
 	fields := redact.Fields(input)
 	if arguments["replace_all"] == false {
 		delete(fields, "replace_all")
@@ -104,28 +107,30 @@ func gist(active *settings.Settings, tool string, input pci.Value) string {
 	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, fields})))
 }
 
-// takeOver ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
-// became of the call.
-func (r *Recorder) takeOver(tx *store.Tx, first *Pending, call *policy.Call) error {
+// supersedeGatewayCall records the gateway's pending call as blocked, if a hook does not simply allow it. The hook's
+// own record says what became of the call. It does nothing for other pairs of integrations.
+func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *policy.Call) error {
 	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
 		return nil
 	}
-	return r.finishUnreported(tx, first, store.ResultBlocked, "the gateway allowed a tool call, but a hook blocked it")
+
+	const reason = "the gateway allowed a tool call, but a hook blocked it"
+	return r.completeUnreported(tx, first, store.ResultBlocked, reason)
 }
 
-// PassedByGateway returns the pending call with the agent, the session and the id of a call, if the gateway has passed
-// it and no integration has reported its result. Otherwise it returns nil.
-func (r *Recorder) PassedByGateway(call *policy.Call) (*Pending, error) {
+// FindGatewayCall returns the pending call with the agent, session and ID of call, if the gateway has allowed it and no
+// integration has reported its result. Otherwise it returns nil.
+func (r *Recorder) FindGatewayCall(call *policy.Call) (*Pending, error) {
 	var pending *Pending
 	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
-	if err != nil || pending == nil || pending.Gist == "" || pending.Agent != r.home.AgentID(call.Agent) {
+	if err != nil || pending == nil || pending.MatchDigest == "" || pending.Agent != r.home.AgentID(call.Agent) {
 		return nil, err
 	}
 	return pending, nil
 }
 
-// join adds what the second integration knows to the first one's pending call.
-func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
+// mergeIntoFirst adds what the second integration knows to the first one's pending call.
+func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKeys) {
 	// The hook reports the result in its own session, so the proxy's report must count as a repeat.
 	if second.Call.Event == policy.EventMCP {
 		tx.PutResponse(keys.result, store.Response{Record: first.Record})
@@ -140,34 +145,35 @@ func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
 	}
 
 	first.Input = second.Pending.Input // the result comes with this form of the input
-	describeTool(second.Call, &first.Data.Meta)
+	addToolToMeta(second.Call, &first.Data.Meta)
 	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.Call.Event, Effects: second.Ruling.Effects}
 	first.save(tx)
-	second.keepAsEarlier(tx, first.Record)
+	second.addToEarlierCalls(tx, first.Record)
 }
 
-// findAtGateway returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
-// An SDK has its own ids and sessions, so the tool and the arguments must be equal, and the agent or the folder.
-func (r *Recorder) findAtGateway(tx *store.Tx, att *Attempt) *Pending {
+// findGatewayCallForSDK returns the pending gateway call that an SDK's attempt is about, or nil. An SDK has its own IDs
+// and sessions, so the tool and the arguments must be equal, and the agent or the directory.
+func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	if !att.Call.FromSDK() {
 		return nil
 	}
 	offered := decodePending(tx.PendingOffered(att.Call.Tool))
-	if isRepeat := len(offered) > 0 && len(pendingLike(tx, att.Call)) > 0; isRepeat {
+	// An SDK that repeats its own pending call must not claim a second one of the gateway.
+	if isRepeat := len(offered) > 0 && len(pendingWithSameKey(tx, att.Call)) > 0; isRepeat {
 		return nil
 	}
 
 	for _, first := range slices.Backward(offered) {
 		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
-		if sameProgram && !first.IsForAnother(att.Call) && r.wasWrittenAs(att.Call, first.Arguments) {
+		if sameProgram && !first.IsForAnother(att.Call) && r.matchesModelArguments(att.Call, first.Arguments) {
 			return first
 		}
 	}
 	return nil
 }
 
-// IsForAnother reports whether a call was submitted ahead for another conversation or context than an SDK's call has.
-// That shows only if both integrations know one.
+// IsForAnother reports whether the pending call was submitted ahead for a different conversation or context than an
+// SDK's call has. It compares only what both integrations know.
 func (p *Pending) IsForAnother(call *policy.Call) bool {
 	if p.Request == nil {
 		return false
@@ -191,18 +197,19 @@ func (p *Pending) IsForAnother(call *policy.Call) bool {
 	return err == nil && len(call.Context.Fields()) > 0 && facts.Canonical() != call.Context.Canonical()
 }
 
-// MatchesWritten reports whether a call is the one that a model wrote with a tool and an input.
+// MatchesWritten reports whether call is the one that a model wrote as tool and written, although a framework or CLI
+// may have added defaults or renamed it.
 func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Value) bool {
 	active := r.home.Settings
-	sameCall := call.HasTool(tool) && r.wasWrittenAs(call, argumentDigests(active, written, nil))
-	return sameCall || gist(active, tool, written) == gist(active, call.Tool, call.Input)
+	sameCall := call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil))
+	return sameCall || matchDigest(active, tool, written) == matchDigest(active, call.Tool, call.Input)
 }
 
 // argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
 const argumentsMax = 64
 
-// argumentDigests returns a digest of each argument with its name, except for some. It returns nil for an input that is
-// no object, or has too many.
+// argumentDigests returns a digest of each argument's name and value, omitting the names in except. It returns nil if
+// input is not an object, or has more than [argumentsMax] arguments.
 func argumentDigests(active *settings.Settings, input pci.Value, except []string) []string {
 	const digits, exactMax = 32, 1 << 53
 
@@ -227,11 +234,12 @@ func argumentDigests(active *settings.Settings, input pci.Value, except []string
 	return digests
 }
 
-// wasWrittenAs reports whether a call has all arguments that a model wrote, and adds only defaults.
-func (r *Recorder) wasWrittenAs(call *policy.Call, written []string) bool {
+// matchesModelArguments reports whether a call has all arguments that a model wrote, and adds only defaults. written is
+// a result of [argumentDigests].
+func (r *Recorder) matchesModelArguments(call *policy.Call, written []string) bool {
 	all := argumentDigests(r.home.Settings, call.Input, nil)
-	chosen := argumentDigests(r.home.Settings, call.Input, call.Defaults)
-	return all != nil && written != nil && containsAll(all, written) && containsAll(written, chosen)
+	nonDefault := argumentDigests(r.home.Settings, call.Input, call.Defaults)
+	return all != nil && written != nil && containsAll(all, written) && containsAll(written, nonDefault)
 }
 
 func containsAll(set, elements []string) bool {
