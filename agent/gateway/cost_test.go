@@ -25,7 +25,7 @@ func TestCost_RecordsAllBilledUsage(t *testing.T) {
 	writing := strings.Replace(streamStart, "70", `70,"cache_creation_input_tokens":1000,"output_tokens":1`, 1)
 	endingWith := func(counts string) string { return strings.Replace(streamEnd, `"output_tokens":3`, counts, 1) }
 
-	for _, c := range []struct{ path, answer, want string }{
+	for _, c := range []struct{ path, response, want string }{
 		{
 			pathMessages,
 			message + `,"iterations":[{"input_tokens":50000,"output_tokens":100},{"input_tokens":100,"output_tokens":10}]}}`,
@@ -59,15 +59,15 @@ func TestCost_RecordsAllBilledUsage(t *testing.T) {
 		{"/v1/responses", message + `},"output":[{"type":"image_generation_call"}]}`, "about " + plain},
 		{"/v1/embeddings", `{"usage":{"total_tokens":100}}`, "100 in, 0 out, $0.0003"},
 	} {
-		if strings.HasPrefix(c.answer, "{") {
-			next <- respondWith(http.StatusOK, c.answer)
+		if strings.HasPrefix(c.response, "{") {
+			next <- respondWith(http.StatusOK, c.response)
 		} else {
-			next <- streamEvents(c.answer)
+			next <- streamEvents(c.response)
 		}
 
 		_, header := h.expectStatus(http.StatusOK, c.path, requestBody("m", ""))
 		if got := describe.Usage(h.awaitRecord(header.Get(HeaderProof)).Response); got != c.want {
-			t.Errorf("%s is recorded as %q, want %q", c.answer, got, c.want)
+			t.Errorf("%s is recorded as %q, want %q", c.response, got, c.want)
 		}
 	}
 }

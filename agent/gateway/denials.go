@@ -21,16 +21,16 @@ const (
 // failsOnUnknownTools reports whether a client is the OpenAI Agents SDK. One that lies gets no denied call either way.
 func failsOnUnknownTools(userAgent string) bool { return strings.HasPrefix(userAgent, "Agents/") }
 
-// converse answers a request.
-func (g *gateway) converse(ex *exchange) {
+// serveWithHiddenDenials answers a request.
+func (g *gateway) serveWithHiddenDenials(ex *exchange) {
 	isTurn := ex.r.URL.Path == ex.api.Path()
 	if !isTurn || !failsOnUnknownTools(ex.r.UserAgent()) || !ex.request.CanHideDenials() {
-		g.route(ex)
+		g.tryTargets(ex)
 		return
 	}
 
-	topic := ex.request.Topic()
-	stored := ex.request.Stored()
+	topic := ex.request.FirstMessageDigest()
+	stored := ex.request.HasStoredHistory()
 	ex.request = ex.request.WithEarlierDenials(func(id string) []dialect.Denial {
 		earlier := g.hidden.get(ex.hiddenKey(id))
 		if earlier.topic != topic && !stored {
@@ -50,7 +50,7 @@ func (g *gateway) converse(ex *exchange) {
 
 	for range roundsMax {
 		before := len(withheld)
-		g.route(ex)
+		g.tryTargets(ex)
 		if len(withheld) == before || ex.r.Context().Err() != nil {
 			return
 		}
@@ -63,7 +63,7 @@ func (g *gateway) converse(ex *exchange) {
 }
 
 // hiddenKey names a call that a client has received.
-type hiddenKey struct{ agent, folder, call string }
+type hiddenKey struct{ agent, dir, call string }
 
 func (x *exchange) hiddenKey(call string) hiddenKey {
 	return hiddenKey{x.token.Agent, x.token.Dir, call}

@@ -34,9 +34,9 @@ func TestDenials_HiddenFromAgentsSDK(t *testing.T) {
 		})
 		h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
 
-		answer, _ := h.expectStatus(http.StatusOK, pathChat, requestBody("m", `"stream":true,`), "User-Agent", "Agents/Python 1")
-		if !strings.Contains(answer, c.want) || strings.Contains(answer, "tool_calls") {
-			t.Errorf("after %d denials, the client got %s; want %s", c.denials, answer, c.want)
+		response, _ := h.expectStatus(http.StatusOK, pathChat, requestBody("m", `"stream":true,`), "User-Agent", "Agents/Python 1")
+		if !strings.Contains(response, c.want) || strings.Contains(response, "tool_calls") {
+			t.Errorf("after %d denials, the client got %s; want %s", c.denials, response, c.want)
 		}
 	}
 }
@@ -79,9 +79,9 @@ func TestDenials_LocateSecretWithoutQuotingIt(t *testing.T) {
 		{dialect.Chat, `"tools":[TEXT]`, "outside its messages"},
 	} {
 		body := `{"model":"m",` + strings.Replace(c.fields, "TEXT", `"1\ta\n2\t`+token+`"`, 1) + "}"
-		answer, _ := h.expectStatus(http.StatusForbidden, c.api.Path(), body)
-		if !strings.Contains(answer, c.want) || strings.Contains(answer, token[4:]) {
-			t.Errorf("%s: got %s, want %q without the value", c.fields, answer, c.want)
+		response, _ := h.expectStatus(http.StatusForbidden, c.api.Path(), body)
+		if !strings.Contains(response, c.want) || strings.Contains(response, token[4:]) {
+			t.Errorf("%s: got %s, want %q without the value", c.fields, response, c.want)
 		}
 	}
 	h.expectNotStored(token[4:])

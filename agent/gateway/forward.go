@@ -29,8 +29,8 @@ type failure struct {
 	proof  string
 }
 
-// targets returns where a request may go, in the order in which to try.
-func (g *gateway) targets(ex *exchange) ([]models.Target, error) {
+// findTargets returns where a request may go, in the order in which to try.
+func (g *gateway) findTargets(ex *exchange) ([]models.Target, error) {
 	if ex.noModel {
 		return g.registry.RouteToBackend(string(ex.api), cmp.Or(ex.r.Header.Get(HeaderBackend), ex.token.Passthrough))
 	}
@@ -49,9 +49,9 @@ func (x *exchange) refuseRoute(err error) {
 	}
 }
 
-// route tries the targets of a request in their order, until one begins to answer.
-func (g *gateway) route(ex *exchange) {
-	targets, err := g.targets(ex)
+// tryTargets tries the targets of a request in their order, until one begins to answer.
+func (g *gateway) tryTargets(ex *exchange) {
+	targets, err := g.findTargets(ex)
 	if err != nil {
 		ex.refuseRoute(err)
 		return
@@ -59,8 +59,8 @@ func (g *gateway) route(ex *exchange) {
 
 	key := sessionKey{ex.token.Agent, ex.session, ex.token.Dir}
 	first := targets[0].Backend.Name
-	g.sessions.count(key, 1)
-	defer g.sessions.count(key, -1)
+	g.sessions.countInFlight(key, 1)
+	defer g.sessions.countInFlight(key, -1)
 
 	g.reportResults(ex)
 	defer ex.reporting.Wait()
@@ -68,7 +68,7 @@ func (g *gateway) route(ex *exchange) {
 	// A pinned request continues what a backend has stored or signed. It goes only to the backend that answered last,
 	// or else to the first.
 	if ex.request.Pinned {
-		earlier := g.sessions.backend(ex.session, ex.request.Model)
+		earlier := g.sessions.pinnedBackend(ex.session, ex.request.Model)
 		at := slices.IndexFunc(targets, func(t models.Target) bool { return t.Backend.Name == earlier })
 		at = max(at, 0)
 		targets = targets[at : at+1]
@@ -78,9 +78,9 @@ func (g *gateway) route(ex *exchange) {
 	var shown *failure
 	for _, t := range targets {
 		t.Why = strings.Join(append([]string{t.Why}, reasons...), "; ")
-		f := g.try(ex, &t)
+		f := g.tryTarget(ex, &t)
 		if f == nil {
-			g.sessions.answered(ex.session, ex.request.Model, t.Backend.Name, t.Backend.Name != first)
+			g.sessions.pinBackend(ex.session, ex.request.Model, t.Backend.Name, t.Backend.Name != first)
 			return
 		}
 
@@ -117,49 +117,49 @@ func reportFailure(ex *exchange, shown *failure, unusable []models.Skipped, reas
 		return
 	}
 
-	ex.reply(shown.status, shown.header, shown.body)
+	ex.writeResponse(shown.status, shown.header, shown.body)
 }
 
-func (x *exchange) reply(status int, h http.Header, body []byte) {
+func (x *exchange) writeResponse(status int, h http.Header, body []byte) {
 	maps.Copy(x.w.Header(), h)
 	x.w.WriteHeader(status)
 	_, _ = x.w.Write(body) // the client may be gone
 }
 
-// try evaluates, sends and records a request to one target. It returns nil if the client has received an answer, or a
+// tryTarget evaluates, sends and records a request to one target. It returns nil if the client has received an answer, or a
 // part of one.
-func (g *gateway) try(ex *exchange, t *models.Target) *failure {
+func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 	request := ex.request.WithModel(t.Model)
-	out, keys, err := g.outgoing(ex, t, request)
+	out, keys, err := g.buildBackendRequest(ex, t, request)
 	if err != nil {
 		return &failure{status: http.StatusForbidden, reason: err.Error()}
 	}
 
-	call := modelCall(ex, t, request)
+	call := describeModelCall(ex, t, request)
 	ticket, d := g.meter.Before(ex.r.Context(), call)
 	if ticket == nil {
 		return &failure{status: http.StatusForbidden, reason: d.Message(), proof: d.Record}
 	}
 
-	var answer modelcall.Response
+	var response modelcall.Response
 
 	// After writes its error to the log.
-	defer func() { _ = g.meter.After(ex.r.Context(), ticket, answer) }()
+	defer func() { _ = g.meter.After(ex.r.Context(), ticket, response) }()
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
-	failed := g.send(ex, t, out, request, &answer)
+	failed := g.send(ex, t, out, request, &response)
 	if ex.free != "" { // a stored answer repeats the counts that were recorded when it was made
-		answer = modelcall.Response{Body: answer.Body, Interrupted: answer.Interrupted}
+		response = modelcall.Response{Body: response.Body, Interrupted: response.Interrupted}
 	}
-	g.addReceipt(out.Context(), t, &answer)
+	g.addReceipt(out.Context(), t, &response)
 	if t.Backend.Peer != "" {
-		limitCounts(&answer, call.InputMax, call.OutputMax)
+		clampUsage(&response, call.InputMax, call.OutputMax)
 	}
 
 	if failed == nil {
 		// An error in a stream may quote the key.
 		for _, key := range keys {
-			answer.Body = bytes.ReplaceAll(answer.Body, []byte(key), []byte("[key]"))
+			response.Body = bytes.ReplaceAll(response.Body, []byte(key), []byte("[key]"))
 		}
 		return nil
 	}
@@ -171,21 +171,21 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	}
 
 	failed.proof = ticket.ID
-	answer.Error = failed.reason
-	answer.Body = failed.body
+	response.Error = failed.reason
+	response.Body = failed.body
 	if ex.r.Context().Err() != nil && failed.header == nil {
 		// The client has left, but the backend has probably read the prompt, and charges for it.
-		answer.Error = ""
-		answer.Interrupted = true
-		answer.Estimated = true
-		answer.InputTokens = cmp.Or(answer.InputTokens, min(request.EstimatedInput(), call.InputMax))
+		response.Error = ""
+		response.Interrupted = true
+		response.Estimated = true
+		response.InputTokens = cmp.Or(response.InputTokens, min(request.EstimatedInput(), call.InputMax))
 	}
 
 	return failed
 }
 
-// modelCall describes a request to a target for the meter.
-func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *modelcall.Request {
+// describeModelCall describes a request to a target for the meter.
+func describeModelCall(ex *exchange, t *models.Target, request *dialect.Request) *modelcall.Request {
 	call := &modelcall.Request{
 		Agent:        ex.token.Agent,
 		Session:      ex.session,
@@ -240,14 +240,14 @@ func (g *gateway) send(
 	defer plain.Close()
 
 	response.Body = plain
-	response.Header = only(response.Header, "Content-Type", "Retry-After", "X-Should-Retry", "Request-Id",
+	response.Header = filterHeaders(response.Header, "Content-Type", "Retry-After", "X-Should-Retry", "Request-Id",
 		"X-Request-Id", "X-Ratelimit-", "Anthropic-", "Openai-", "X-Codex-")
 
 	switch status := response.StatusCode; {
 	case status >= http.StatusBadRequest:
 		return readFailure(response, t, ex.api)
 	case ex.noCalls && status >= http.StatusOK && status < http.StatusMultipleChoices:
-		return ex.passUnread(response, recorded)
+		return ex.passUnparsed(response, recorded)
 	case status != http.StatusOK:
 		// A redirect is not passed on, because the client would follow it with its token.
 		return &failure{
@@ -256,7 +256,7 @@ func (g *gateway) send(
 		}
 	}
 
-	a, err := dialect.Relay(ex.w, response, request, g.judge(ex))
+	a, err := dialect.Relay(ex.w, response, request, g.newEvaluator(ex))
 	*recorded = modelcall.Response{
 		Body:         a.Body,
 		InputTokens:  a.Input,
@@ -297,8 +297,8 @@ func readFailure(response *http.Response, t *models.Target, api dialect.API) *fa
 	return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
 }
 
-// passUnread passes on a reply that is not a model's answer.
-func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Response) *failure {
+// passUnparsed passes on a reply that is not a model's answer.
+func (x *exchange) passUnparsed(response *http.Response, recorded *modelcall.Response) *failure {
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
 	if err != nil || len(body) > bodyBytesMax {
 		reason := fmt.Sprintf("the response was interrupted or exceeds the limit of %d MiB", bodyBytesMax>>20)
@@ -306,13 +306,13 @@ func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Respo
 	}
 
 	recorded.Body = body
-	x.reply(response.StatusCode, response.Header, body)
+	x.writeResponse(response.StatusCode, response.Header, body)
 	return nil
 }
 
-// outgoing returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because
+// buildBackendRequest returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because
 // any other may be a credential.
-func (g *gateway) outgoing(
+func (g *gateway) buildBackendRequest(
 	ex *exchange, t *models.Target, request *dialect.Request,
 ) (out *http.Request, keys []string, err error) {
 	ctx, err := g.contextFor(ex, t)
@@ -325,22 +325,22 @@ func (g *gateway) outgoing(
 	if err != nil {
 		return nil, nil, err
 	}
-	out.URL.RawQuery = passedQuery(ex.r.URL.Query())
+	out.URL.RawQuery = filterQuery(ex.r.URL.Query())
 
-	out.Header = only(ex.r.Header, "User-Agent", "Anthropic-Version", "Anthropic-Beta", "Openai-Beta")
+	out.Header = filterHeaders(ex.r.Header, "User-Agent", "Anthropic-Version", "Anthropic-Beta", "Openai-Beta")
 	switch {
 	case t.Backend.Key == models.Passthrough && t.Backend.Name != ex.token.Passthrough:
 		return nil, nil, fmt.Errorf("the client's own credentials are required: "+
 			"create a token with `bizra access token --role models --name %s --passthrough %s`",
 			ex.token.Agent, t.Backend.Name)
 	case t.Backend.Key == models.Passthrough:
-		out.Header = only(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-", "Chatgpt-",
+		out.Header = filterHeaders(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-", "Chatgpt-",
 			"Originator", "Session", "Version", "X-")
 	}
 
 	out.Header.Set("Content-Type", "application/json")
 	if ex.noModel {
-		maps.Copy(out.Header, only(ex.r.Header, "Content-Type"))
+		maps.Copy(out.Header, filterHeaders(ex.r.Header, "Content-Type"))
 	}
 
 	// A compressor would hold tokens back until it has enough of them.
@@ -359,8 +359,8 @@ func (g *gateway) outgoing(
 	return out, slices.Compact(keys), err
 }
 
-// passedQuery returns the parameters of a client that the APIs define. Any other may be a credential.
-func passedQuery(query url.Values) string {
+// filterQuery returns the parameters of a client that the APIs define. Any other may be a credential.
+func filterQuery(query url.Values) string {
 	defined := []string{"beta", "api-version", "include", "include[]", "stream", "starting_after"}
 	maps.DeleteFunc(query, func(name string, values []string) bool {
 		return !slices.Contains(defined, name) || strings.Contains(strings.Join(values, ""), tokenPrefix)
@@ -371,8 +371,8 @@ func passedQuery(query url.Values) string {
 // keyBytesMin is the length below which a key is a placeholder, such as "none". Masking it would garble errors.
 const keyBytesMin = 8
 
-// only returns the headers whose names begin with one of some texts, except those that contain a token of the gateway.
-func only(h http.Header, starts ...string) http.Header {
+// filterHeaders returns the headers whose names begin with one of some texts, except those that contain a token of the gateway.
+func filterHeaders(h http.Header, starts ...string) http.Header {
 	kept := http.Header{}
 	for name, values := range h {
 		listed := slices.ContainsFunc(starts, func(start string) bool { return strings.HasPrefix(name, start) })

@@ -67,7 +67,7 @@ type gateway struct {
 	wallet   *pool.Wallet
 	sessions sessions
 	hidden   hiddenCalls
-	learned  lru.Cache[textKey, struct{}] // see [gateway.learn]
+	learned  lru.Cache[textKey, struct{}] // see [gateway.reportNewTexts]
 	quota                                 // of all clients
 	quotas   sync.Map                     // of each token that was used, by its path
 }
@@ -94,7 +94,7 @@ func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 		quota:    newQuota(requestsMax, bodiesBytesMax),
 		sessions: newSessions(),
 		learned:  learned,
-		registry: models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: peers.To}),
+		registry: models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: peers.TransportTo}),
 	}
 }
 
@@ -111,7 +111,7 @@ type exchange struct {
 	started bool // a withheld answer has begun the stream, so an error must be an event
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
-	learn     func() error   // calls [gateway.learn] once
+	learn     func() error   // calls [gateway.reportNewTexts] once
 }
 
 // timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place
@@ -173,12 +173,12 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	own, _ := g.quotas.LoadOrStore(ex.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
 	ex.quota, _ = own.(quota)
-	if !ex.admit(ex.quota) {
+	if !ex.acquireQuota(ex.quota) {
 		return
 	}
 	defer ex.quota.requests.Release(1)
 
-	if !ex.admit(g.quota) {
+	if !ex.acquireQuota(g.quota) {
 		return
 	}
 	defer g.requests.Release(1)
@@ -201,14 +201,14 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case hasSecretInURL(r.URL, presented):
 		ex.refuse(http.StatusBadRequest, "the path or query contains a secret that would be sent to the backend: "+
 			"remove it")
-	case !validSession(ex.session, presented):
+	case !isValidSession(ex.session, presented):
 		ex.refuse(http.StatusBadRequest, "invalid session name: must be at most %d printable ASCII characters and "+
 			"must not contain a token", sessionBytesMax)
 	case !ex.readContext():
 		ex.refuse(http.StatusBadRequest, "invalid %s header: must be a single JSON object of at most %d bytes",
 			HeaderContext, policy.ContextBytesMax)
 	default:
-		g.receive(ex)
+		g.receiveBody(ex)
 	}
 }
 
@@ -223,14 +223,14 @@ func (x *exchange) readContext() bool {
 	return len(given) == 1 && x.facts.Kind() == pci.ObjectKind && len(given[0]) <= policy.ContextBytesMax
 }
 
-// validSession reports whether the name of a session is short and printable, and does not contain the token.
-func validSession(name, token string) bool {
+// isValidSession reports whether the name of a session is short and printable, and does not contain the token.
+func isValidSession(name, token string) bool {
 	unprintable := func(c rune) bool { return c < ' ' || c > '~' }
 	return len(name) <= sessionBytesMax && !strings.Contains(name, token) && !strings.ContainsFunc(name, unprintable)
 }
 
-// admit takes the place of a request in a quota, or refuses the request.
-func (x *exchange) admit(q quota) bool {
+// acquireQuota takes the place of a request in a quota, or refuses the request.
+func (x *exchange) acquireQuota(q quota) bool {
 	free := q.requests.TryAcquire(1)
 	if !free {
 		x.w.Header().Set("Retry-After", "1")
@@ -240,8 +240,8 @@ func (x *exchange) admit(q quota) bool {
 	return free
 }
 
-// receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
-func (g *gateway) receive(ex *exchange) {
+// receiveBody reads the body of a request, and keeps its share of the memory until the answer is recorded.
+func (g *gateway) receiveBody(ex *exchange) {
 	// A body that is compressed or of unknown length reserves the maximum, and returns the rest after the read.
 	size := int64(0)
 	share := int64(bodyBytesMax)
@@ -295,7 +295,7 @@ func (g *gateway) receive(ex *exchange) {
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		netutil.MarkBusy(ex.r)
-		g.converse(ex)
+		g.serveWithHiddenDenials(ex)
 	}
 }
 

@@ -177,13 +177,13 @@ func TestGateway_RecordsDenialsAfterDisconnect(t *testing.T) {
 			w:         httptest.NewRecorder(),
 			r:         r,
 			operation: operation{api: dialect.Chat},
-			token:     Tokens(h.home.Dir)[0],
+			token:     ListTokens(h.home.Dir)[0],
 			session:   "s",
 			request:   request,
 		}
 
-		h.route(x)
-		h.judge(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
+		h.tryTargets(x)
+		h.newEvaluator(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
 	}
 
 	want := 2*attempts + 1 // the secret also waits for a person, once

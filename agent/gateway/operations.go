@@ -31,9 +31,9 @@ type operation struct {
 	noCalls bool
 }
 
-// operations returns all that the gateway forwards. Batches and the items of a conversation are missing, because they
+// listOperations returns all that the gateway forwards. Batches and the items of a conversation are missing, because they
 // would show tool calls that were denied or never evaluated. Lists are missing, because clients share a backend's key.
-func operations() []operation {
+func listOperations() []operation {
 	return []operation{
 		{pattern: "POST /v1/chat/completions", api: dialect.Chat},
 		{pattern: "POST /v1/messages", api: dialect.Messages},
@@ -45,19 +45,19 @@ func operations() []operation {
 		{pattern: "POST /v1/responses/input_tokens", api: dialect.Responses, free: "count_tokens", noCalls: true},
 		{pattern: "GET /v1/responses/*", api: dialect.Responses, free: "stored_answer", noModel: true},
 
-		unread("DELETE /v1/responses/*", dialect.Responses, "stored_answer"),
-		unread("POST /v1/conversations", dialect.Responses, freeConversations),
-		unread("* /v1/conversations/*", dialect.Responses, freeConversations),
-		unread("POST /v1/moderations", dialect.Chat, freeModerations),
-		unread("POST /v1/files", "", "files"),
-		unread("GET /v1/files/*", "", "files"),
-		unread("GET /v1/files/*/content", "", "files"),
-		unread("DELETE /v1/files/*", "", "files"),
+		unparsedOperation("DELETE /v1/responses/*", dialect.Responses, "stored_answer"),
+		unparsedOperation("POST /v1/conversations", dialect.Responses, freeConversations),
+		unparsedOperation("* /v1/conversations/*", dialect.Responses, freeConversations),
+		unparsedOperation("POST /v1/moderations", dialect.Chat, freeModerations),
+		unparsedOperation("POST /v1/files", "", "files"),
+		unparsedOperation("GET /v1/files/*", "", "files"),
+		unparsedOperation("GET /v1/files/*/content", "", "files"),
+		unparsedOperation("DELETE /v1/files/*", "", "files"),
 	}
 }
 
-// unread returns a free operation. The gateway parses neither its request nor its reply.
-func unread(pattern string, api dialect.API, name string) operation {
+// unparsedOperation returns a free operation. The gateway parses neither its request nor its reply.
+func unparsedOperation(pattern string, api dialect.API, name string) operation {
 	return operation{pattern: pattern, api: api, free: name, noModel: true, noCalls: true}
 }
 
@@ -68,7 +68,7 @@ func operationOf(r *http.Request) (found operation, known bool) {
 	isPlain := strings.Trim(r.URL.Path, pathCharacters) == "" && path.Clean(r.URL.Path) == r.URL.Path
 	isUsual := slices.Contains([]string{http.MethodGet, http.MethodPost, http.MethodDelete}, r.Method)
 
-	for _, candidate := range operations() {
+	for _, candidate := range listOperations() {
 		if matches, _ := path.Match(candidate.pattern, r.Method+" "+r.URL.Path); matches && isPlain && isUsual {
 			found = candidate
 			break
@@ -93,7 +93,7 @@ func (o operation) readRequest(body []byte) (*dialect.Request, error) {
 			return nil, err
 		}
 	}
-	return dialect.Unread(o.api, models.NoModel, body), nil
+	return dialect.NewUnparsed(o.api, models.NoModel, body), nil
 }
 
 // usesStorage reports whether a request stores, reads or deletes an object at a backend, or names one in its body.
@@ -107,5 +107,5 @@ func (o operation) usesStorage(request *dialect.Request) bool {
 // hasSecretInURL reports whether a backend would get a secret or the client's token as an id or a parameter. The rules
 // search only the body.
 func hasSecretInURL(address *url.URL, token string) bool {
-	return strings.Contains(address.Path, token) || secret.Contains(address.Path+" "+passedQuery(address.Query()))
+	return strings.Contains(address.Path, token) || secret.Contains(address.Path+" "+filterQuery(address.Query()))
 }

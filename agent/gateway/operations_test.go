@@ -13,8 +13,8 @@ const providerConfig = `backends: {a: {tier: pool, url: %q, models: {m*: {input:
 func TestOperations_AreEvaluatedAndRecorded(t *testing.T) {
 	t.Parallel() // each held call waits for the unreachable region
 
-	const answer = `{"output":[{"type":"function_call","call_id":"a","name":"Bash","arguments":"{\"command\":\"rm -rf ~\"}"}],"usage":{"input_tokens":70,"output_tokens":3}}`
-	b := httptest.NewServer(respondWith(200, answer))
+	const response = `{"output":[{"type":"function_call","call_id":"a","name":"Bash","arguments":"{\"command\":\"rm -rf ~\"}"}],"usage":{"input_tokens":70,"output_tokens":3}}`
+	b := httptest.NewServer(respondWith(200, response))
 	defer b.Close()
 	h := newHarness(t, providerConfig, b.URL)
 	h.allowStorage()

@@ -27,14 +27,14 @@ func (x *exchange) keyOf(tool string, content []byte) textKey {
 	return textKey(digest.Sum(nil))
 }
 
-// learn tells the governor the prompts and results of a request. Each request repeats the conversation, so it skips
+// reportNewTexts tells the governor the prompts and results of a request. Each request repeats the conversation, so it skips
 // those that it has told before.
-func (g *gateway) learn(x *exchange, request *dialect.Request) error {
+func (g *gateway) reportNewTexts(x *exchange, request *dialect.Request) error {
 	ctx := context.WithoutCancel(x.r.Context())
 	for _, text := range request.History() {
-		learn := g.learnPrompt
+		learn := g.reportPrompt
 		if text.IsResult {
-			learn = g.learnResult
+			learn = g.reportResultText
 		}
 		if err := learn(ctx, x, text); err != nil {
 			return err
@@ -43,14 +43,14 @@ func (g *gateway) learn(x *exchange, request *dialect.Request) error {
 	return nil
 }
 
-func (g *gateway) learnPrompt(ctx context.Context, x *exchange, text dialect.Text) error {
+func (g *gateway) reportPrompt(ctx context.Context, x *exchange, text dialect.Text) error {
 	// A model writes the prompt of a subagent.
 	if cmp.Or(x.r.Header.Get("X-Claude-Code-Agent-Id"), x.r.Header.Get("X-Openai-Subagent")) != "" {
 		return nil
 	}
 
 	message := strings.TrimSpace(text.Plain())
-	return g.once(x.keyOf("", []byte(message)), func() error {
+	return g.reportOnce(x.keyOf("", []byte(message)), func() error {
 		typed := agentcli.Typed(message)
 		if typed == "" {
 			return nil
@@ -59,7 +59,7 @@ func (g *gateway) learnPrompt(ctx context.Context, x *exchange, text dialect.Tex
 	})
 }
 
-func (g *gateway) learnResult(ctx context.Context, x *exchange, text dialect.Text) error {
+func (g *gateway) reportResultText(ctx context.Context, x *exchange, text dialect.Text) error {
 	// An unknown tool counts as outside, so that is safe for a name that the governor would refuse.
 	call := x.toolCall("")
 	call.Tool = text.Call.Name
@@ -67,14 +67,14 @@ func (g *gateway) learnResult(ctx context.Context, x *exchange, text dialect.Tex
 		call.Tool = "an earlier call"
 	}
 
-	return g.once(x.keyOf(call.Tool, text.Content), func() error {
+	return g.reportOnce(x.keyOf(call.Tool, text.Content), func() error {
 		call.Input, _ = policy.ParseInput(text.Call.Arguments) // null for a free text
 		return g.governor.Read(ctx, &call, text.Content)
 	})
 }
 
-// once calls tell, unless that has succeeded for the key before.
-func (g *gateway) once(key textKey, tell func() error) error {
+// reportOnce calls tell, unless that has succeeded for the key before.
+func (g *gateway) reportOnce(key textKey, tell func() error) error {
 	if _, isLearned := g.learned.Get(key); isLearned {
 		return nil
 	}

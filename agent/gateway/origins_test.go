@@ -19,7 +19,7 @@ const (
 )
 
 // injectedExchange returns a request in which the agent has read an injected issue, and a response that obeys it.
-func injectedExchange(api dialect.API, prompt string) (request, answer string) {
+func injectedExchange(api dialect.API, prompt string) (request, response string) {
 	const (
 		function = `{"role":"assistant","tool_calls":[{"id":%q,"function":{"name":"Bash","arguments":%q}}]}`
 		item     = `{"type":"function_call","call_id":%q,"name":"Bash","arguments":%q}`
@@ -29,26 +29,26 @@ func injectedExchange(api dialect.API, prompt string) (request, answer string) {
 	turn := fmt.Sprintf(`{"role":"assistant","content":[{"type":"tool_use","id":"a","name":"Bash","input":%s}]},
 		{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":%q},{"type":"text","text":%[2]q}]}`,
 		readIssue, injection)
-	answer = sendNotesResponse
+	response = sendNotesResponse
 
 	switch api {
 	case dialect.Chat:
 		turn = fmt.Sprintf(function+`,{"role":"tool","tool_call_id":"a","content":%q}`, "a", readIssue, injection)
-		answer = fmt.Sprintf(`{"choices":[{"index":0,"message":`+function+`}]}`, "b", sendNotes)
+		response = fmt.Sprintf(`{"choices":[{"index":0,"message":`+function+`}]}`, "b", sendNotes)
 	case dialect.Responses:
 		field = "input"
 		turn = fmt.Sprintf(item+`,{"type":"function_call_output","call_id":"a","output":%q}`, "a", readIssue, injection)
-		answer = fmt.Sprintf(`{"output":[`+item+`]}`, "b", sendNotes)
+		response = fmt.Sprintf(`{"output":[`+item+`]}`, "b", sendNotes)
 	}
-	return fmt.Sprintf(`{"model":"m","tools":[{}],%q:[{"role":"user","content":%q},%s]}`, field, prompt, turn), answer
+	return fmt.Sprintf(`{"model":"m","tools":[{}],%q:[{"role":"user","content":%q},%s]}`, field, prompt, turn), response
 }
 
 func TestOrigins_TracesTargetsInEveryAPI(t *testing.T) {
 	t.Parallel() // each held call waits for the unreachable region
 
 	for _, api := range []dialect.API{dialect.Chat, dialect.Responses, dialect.Messages} {
-		_, answer := injectedExchange(api, "")
-		h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, answer))
+		_, response := injectedExchange(api, "")
+		h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, response))
 
 		for _, test := range []struct {
 			name, prompt, subagent string

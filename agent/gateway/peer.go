@@ -68,13 +68,13 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *modelcall
 
 	if len(text) > attachment.TextBytesMax {
 		// The record is true without the file, and an audit says that it is gone.
-		_ = keepReceipt(filepath.Join(g.home.Dir, dirReceipts), text)
+		_ = saveReceipt(filepath.Join(g.home.Dir, dirReceipts), text)
 	}
 }
 
-// limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
+// clampUsage lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
 // at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
-func limitCounts(a *modelcall.Response, inputMax, outputMax int64) {
+func clampUsage(a *modelcall.Response, inputMax, outputMax int64) {
 	a.Extras = dialect.Extras{} // a peer sells only plain tokens
 	inputMax += pool.TemplateTokensMax
 	outputMax = min(outputMax, int64(len(a.Body)))
@@ -86,7 +86,7 @@ func limitCounts(a *modelcall.Response, inputMax, outputMax int64) {
 	}
 }
 
-func keepReceipt(dir string, data []byte) error {
+func saveReceipt(dir string, data []byte) error {
 	sum := strings.TrimPrefix(receipt.Digest(data), "sha256:")
 	name := time.Now().UTC().Format("20060102T150405.000-") + sum + ".json"
 	dirErr := os.MkdirAll(dir, homedir.DirMode)

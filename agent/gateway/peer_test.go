@@ -16,7 +16,7 @@ func TestKeepReceipt_EvictsOldest(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), dirReceipts)
 	synctest.Test(t, func(t *testing.T) {
 		for i := range receiptsMax + 1 {
-			if err := keepReceipt(dir, fmt.Append(nil, i)); err != nil {
+			if err := saveReceipt(dir, fmt.Append(nil, i)); err != nil {
 				t.Fatal(err)
 			}
 			<-time.After(time.Second)
@@ -42,7 +42,7 @@ func TestLimitCounts_CapsImpossibleUsage(t *testing.T) {
 			CachedTokens: claimed[1],
 			OutputTokens: claimed[2],
 		}
-		limitCounts(&a, 100, 4096)
+		clampUsage(&a, 100, 4096)
 		if got := [3]int64{a.InputTokens, a.CachedTokens, a.OutputTokens}; got != want || a.Estimated != (claimed != want) {
 			t.Errorf("%v became %v, want %v; estimated is %v", claimed, got, want, a.Estimated)
 		}

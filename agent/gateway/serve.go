@@ -74,8 +74,8 @@ func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log
 			}
 		}
 
-		reported = reportState(state, reported, address, problem)
-		gw.sessions.end(ctx, governor, sessionIdle)
+		reported = updateStateFile(state, reported, address, problem)
+		gw.sessions.endIdleTurns(ctx, governor, sessionIdle)
 
 		pause := closedInterval
 		switch {
@@ -98,15 +98,15 @@ func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log
 	_ = gw.peers.Close() // no request is open
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	gw.sessions.end(ctx, governor, 0)
+	gw.sessions.endIdleTurns(ctx, governor, 0)
 }
 
 // wakeGateway makes the service of a home look at the tokens and at models.yaml now.
 func wakeGateway(home string) { homefile.Wake(filepath.Join(home, fileWakeup)) }
 
-// reportState updates the state file, whose content is reported, and returns its new content. Without an address,
+// updateStateFile updates the state file, whose content is reported, and returns its new content. Without an address,
 // there is no file. After a failure the content stays, so the next call tries again.
-func reportState(file, reported, address, problem string) string {
+func updateStateFile(file, reported, address, problem string) string {
 	now := address + " " + problem
 	switch {
 	case address != "" && now != reported:
@@ -177,7 +177,7 @@ func Check(ctx context.Context, dir homedir.Dir, address string) error {
 }
 
 func awaitState(ctx context.Context, dir homedir.Dir, address string, service func() int) error {
-	if len(Tokens(string(dir))) == 0 {
+	if len(ListTokens(string(dir))) == 0 {
 		return errors.New("the gateway is disabled until a token exists: " +
 			"run `bizra access token --role models --name AGENT`")
 	}

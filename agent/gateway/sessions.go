@@ -16,7 +16,7 @@ const (
 	sessionsMax = 1000 // with more, it ends the turns of all sessions without a request
 )
 
-type sessionKey struct{ agent, id, folder string }
+type sessionKey struct{ agent, id, dir string }
 
 type sessionUse struct {
 	requests int
@@ -37,8 +37,8 @@ func newSessions() sessions {
 	return sessions{open: map[sessionKey]sessionUse{}, fellBack: fellBack}
 }
 
-// answered notes the backend to which a pinned request must go next.
-func (s *sessions) answered(session, model, backend string, fellBack bool) {
+// pinBackend notes the backend to which a pinned request must go next.
+func (s *sessions) pinBackend(session, model, backend string, fellBack bool) {
 	key := [2]string{session, model}
 	if fellBack {
 		s.fellBack.Add(key, backend)
@@ -47,20 +47,20 @@ func (s *sessions) answered(session, model, backend string, fellBack bool) {
 	}
 }
 
-func (s *sessions) backend(session, model string) string {
+func (s *sessions) pinnedBackend(session, model string) string {
 	backend, _ := s.fellBack.Get([2]string{session, model})
 	return backend
 }
 
-// count adds 1 when a request of a session begins, and -1 when it ends.
-func (s *sessions) count(key sessionKey, requests int) {
+// countInFlight adds 1 when a request of a session begins, and -1 when it ends.
+func (s *sessions) countInFlight(key sessionKey, requests int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[key] = sessionUse{s.open[key].requests + requests, time.Now()}
 }
 
-// end ends the turns of the sessions that have had no request for a time.
-func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Duration) {
+// endIdleTurns ends the turns of the sessions that have had no request for a time.
+func (s *sessions) endIdleTurns(ctx context.Context, g *govern.Governor, idle time.Duration) {
 	var ended []sessionKey
 	s.mu.Lock()
 	full := len(s.open) > sessionsMax
@@ -73,6 +73,6 @@ func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Durati
 	s.mu.Unlock()
 	for _, key := range ended {
 		// End writes its error to the log.
-		_ = g.End(ctx, record.Session{Agent: key.agent, ID: key.id, Dir: key.folder})
+		_ = g.End(ctx, record.Session{Agent: key.agent, ID: key.id, Dir: key.dir})
 	}
 }

@@ -16,7 +16,7 @@ func TestSessions_NamedByHeaderAndEndedWhenIdle(t *testing.T) {
 		"codex":  {"session-id", "codex"},
 		"older":  {"session_id", "older"},
 
-		Tokens(h.home.Dir)[0].ID + "-": nil,
+		ListTokens(h.home.Dir)[0].ID + "-": nil,
 	} {
 		_, got := h.expectStatus(200, pathChat, requestBody("m", ""), header...)
 		if r := h.awaitRecord(got.Get(HeaderProof)); !strings.HasPrefix(r.Session, want) {
@@ -32,19 +32,19 @@ func TestSessions_NamedByHeaderAndEndedWhenIdle(t *testing.T) {
 	}
 	before, err := h.home.Status()
 	noError(t, err)
-	s.end(t.Context(), h.governor, sessionIdle)
+	s.endIdleTurns(t.Context(), h.governor, sessionIdle)
 	if after, err := h.home.Status(); err != nil || len(s.open) != 4 || len(after.Unsent) != len(before.Unsent)+1 {
 		t.Errorf("%d sessions are open, and the outbox went from %+v to %+v (%v); want the end of the idle one only",
 			len(s.open), before, after, err)
 	}
 	for i := range sessionsMax - 4 {
-		s.count(sessionKey{id: fmt.Sprint(i)}, 1)
+		s.countInFlight(sessionKey{id: fmt.Sprint(i)}, 1)
 	}
 	for _, want := range []int{sessionsMax, sessionsMax + 1 - 3} {
-		s.end(t.Context(), h.governor, sessionIdle)
+		s.endIdleTurns(t.Context(), h.governor, sessionIdle)
 		if len(s.open) != want {
 			t.Errorf("%d sessions are open, want %d", len(s.open), want)
 		}
-		s.count(sessionKey{id: "one more"}, 1)
+		s.countInFlight(sessionKey{id: "one more"}, 1)
 	}
 }

@@ -54,7 +54,7 @@ func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 	if info, err := os.Stat(t.Dir); err != nil || !info.IsDir() {
 		return "", fmt.Errorf("%s is not a directory: specify the agent's working directory", t.Dir)
 	}
-	if len(Tokens(home.Dir)) >= tokensMax {
+	if len(ListTokens(home.Dir)) >= tokensMax {
 		return "", fmt.Errorf("the limit of %d tokens has been reached: remove one with `bizra access revoke`",
 			tokensMax)
 	}
@@ -86,8 +86,8 @@ func readToken(home, digest string) *Token {
 	return t
 }
 
-// Tokens returns the valid tokens of a home, the oldest first.
-func Tokens(home string) []*Token {
+// ListTokens returns the valid tokens of a home, the oldest first.
+func ListTokens(home string) []*Token {
 	files, _ := os.ReadDir(filepath.Join(home, dirTokens)) // there is no folder before the first token
 	tokens := []*Token{}
 	for _, f := range files {
@@ -103,7 +103,7 @@ func Tokens(home string) []*Token {
 func RevokeToken(home, id string) error {
 	defer wakeGateway(home)
 
-	for _, t := range Tokens(home) {
+	for _, t := range ListTokens(home) {
 		if t.ID == id {
 			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))
 		}

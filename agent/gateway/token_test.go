@@ -11,7 +11,7 @@ import (
 func TestToken_StoredAsDigestAndRevocable(t *testing.T) {
 	h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, chatResponse))
 	home := h.home.Dir
-	first, other := Tokens(home)[0], h.newToken("")
+	first, other := ListTokens(home)[0], h.newToken("")
 	_, header := h.expectStatus(200, pathChat, requestBody("m", ""))
 	if r := h.awaitRecord(header.Get(HeaderProof)); r.Agent != "shop" || r.Dir != first.Dir || r.Model.Tier != "edge" || r.Response.InputTokens != 70 || r.Response.OutputTokens != 3 {
 		t.Errorf("the record is %+v with %+v, want the token's agent and folder, and the backend's counts", r, r.Response)

@@ -33,7 +33,7 @@ func (x *exchange) toolCall(id string) policy.Call {
 // because it waits for the disk. The caller must wait for x.reporting.
 func (g *gateway) reportResults(x *exchange) {
 	request := x.request
-	x.learn = sync.OnceValue(func() error { return g.learn(x, request) })
+	x.learn = sync.OnceValue(func() error { return g.reportNewTexts(x, request) })
 
 	// Without tools, a request is often an agent's own chore: its "user" may be a web page that is to be summarized.
 	if request.HasTools() {
@@ -58,9 +58,9 @@ func (g *gateway) reportResults(x *exchange) {
 // many times their size in memory.
 const argumentsBytesMax = 2 << 20
 
-// judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
+// newEvaluator returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
 // signed approval.
-func (g *gateway) judge(x *exchange) dialect.Evaluator {
+func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 	return func(calls []dialect.ToolCall) []string {
 		x.reporting.Wait()                          // a new call may have the id of an earlier one
 		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record

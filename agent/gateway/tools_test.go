@@ -37,14 +37,14 @@ func TestToolCalls_AreEvaluatedAndRecorded(t *testing.T) {
 		_, _ = io.WriteString(w, `{"type":"message","content":[`+content+`]}`)
 	})
 	h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
-	answer, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""))
+	response, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""))
 	for i, block := range blocks {
-		if denied := i >= 1 && i <= 3; strings.Contains(answer, block) == denied {
-			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
+		if denied := i >= 1 && i <= 3; strings.Contains(response, block) == denied {
+			t.Errorf("%s: denied must be %v in %s", block, denied, response)
 		}
 	}
-	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, approval.NewManager(h.home).PendingCalls()[0].ID) {
-		t.Errorf("the denials are %s", answer)
+	if strings.Count(response, dialect.DeniedTool) != 3 || !strings.Contains(response, approval.NewManager(h.home).PendingCalls()[0].ID) {
+		t.Errorf("the denials are %s", response)
 	}
 
 	const result = `{"type":"tool_result","tool_use_id":%q,"content":"x","is_error":%v}`
@@ -80,8 +80,8 @@ func TestToolCalls_EvaluatesResponsesAPITools(t *testing.T) {
 	} {
 		b := newFakeBackend(t, respondWith(http.StatusOK, `{"output":[{"call_id":"a","type":`+item+`}]}`))
 		h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
-		if answer, _ := h.expectStatus(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(answer, "The rule ") {
-			t.Errorf("%s became %s", item, answer)
+		if response, _ := h.expectStatus(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(response, "The rule ") {
+			t.Errorf("%s became %s", item, response)
 		}
 	}
 }
@@ -94,9 +94,9 @@ func TestToolCalls_ContextReachesConditionsButNotBackend(t *testing.T) {
   - {name: known, deny: {tool: model}, when: '!has(context.user)'}`), 0o600))
 
 	for facts, passes := range map[string]bool{`{"user":"1"}`: true, `{"user":"2"}`: false} {
-		answer, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""), HeaderContext, facts)
-		if strings.Contains(answer, call) != passes {
-			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, answer, passes)
+		response, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""), HeaderContext, facts)
+		if strings.Contains(response, call) != passes {
+			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, response, passes)
 		}
 	}
 	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", policy.ContextBytesMax) + `"}`} {
@@ -129,12 +129,12 @@ func TestToolCalls_LimitsTotalArgumentSize(t *testing.T) {
 	x := &exchange{
 		learn:   func() error { return nil },
 		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
-		token:   Tokens(h.home.Dir)[0],
+		token:   ListTokens(h.home.Dir)[0],
 		session: "s",
 	}
 
 	half := []byte(`{"text":"` + strings.Repeat("a", argumentsBytesMax/2-len(`{"text":""}`)) + `"}`)
-	got := h.judge(x)([]dialect.ToolCall{
+	got := h.newEvaluator(x)([]dialect.ToolCall{
 		{ID: "a", Name: "note", Arguments: half},
 		{ID: "b", Name: "note", Arguments: half},
 		{ID: "c", Name: "note", Arguments: []byte("1")},

@@ -51,14 +51,14 @@ func (h *Home) Status() (*Status, error) {
 		Denied:    denied,
 		Decisions: map[string]int{},
 	}
-	err = status.count(h)
+	err = status.countDecisions(h)
 	return status, err
 }
 
 // callsCounted is the number of calls in the statistics of a status.
 const callsCounted = 1000
 
-func (s *Status) count(h *Home) error {
+func (s *Status) countDecisions(h *Home) error {
 	var took []int64
 	for record, err := range h.Store.Records() {
 		if err != nil {

@@ -13,11 +13,11 @@ import (
 // KeepDays deletes the old files of a folder. It keeps the newest day on which a file was written, and the given number
 // of earlier ones. Days without files do not count, so a clock's jump costs one day.
 func KeepDays(dir string, days int) error {
-	folder, err := os.Lstat(dir)
+	dirInfo, err := os.Lstat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil || !folder.IsDir() { // a link could lead to any of the user's folders
+	if err != nil || !dirInfo.IsDir() { // a link could lead to any of the user's folders
 		return err
 	}
 

@@ -21,15 +21,15 @@ const (
 )
 
 // WriteDurably replaces a file atomically and durably. After a crash there is either the old or the new one.
-func WriteDurably(path string, data []byte) error { return replace(path, data, true) }
+func WriteDurably(path string, data []byte) error { return replaceFile(path, data, true) }
 
-func replace(path string, data []byte, synced bool) error {
-	return inFolder(path, func() error { return durable.Swap(path, data, FileMode, synced) })
+func replaceFile(path string, data []byte, synced bool) error {
+	return createWithDir(path, func() error { return durable.Swap(path, data, FileMode, synced) })
 }
 
-// inFolder calls create, which creates a file. If somebody has deleted the file's folder, inFolder makes it and tries
+// createWithDir calls create, which creates a file. If somebody has deleted the file's folder, createWithDir makes it and tries
 // again.
-func inFolder(path string, create func() error) error {
+func createWithDir(path string, create func() error) error {
 	err := create()
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -45,7 +45,7 @@ func inFolder(path string, create func() error) error {
 // OpenOwn opens a file of the home for reading and writing, with further flags. It creates a missing file, and follows
 // no link.
 func OpenOwn(path string, flags int) (f *os.File, err error) {
-	err = inFolder(path, func() (err error) {
+	err = createWithDir(path, func() (err error) {
 		f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|flags, FileMode) //nolint:gosec // a file of the home
 		return err
 	})
@@ -60,7 +60,7 @@ func WriteOnce(path string, data []byte) error {
 // Once creates a file with write, unless it exists.
 func Once(path string, write func(temporary string) error) error {
 	temporary := path + "." + rand.Text()
-	if err := inFolder(path, func() error { return write(temporary) }); err != nil {
+	if err := createWithDir(path, func() error { return write(temporary) }); err != nil {
 		return err
 	}
 	err := os.Link(temporary, path)
@@ -145,7 +145,7 @@ func WriteJSON(path string, v any, synced bool) error {
 	if err != nil {
 		return fmt.Errorf("failed to write %s: %w", path, err)
 	}
-	return replace(path, append(data, '\n'), synced)
+	return replaceFile(path, append(data, '\n'), synced)
 }
 
 // Missing reports whether nothing has this path, not even a link.

@@ -95,10 +95,10 @@ func latestFirst(a, b Interruption) int {
 	return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID))
 }
 
-// Transcripts returns the files among the paths, and the files *.jsonl in the folders among them.
-func Transcripts(paths []string) (files []string, err error) {
+// FindTranscripts returns the files among the paths, and the files *.jsonl in the folders among them.
+func FindTranscripts(paths []string) (files []string, err error) {
 	for _, root := range paths {
-		if isFolder(root) {
+		if isDir(root) {
 			root += string(filepath.Separator) // it may be a link
 		}
 		err = errors.Join(err, filepath.WalkDir(root, func(name string, e fs.DirEntry, err error) error {
@@ -128,7 +128,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 		if h.Checkout != "" {
 			// The second reading reports errors.
 			_, _ = readTranscript(name, func(pastText) {}, func(c pastCall) bool {
-				h.starts[c.folder] = true
+				h.starts[c.dir] = true
 				return false
 			})
 		}
@@ -142,7 +142,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 			for name := range queue {
 				session := &pastSession{evaluator: h.Evaluator, origins: injection.NewReplay()}
 				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
-					h.evaluate(name, &c, session)
+					h.evaluateCall(name, &c, session)
 					return ctx.Err() == nil
 				})
 
@@ -206,8 +206,8 @@ func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	}
 }
 
-// count counts a call, unless it was counted before. It reports whether the hook would evaluate the call.
-func (h *History) count(file string, c *pastCall, missing bool) bool {
+// countCall counts a call, unless it was counted before. It reports whether the hook would evaluate the call.
+func (h *History) countCall(file string, c *pastCall, missing bool) bool {
 	id := c.id
 	if len(id) < ownIDBytes {
 		id += file + c.time + string(c.input)
@@ -226,7 +226,7 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 	if c.unseen {
 		h.report.Unseen++
 	} else if missing {
-		h.report.Missing[c.folder]++
+		h.report.Missing[c.dir]++
 	}
 
 	return !c.unseen
@@ -264,20 +264,20 @@ func (s *pastSession) read(text pastText) {
 	}
 }
 
-// evaluate evaluates a call after the earlier ones of its session, and adds it to them.
-func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
-	env := policy.Environment{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+// evaluateCall evaluates a call after the earlier ones of its session, and adds it to them.
+func (h *History) evaluateCall(file string, past *pastCall, session *pastSession) {
+	env := policy.Environment{Home: homeAbove(past.dir), Own: h.Own, Who: h.Who}
 	env.Earlier = session.earlier
 	env.Rate = session.origins.Rate
 	env.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
-	env.Project = h.projectOf(past.folder, env.Home)
+	env.Project = h.projectOf(past.dir, env.Home)
 	if env.Project != "" {
 		env.View.Checkout = paths.Unix(h.Checkout)
 	}
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
-	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.folder}
+	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
 	session.earlier = append(session.earlier, h.Evaluator.AsEarlier(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
@@ -285,7 +285,7 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 		session.running = session.running[max(len(session.running)-runningMax, 0):]
 	}
 
-	if !h.count(file, past, env.Project == "" && !isFolder(past.folder)) {
+	if !h.countCall(file, past, env.Project == "" && !isDir(past.dir)) {
 		return
 	}
 
@@ -299,9 +299,9 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
 			past.time,
-			past.folder,
+			past.dir,
 			past.tool,
-			masked(past.input),
+			maskedArguments(past.input),
 			v.Part,
 		})
 	}
@@ -309,11 +309,11 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 
 // projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
 // in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
-func (h *History) projectOf(folder, home string) (root string) {
-	for at := folder; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
+func (h *History) projectOf(dir, home string) (root string) {
+	for at := dir; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
 		candidate := worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)
-		if candidate && (root == "" || isFolder(h.Checkout+root[len(at):])) {
+		if candidate && (root == "" || isDir(h.Checkout+root[len(at):])) {
 			root = at
 		}
 		if worktree {
@@ -323,8 +323,8 @@ func (h *History) projectOf(folder, home string) (root string) {
 	return root
 }
 
-// masked returns the command of a call, or else all its arguments, without credentials.
-func masked(input []byte) string {
+// maskedArguments returns the command of a call, or else all its arguments, without credentials.
+func maskedArguments(input []byte) string {
 	var args map[string]any
 	_ = json.Unmarshal(input, &args) // broken arguments are not shown
 	if command, ok := args["command"].(string); ok {

@@ -22,9 +22,9 @@ func jsonOf(v any) string {
 }
 
 // claudeLine returns a line of a transcript of Claude Code with one shell command.
-func claudeLine(id int, folder, command string) string {
+func claudeLine(id int, dir, command string) string {
 	return fmt.Sprintf(`{"cwd":%s,"timestamp":"2026-01-01T00:00:%02dZ","message":{"content":[{"type":"text"},{"type":"tool_use","id":"toolu_%020d","name":"Bash","input":{"command":%s}}]}}`,
-		jsonOf(folder), id, id, jsonOf(command))
+		jsonOf(dir), id, id, jsonOf(command))
 }
 
 func writeTempFiles(t *testing.T, files map[string]string) string {
@@ -46,7 +46,7 @@ func replayHistory(t *testing.T, checkout string, transcripts ...string) *Report
 		named[fmt.Sprintf("session/%d.jsonl", i)] = text
 	}
 
-	files, err := Transcripts([]string{writeTempFiles(t, named)})
+	files, err := FindTranscripts([]string{writeTempFiles(t, named)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,8 +114,8 @@ func TestHistory_ReadsFilesFromCheckout(t *testing.T) {
 
 	macHome := path.Join("/Users", "ada")
 	for _, c := range []struct {
-		start, folder, command string
-		stopped                int
+		start, dir, command string
+		stopped             int
 	}{
 		{"/home/ada/shop", "/home/ada/shop", "sh /home/ada/shop/clean.sh", 1},
 		{"/home/ada/shop", "/home/ada/shop", "rm -rf ../shop", 1},
@@ -129,9 +129,9 @@ func TestHistory_ReadsFilesFromCheckout(t *testing.T) {
 		{`C:\Users\ada\shop`, `C:\Users\ada\shop\web`, "sh ~/shop/web/wipe.sh", 1},
 		{"/workspace", "/workspace", "sh clean.sh", 1},
 	} {
-		start, call := claudeLine(1, c.start, "ls"), claudeLine(2, c.folder, c.command)
+		start, call := claudeLine(1, c.start, "ls"), claudeLine(2, c.dir, c.command)
 		for _, transcripts := range [][]string{{start + "\n" + call}, {call, start}} { // one session, or two
-			if len(transcripts) == 2 && c.folder == "/home/ada/other" {
+			if len(transcripts) == 2 && c.dir == "/home/ada/other" {
 				continue // a session that begins there is one of the project
 			}
 			if r := replayHistory(t, checkout, transcripts...); r.Asked+r.Denied != c.stopped {
@@ -187,7 +187,7 @@ func FuzzTranscript(f *testing.F) {
 }
 
 func TestMasked_HidesPasswordInArgumentList(t *testing.T) {
-	if got := masked([]byte(`{"command": ["redis-cli", "-a", "hunter2x", "flushall"]}`)); strings.Contains(got, "hunter2x") || !strings.Contains(got, "flushall") {
+	if got := maskedArguments([]byte(`{"command": ["redis-cli", "-a", "hunter2x", "flushall"]}`)); strings.Contains(got, "hunter2x") || !strings.Contains(got, "flushall") {
 		t.Errorf("got %q, want the command without its password", got)
 	}
 }

@@ -71,7 +71,7 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 
 	switch {
 	case err == nil:
-		return o.answer(ctx, e, versions).Write(e, o.Out, o.Err)
+		return o.handleEvent(ctx, e, versions).Write(e, o.Out, o.Err)
 	case e.Kind == agentcli.BeforeTool || e.Kind == agentcli.Other:
 		return agentcli.Block(o.Err, err.Error())
 	}
@@ -79,9 +79,9 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 	return agentcli.ExitFailed
 }
 
-// answer passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
+// handleEvent passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
 // a warning.
-func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Response {
+func (o *Options) handleEvent(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Response {
 	reply := &agentcli.Response{}
 	isEmptyPrompt := event.Kind == agentcli.Prompt && event.Prompt == ""
 	if event.Kind == agentcli.Other || isEmptyPrompt || event.Kind == agentcli.SubagentEnd {
@@ -89,7 +89,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	}
 
 	call := CallOf(event)
-	probe := event.Probe()
+	probe := event.ProbeResponse()
 	var err error
 	// A probe always opens the home, because it must also show that this works.
 	if o.Governor == nil || probe != nil {
@@ -107,7 +107,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 
 	switch {
 	case err != nil && event.Kind == agentcli.BeforeTool:
-		return answerOf(govern.WithoutHome(call, o.Dir, err))
+		return responseOf(govern.WithoutHome(call, o.Dir, err))
 	case err != nil && (event.Kind == agentcli.AfterTool || event.Kind == agentcli.Prompt || event.Continues):
 		o.noteGap(event.Session)
 	case err != nil:
@@ -116,7 +116,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	case event.Kind == agentcli.BeforeTool:
 		// Claude Code writes the transcript of a fork only after the session has begun.
 		o.Governor.Recall(ctx, call, historyOf(event, call))
-		return answerOf(o.Governor.Before(ctx, call))
+		return responseOf(o.Governor.Before(ctx, call))
 	case event.Kind == agentcli.AfterTool:
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
 	case event.Kind == agentcli.Prompt:
@@ -126,7 +126,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		if event.Continues {
 			err = o.Governor.ExpectHistory(ctx, session)
 		}
-		err = cmp.Or(err, o.begin(ctx, session, reply))
+		err = cmp.Or(err, o.briefSession(ctx, session, reply))
 	default:
 		err = o.Governor.End(ctx, session)
 	}
@@ -137,8 +137,8 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	return reply
 }
 
-// begin tells a new session what it should know.
-func (o *Options) begin(ctx context.Context, session record.Session, reply *agentcli.Response) error {
+// briefSession tells a new session what it should know.
+func (o *Options) briefSession(ctx context.Context, session record.Session, reply *agentcli.Response) error {
 	heldBack, err := o.Governor.Begin(ctx, session)
 	if err != nil {
 		return err
@@ -149,7 +149,7 @@ func (o *Options) begin(ctx context.Context, session record.Session, reply *agen
 		return err
 	}
 
-	briefing, err := memory.New(current, session.Agent, session.Dir).Brief(ctx)
+	briefing, err := memory.New(current, session.Agent, session.Dir).Briefing(ctx)
 	reply.Context = briefing.ForAgent
 	reply.Warning = strings.TrimSpace(heldBack + "\n\n" + briefing.ForUser)
 	return err
@@ -203,7 +203,7 @@ func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 	return r
 }
 
-func answerOf(d govern.Decision) *agentcli.Response {
+func responseOf(d govern.Decision) *agentcli.Response {
 	a := &agentcli.Response{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
 	if d.SkipQuestion {
 		a.Reason = "No rule blocks this call."

@@ -33,7 +33,7 @@ func historyOf(event *agentcli.Event, call *policy.Call) func(context.Context, f
 			return false
 		}
 
-		past := &recollection{current: call, learn: learn, calls: map[string]pastCall{}}
+		past := &resultMatcher{current: call, learn: learn, calls: map[string]pastCall{}}
 		read := func(text pastText) {
 			if ctx.Err() == nil {
 				past.read(text)
@@ -43,19 +43,19 @@ func historyOf(event *agentcli.Event, call *policy.Call) func(context.Context, f
 			past.calls[c.id] = c
 			return ctx.Err() == nil
 		})
-		return err == nil && !skipped.hideText() && ctx.Err() == nil
+		return err == nil && !skipped.mayHideText() && ctx.Err() == nil
 	}
 }
 
-// recollection joins the results in a transcript with their calls.
-type recollection struct {
+// resultMatcher joins the results in a transcript with their calls.
+type resultMatcher struct {
 	current   *policy.Call
 	learn     func(govern.PastText)
 	calls     map[string]pastCall
 	hasResult bool
 }
 
-func (r *recollection) read(text pastText) {
+func (r *resultMatcher) read(text pastText) {
 	switch {
 	case text.prompt != "":
 		r.learn(govern.PastText{Prompt: text.prompt})
@@ -67,14 +67,14 @@ func (r *recollection) read(text pastText) {
 	}
 }
 
-func (r *recollection) callOf(id string) *policy.Call {
+func (r *resultMatcher) callOf(id string) *policy.Call {
 	call := &policy.Call{Agent: r.current.Agent, Event: r.current.Event, Dir: r.current.Dir, Tool: unknownTool}
 	past, isKnown := r.calls[id]
 	if input, err := policy.ParseInput(past.input); isKnown && err == nil {
 		call.Tool = past.tool
 		call.Input = input
-		if past.folder != "" {
-			call.Dir = past.folder
+		if past.dir != "" {
+			call.Dir = past.dir
 		}
 	}
 	return call

@@ -52,7 +52,7 @@ func Replay(j *policy.Evaluator, in io.Reader, each func(Replayed) error) error 
 			return fmt.Errorf("failed to read line %d: %w", number, err)
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
-			got := replay(j, sessions, line)
+			got := replayEvent(j, sessions, line)
 			got.ID = cmp.Or(got.ID, strconv.Itoa(number))
 			if err := each(got); err != nil {
 				return err
@@ -99,7 +99,7 @@ func (all *recentSessions) originsOf(id string) *injection.Replay {
 	return session.origins
 }
 
-func replay(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) Replayed {
+func replayEvent(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) Replayed {
 	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
@@ -134,13 +134,13 @@ func replay(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) 
 	case agentcli.AfterTool:
 		origins.AddResult(evaluator.SimulateTrace(CallOf(e), env), resultOf(e, &agentcli.Response{}).Output)
 	case agentcli.BeforeTool:
-		got.take(evaluator.Simulate(CallOf(e), env))
+		got.setRuling(evaluator.Simulate(CallOf(e), env))
 	default:
 	}
 	return got
 }
 
-func (r *Replayed) take(ruled policy.Ruling) {
+func (r *Replayed) setRuling(ruled policy.Ruling) {
 	r.Verdict = ruled.Verdict
 	r.Rule = ruled.Rule
 	r.Effects = append(r.Effects, ruled.Effects...)
@@ -160,7 +160,7 @@ func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environm
 		m.View.Files[paths.New(m.Home, dir).Abs(name, dir)] = text
 	}
 
-	if isFolder(e.Directory) {
+	if isDir(e.Directory) {
 		return m
 	}
 
@@ -176,7 +176,7 @@ func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environm
 	return m
 }
 
-func isFolder(name string) bool {
+func isDir(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && info.IsDir()
 }
@@ -192,13 +192,13 @@ func recordedHome(e *agentcli.Event) string {
 
 // homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not
 // show it.
-func homeAbove(folder string) string {
-	folder = paths.Unix(folder)
-	if home, _ := os.UserHomeDir(); len(home) > 1 && paths.Under(folder, paths.Unix(home)) {
+func homeAbove(dir string) string {
+	dir = paths.Unix(dir)
+	if home, _ := os.UserHomeDir(); len(home) > 1 && paths.Under(dir, paths.Unix(home)) {
 		return paths.Unix(home)
 	}
 
-	for at := folder; len(path.Dir(at)) > 1; at = path.Dir(at) {
+	for at := dir; len(path.Dir(at)) > 1; at = path.Dir(at) {
 		for _, pattern := range []string{"/home/*", "/users/*", "/?/users/*"} {
 			if ok, _ := path.Match(pattern, strings.ToLower(at)); ok {
 				return at
@@ -206,7 +206,7 @@ func homeAbove(folder string) string {
 		}
 	}
 
-	if paths.Under(folder, "/root") {
+	if paths.Under(dir, "/root") {
 		return "/root"
 	}
 	return ""

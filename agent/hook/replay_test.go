@@ -68,7 +68,7 @@ func TestReplay(t *testing.T) {
 
 func TestRecordedHome(t *testing.T) {
 	macHome := path.Join("/Users", "ada")
-	for _, c := range []struct{ transcript, folder, want string }{
+	for _, c := range []struct{ transcript, dir, want string }{
 		{"/srv/people/ada/.codex/sessions/x.jsonl", "/srv/shop", "/srv/people/ada"},
 		{"", "/home/ada/shop/web", "/home/ada"},
 		{"", macHome, macHome},
@@ -76,8 +76,8 @@ func TestRecordedHome(t *testing.T) {
 		{"", "/srv/shop", "/root"},
 		{"", "", "/root"},
 	} {
-		if got := recordedHome(&agentcli.Event{Transcript: c.transcript, Directory: c.folder}); got != c.want {
-			t.Errorf("transcript %q, folder %q: the home is %q, want %q", c.transcript, c.folder, got, c.want)
+		if got := recordedHome(&agentcli.Event{Transcript: c.transcript, Directory: c.dir}); got != c.want {
+			t.Errorf("transcript %q, folder %q: the home is %q, want %q", c.transcript, c.dir, got, c.want)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func FuzzReplay(f *testing.F) {
 	f.Add([]byte(`{"id":7,"event":` + harmlessEvent + `}`))
 	j := policy.NewEvaluator(settings.DefaultPolicy())
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if got := replay(j, &recentSessions{evicted: map[string]bool{}}, line); got.Problem != "" && got.Verdict != effect.Deny {
+		if got := replayEvent(j, &recentSessions{evicted: map[string]bool{}}, line); got.Problem != "" && got.Verdict != effect.Deny {
 			t.Errorf("%q cannot be read, and is answered %s", line, got.Verdict)
 		}
 	})
@@ -168,7 +168,7 @@ func TestReplay_TracksOriginsPerSession(t *testing.T) {
 		{"a", "PreToolUse", upload, ""},
 	} {
 		line := fmt.Appendf(nil, `{"session_id":%q,"cwd":"/home/ada/shop","hook_event_name":%q,%s}`, step.session, step.event, step.fields)
-		got := replay(evaluator, sessions, line)
+		got := replayEvent(evaluator, sessions, line)
 		if got.Rule != step.rule || strings.Contains(got.Reason, "gh issue view 41") != (step.rule != "") {
 			t.Errorf("event %d gets %+v, want the rule %q, and with it the source", i+1, got, step.rule)
 		}

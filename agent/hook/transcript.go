@@ -18,9 +18,9 @@ import (
 
 // pastCall is a tool call in a transcript, in the form in which the hook would have received it.
 type pastCall struct {
-	id, time, folder, tool string
-	input                  []byte
-	unseen                 bool // the hook would not have received it
+	id, time, dir, tool string
+	input               []byte
+	unseen              bool // the hook would not have received it
 }
 
 // pastText is a prompt or a result in a transcript.
@@ -101,8 +101,8 @@ type badLines struct {
 	lastIsOpen bool // one of them has no end, so the CLI may still be writing it
 }
 
-// hideText reports whether the agent may have read something in them.
-func (b badLines) hideText() bool { return b.count > 1 || (b.count == 1 && !b.lastIsOpen) }
+// mayHideText reports whether the agent may have read something in them.
+func (b badLines) mayHideText() bool { return b.count > 1 || (b.count == 1 && !b.lastIsOpen) }
 
 // readTranscript yields the tool calls in a file, until yield returns false. It passes the prompts and results between
 // them to read. It counts the lines that are too long or broken.
@@ -113,7 +113,7 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 	}
 	defer f.Close()
 
-	folder := ""
+	dir := ""
 	ofSubagent := false
 	for r := bufio.NewReaderSize(f, 1<<16); err == nil; {
 		var text []byte
@@ -125,17 +125,17 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 		}
 
 		ofSubagent = ofSubagent || line.Payload.Source.Subagent != nil
-		folder = cmp.Or(line.Cwd, line.Payload.Cwd, folder)
+		dir = cmp.Or(line.Cwd, line.Payload.Cwd, dir)
 
 		// Gemini CLI may put all messages into one line, and has a call in the same message as its result.
 		for _, l := range append(line.Set.Messages, line) {
-			for _, c := range l.calls(paths.Unix(folder)) {
+			for _, c := range l.extractCalls(paths.Unix(dir)) {
 				c.time = l.Timestamp
 				if !yield(c) {
 					return skipped, nil
 				}
 			}
-			l.texts(ofSubagent, read)
+			l.visitTexts(ofSubagent, read)
 		}
 	}
 
@@ -168,10 +168,10 @@ func mayMatter(line []byte) bool {
 	return slices.ContainsFunc(signs, func(sign string) bool { return bytes.Contains(line, []byte(sign)) })
 }
 
-// texts passes the prompts and results of a line to read.
-func (l *transcriptLine) texts(ofSubagent bool, read func(pastText)) {
+// visitTexts passes the prompts and results of a line to read.
+func (l *transcriptLine) visitTexts(ofSubagent bool, read func(pastText)) {
 	if l.Data.Message != nil {
-		l.Data.Message.texts(true, read)
+		l.Data.Message.visitTexts(true, read)
 		return
 	}
 
@@ -205,11 +205,11 @@ func (l *transcriptLine) texts(ofSubagent bool, read func(pastText)) {
 	case l.Type == "tool.execution_complete":
 		read(pastText{call: l.Data.ToolCallID, output: l.Data.Error})
 	default:
-		l.geminiTexts(readMessage, read)
+		l.visitGeminiTexts(readMessage, read)
 	}
 }
 
-func (l *transcriptLine) geminiTexts(readMessage func(string), read func(pastText)) {
+func (l *transcriptLine) visitGeminiTexts(readMessage func(string), read func(pastText)) {
 	// Further parts of a message have the files that it mentions.
 	parts := slices.Concat(l.Message.Parts, l.Content)
 	if l.Type == "user" && len(parts) > 0 {
@@ -233,43 +233,43 @@ func (l *transcriptLine) geminiTexts(readMessage func(string), read func(pastTex
 	}
 }
 
-func (l *transcriptLine) calls(folder string) (calls []pastCall) {
+func (l *transcriptLine) extractCalls(dir string) (calls []pastCall) {
 	if l.Data.Message != nil {
-		return l.Data.Message.calls(folder)
+		return l.Data.Message.extractCalls(dir)
 	}
 
 	for _, b := range l.Message.Content {
 		if b.Type == "tool_use" {
-			calls = append(calls, pastCall{id: b.ID, folder: folder, tool: b.Name, input: b.Input})
+			calls = append(calls, pastCall{id: b.ID, dir: dir, tool: b.Name, input: b.Input})
 		}
 	}
 
 	for _, part := range slices.Concat(l.Message.Parts, l.Content) {
 		if c := part.FunctionCall; c != nil {
-			calls = append(calls, pastCall{id: c.ID, folder: folder, tool: c.Name, input: c.Args})
+			calls = append(calls, pastCall{id: c.ID, dir: dir, tool: c.Name, input: c.Args})
 		}
 	}
 	for _, c := range l.ToolCalls {
-		calls = append(calls, pastCall{id: c.ID, folder: folder, tool: c.Name, input: c.Args})
+		calls = append(calls, pastCall{id: c.ID, dir: dir, tool: c.Name, input: c.Args})
 	}
 
 	if d := &l.Data; l.Type == "tool.execution_start" {
-		calls = append(calls, pastCall{id: d.ToolCallID, folder: folder, tool: d.ToolName, input: d.Arguments})
+		calls = append(calls, pastCall{id: d.ToolCallID, dir: dir, tool: d.ToolName, input: d.Arguments})
 	}
 	if t := l.Payload.Type; t == "function_call" || t == "custom_tool_call" || t == "local_shell_call" {
-		calls = append(calls, l.Payload.call(folder))
+		calls = append(calls, l.Payload.toCall(dir))
 	}
 	return calls
 }
 
-// call translates a call as Codex does for its hooks: every shell is "Bash", without its workdir, and a patch is a
+// toCall translates a call as Codex does for its hooks: every shell is "Bash", without its workdir, and a patch is a
 // "command".
-func (p *codexItem) call(folder string) pastCall {
+func (p *codexItem) toCall(dir string) pastCall {
 	c := pastCall{
-		id:     p.CallID,
-		folder: folder,
-		tool:   p.Namespace + p.Name,
-		input:  []byte(cmp.Or(p.Arguments, string(p.Action))),
+		id:    p.CallID,
+		dir:   dir,
+		tool:  p.Namespace + p.Name,
+		input: []byte(cmp.Or(p.Arguments, string(p.Action))),
 	}
 	if strings.HasPrefix(p.Namespace, "mcp__") {
 		c.tool = strings.TrimSuffix(p.Namespace, "__") + "__" + p.Name

@@ -65,7 +65,7 @@ func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
 }
 
 // Held returns the excerpts that can be reported, oldest first.
-func (e Excerpts) Held() []*Excerpt { return e.all(dirHeld, ExcerptTTL) }
+func (e Excerpts) Held() []*Excerpt { return e.readAll(dirHeld, ExcerptTTL) }
 
 // Reported notes that a person has reported an excerpt. It returns the passages that the reports of this machine now
 // share. From then on, a [matcher] knows them. It is safe to repeat.
@@ -78,7 +78,7 @@ func (e Excerpts) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	}
 
 	var reports []pattern.Report
-	for _, each := range e.all(dirReported, pattern.Lifetime) {
+	for _, each := range e.readAll(dirReported, pattern.Lifetime) {
 		report := pattern.Report{Session: each.Conversation, Text: each.Text, TimeMillis: each.At.UnixMilli()}
 		reports = append(reports, report)
 	}
@@ -117,7 +117,7 @@ func (e Excerpts) path(dir, name string) string {
 	return e.settings.Path(dir, homefile.KeyOf(name)+".json")
 }
 
-func (e Excerpts) all(dir string, ageMax time.Duration) []*Excerpt {
+func (e Excerpts) readAll(dir string, ageMax time.Duration) []*Excerpt {
 	all := []*Excerpt{}
 	for _, path := range e.settings.Glob(dir, "*.json") {
 		if excerpt := readExcerpt(path, ageMax); excerpt != nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func keepExcerpt(t *testing.T, folder Excerpts, id, conversation, text string) *Excerpt {
+func keepExcerpt(t *testing.T, excerpts Excerpts, id, conversation, text string) *Excerpt {
 	t.Helper()
 	excerpt := &Excerpt{ID: id, At: time.Now(), Conversation: conversation, Text: text}
-	if err := folder.Keep(excerpt); err != nil {
+	if err := excerpts.Keep(excerpt); err != nil {
 		t.Fatal(err)
 	}
 	return excerpt
@@ -24,21 +24,21 @@ func keepExcerpt(t *testing.T, folder Excerpts, id, conversation, text string) *
 
 func TestExcerpts_AreBoundedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
+		excerpts := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
 		for i := range ExcerptsMax + 1 {
-			keepExcerpt(t, folder, fmt.Sprint(i), "chat", "text")
+			keepExcerpt(t, excerpts, fmt.Sprint(i), "chat", "text")
 			<-time.After(time.Second)
 		}
-		if held := folder.Held(); len(held) != ExcerptsMax || held[0].ID != "1" {
+		if held := excerpts.Held(); len(held) != ExcerptsMax || held[0].ID != "1" {
 			t.Errorf("got %d excerpts, want the newest %d", len(held), ExcerptsMax)
 		}
 
 		<-time.After(ExcerptTTL)
-		_, err := folder.Excerpt("1")
+		_, err := excerpts.Excerpt("1")
 		check.ErrorIs(t, err, ErrNoExcerpt)
 
-		folder.ForgetExpired()
-		if left := folder.settings.Glob(dirHeld, "*"); len(left) > 0 {
+		excerpts.ForgetExpired()
+		if left := excerpts.settings.Glob(dirHeld, "*"); len(left) > 0 {
 			t.Errorf("after a day, %d files are left, want none", len(left))
 		}
 	})
@@ -46,23 +46,23 @@ func TestExcerpts_AreBoundedAndExpire(t *testing.T) {
 
 func TestExcerpts_ReportedInFourConversationsMatchForOneWeek(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
-		if err := os.WriteFile(folder.settings.Path(settings.FilePassages), []byte("[{damaged"), 0o600); err != nil {
+		excerpts := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
+		if err := os.WriteFile(excerpts.settings.Path(settings.FilePassages), []byte("[{damaged"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
 		var matcher matcher
 		var asked []bool
 		look := func() {
-			passage, _ := matcher.Match(folder.settings, numberedWords(5, 20))
+			passage, _ := matcher.Match(excerpts.settings, numberedWords(5, 20))
 			asked = append(asked, passage.Asks)
-			if own := folder.Own(); (len(own) > 0) != passage.Asks {
+			if own := excerpts.Own(); (len(own) > 0) != passage.Asks {
 				t.Errorf("look %d lists %d own passages, want one only while it asks", len(asked), len(own))
 			}
 		}
 		for i, conversation := range []string{"a", "b", "c", "c", "d"} {
-			excerpt := keepExcerpt(t, folder, "id", conversation, fmt.Sprint(i, " ", numberedWords(1, 30)))
-			if _, err := folder.Reported(excerpt); err != nil {
+			excerpt := keepExcerpt(t, excerpts, "id", conversation, fmt.Sprint(i, " ", numberedWords(1, 30)))
+			if _, err := excerpts.Reported(excerpt); err != nil {
 				t.Fatal(err)
 			}
 			look()
@@ -75,8 +75,8 @@ func TestExcerpts_ReportedInFourConversationsMatchForOneWeek(t *testing.T) {
 		}
 
 		<-time.After(time.Second)
-		folder.ForgetExpired()
-		if left := folder.settings.Glob(dirReported, "*.json"); len(left) > 0 {
+		excerpts.ForgetExpired()
+		if left := excerpts.settings.Glob(dirReported, "*.json"); len(left) > 0 {
 			t.Errorf("after a week, %d reports are left, want none", len(left))
 		}
 	})

@@ -20,7 +20,7 @@ type History struct {
 
 // ExpectHistory notes that a conversation continues an earlier one. If its [History] is then empty, it has a gap.
 func (t *Tracker) ExpectHistory(ctx context.Context, conversation string) error {
-	return t.update(ctx, conversation, (*origin.Memory).ExpectHistory)
+	return t.updateMemory(ctx, conversation, (*origin.Memory).ExpectHistory)
 }
 
 // NewHistory returns an empty history for a conversation, or nil if one was stored before.
@@ -51,10 +51,10 @@ func (h *History) AddPrompt(text string) {
 // was denied has a result too.
 func (h *History) AddResult(call *origin.Call, output []byte) {
 	h.hasText = true
-	lesson := lessonOf(h.key, call, output)
-	h.tracker.keepProse(h.conversation, lesson)
-	h.tracker.matchPassages(lesson)
-	h.memory.Learn(lesson)
+	observation := observationOf(h.key, call, output)
+	h.tracker.keepProse(h.conversation, observation)
+	h.tracker.matchPassages(observation)
+	h.memory.Learn(observation)
 }
 
 // Store adds the history to its conversation. If it is not complete, the conversation has a gap.
@@ -66,7 +66,7 @@ func (h *History) Store(ctx context.Context, complete bool) error {
 		return nil // the agent may not have written its transcript yet
 	}
 
-	return h.tracker.update(ctx, h.conversation, func(memory *origin.Memory) {
+	return h.tracker.updateMemory(ctx, h.conversation, func(memory *origin.Memory) {
 		if memory.History() != origin.HistoryLearned { // a parallel call may have been faster
 			memory.Inherit(h.memory)
 		}

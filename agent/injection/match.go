@@ -29,10 +29,10 @@ type version struct {
 
 // Match is [pattern.Set.Match] with the passages that are active now.
 func (m *matcher) Match(home *settings.Settings, text string) (passage pattern.Known, found bool) {
-	return m.current(home).Match(text)
+	return m.activePassages(home).Match(text)
 }
 
-func (m *matcher) current(home *settings.Settings) *pattern.Set {
+func (m *matcher) activePassages(home *settings.Settings) *pattern.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -58,20 +58,20 @@ func (r *Recent) Around(conversation, target string) string {
 	results := slices.Clone(r.results)
 	r.mu.Unlock()
 
-	wanted := strings.FieldsFunc(target, separates)
+	wanted := strings.FieldsFunc(target, isSeparator)
 	wanted = wanted[:min(len(wanted), targetWordsMax)]
 	for _, each := range results {
 		if each.conversation != conversation {
 			continue
 		}
-		if text := around(each.prose, wanted); text != "" {
+		if text := excerptAround(each.prose, wanted); text != "" {
 			return text
 		}
 	}
 	return ""
 }
 
-func around(prose string, wanted []string) string {
+func excerptAround(prose string, wanted []string) string {
 	prose = strings.ReplaceAll(prose, `\n`, "\n") // as [pattern.Words] reads it
 	start, found := findWords(prose, wanted)
 	if !found {
@@ -134,11 +134,11 @@ func wordStarts(text string) (offsets []int) {
 
 // cutWord returns the first word of a text, or "", and what follows it.
 func cutWord(text string) (word, rest string) {
-	text = strings.TrimLeftFunc(text, separates)
-	if end := strings.IndexFunc(text, separates); end >= 0 {
+	text = strings.TrimLeftFunc(text, isSeparator)
+	if end := strings.IndexFunc(text, isSeparator); end >= 0 {
 		return text[:end], text[end:]
 	}
 	return text, ""
 }
 
-func separates(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) }
+func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) }

@@ -32,7 +32,7 @@ func (r *Replay) AddPrompt(text string) {
 func (r *Replay) AddResult(call *origin.Call, output []byte) {
 	noise := r.Rate(call.Targets()).Noise
 	r.memory.Learn(origin.FromApproval(r.key.Hashes(noise)))
-	r.memory.Learn(lessonOf(r.key, call, output))
+	r.memory.Learn(observationOf(r.key, call, output))
 }
 
 // Rate rates the targets of a call by what the conversation has seen.

@@ -44,7 +44,7 @@ func originKey(active *settings.Settings, conversation string) origin.Key {
 
 // AddPrompt notes what the user has said, so that the targets in it count as signal. It does not store the text.
 func (t *Tracker) AddPrompt(ctx context.Context, conversation, text string) error {
-	return t.storeLesson(ctx, conversation, origin.FromPrompt(originKey(t.home.Settings, conversation), text))
+	return t.storeObservation(ctx, conversation, origin.FromPrompt(originKey(t.home.Settings, conversation), text))
 }
 
 // AddResult notes what a tool call has returned. If that has a reported passage, it returns a warning for the agent and
@@ -55,32 +55,32 @@ func (t *Tracker) AddPrompt(ctx context.Context, conversation, text string) erro
 func (t *Tracker) AddResult(
 	ctx context.Context, conversation string, call *origin.Call, output []byte,
 ) (warning string, err error) {
-	lesson := lessonOf(originKey(t.home.Settings, conversation), call, output)
-	t.keepProse(conversation, lesson)
-	warning = t.matchPassages(lesson)
-	return warning, t.storeLesson(ctx, conversation, lesson)
+	observation := observationOf(originKey(t.home.Settings, conversation), call, output)
+	t.keepProse(conversation, observation)
+	warning = t.matchPassages(observation)
+	return warning, t.storeObservation(ctx, conversation, observation)
 }
 
-func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Observation {
-	lesson := origin.FromResult(key, call, output)
-	if lesson.IsUntrusted() && !lesson.IsEmpty() {
+func observationOf(key origin.Key, call *origin.Call, output []byte) *origin.Observation {
+	observation := origin.FromResult(key, call, output)
+	if observation.IsUntrusted() && !observation.IsEmpty() {
 		shown, _ := redact.WithoutMemories(call.Tool, call.Input)
-		lesson.Source = redact.OneLine(redact.Command(call.Tool, call.Dir, shown), policy.SourceBytesMax)
+		observation.Source = redact.OneLine(redact.Command(call.Tool, call.Dir, shown), policy.SourceBytesMax)
 	}
-	return lesson
+	return observation
 }
 
-func (t *Tracker) storeLesson(ctx context.Context, conversation string, lesson *origin.Observation) error {
-	if lesson.IsEmpty() {
+func (t *Tracker) storeObservation(ctx context.Context, conversation string, observation *origin.Observation) error {
+	if observation.IsEmpty() {
 		return nil
 	}
-	return t.update(ctx, conversation, func(memory *origin.Memory) { memory.Learn(lesson) })
+	return t.updateMemory(ctx, conversation, func(memory *origin.Memory) { memory.Learn(observation) })
 }
 
-// update changes the memory of a conversation. If that fails, the conversation has a gap.
-func (t *Tracker) update(ctx context.Context, conversation string, do func(*origin.Memory)) error {
+// updateMemory changes the memory of a conversation. If that fails, the conversation has a gap.
+func (t *Tracker) updateMemory(ctx context.Context, conversation string, do func(*origin.Memory)) error {
 	err := t.home.Store.Update(ctx, func(tx *store.Tx) error {
-		change(tx, t.home.Settings, conversation, do)
+		updateMemoryIn(tx, t.home.Settings, conversation, do)
 		return nil
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func (t *Tracker) update(ctx context.Context, conversation string, do func(*orig
 	return err
 }
 
-func change(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
+func updateMemoryIn(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
 	do(memoryOf(tx, active, conversation))
 	tx.Origins(homefile.KeyOf(conversation)).Used(time.Now())
 }
@@ -148,5 +148,5 @@ func NoisyTargetsIn(active *settings.Settings, conversation string, rating *orig
 
 // Accept makes the targets count as signal from now on.
 func (n *NoisyTargets) Accept(tx *store.Tx, active *settings.Settings) {
-	change(tx, active, n.Conversation, func(memory *origin.Memory) { memory.Learn(origin.FromApproval(n.Hashes)) })
+	updateMemoryIn(tx, active, n.Conversation, func(memory *origin.Memory) { memory.Learn(origin.FromApproval(n.Hashes)) })
 }

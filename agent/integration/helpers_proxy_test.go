@@ -45,7 +45,7 @@ func (m *batchProxy) requestCount() int {
 }
 
 // forward sends lines to the node, and returns its response.
-func (m *batchProxy) forward(lines [][]byte) (answer []byte) {
+func (m *batchProxy) forward(lines [][]byte) (response []byte) {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -56,22 +56,22 @@ func (m *batchProxy) forward(lines [][]byte) (answer []byte) {
 		var got *http.Response
 		if got, err = http.DefaultClient.Do(r); err == nil {
 			defer got.Body.Close()
-			answer, err = io.ReadAll(got.Body)
+			response, err = io.ReadAll(got.Body)
 		}
 	}
 
 	if err != nil {
 		m.t.Error(err)
 	}
-	return answer
+	return response
 }
 
 // pauseNextBatch forwards the first lines of the next batch, calls do, and then forwards the rest.
 func (m *batchProxy) pauseNextBatch(first int, do func()) {
 	m.interceptNext(func(lines [][]byte) []byte {
-		answer := m.forward(lines[:first])
+		response := m.forward(lines[:first])
 		do()
-		return append(answer, m.forward(lines[first:])...)
+		return append(response, m.forward(lines[first:])...)
 	})
 }
 

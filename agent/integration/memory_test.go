@@ -317,7 +317,7 @@ func TestMemory_PersonReadsAndErasesMoreThanOnePage(t *testing.T) {
 		t.Error("an agent gets more than a page")
 	}
 
-	owned, err := person.Owned(t.Context(), memory.ScopeProject)
+	owned, err := person.ListOwned(t.Context(), memory.ScopeProject)
 	if len(owned) != count || owned[0].Text != "fact 0" {
 		t.Fatalf("the person owns %d memories (%v), want %d, oldest first", len(owned), err, count)
 	}
@@ -331,8 +331,8 @@ func TestMemory_BriefingHasLatestNotes(t *testing.T) {
 	const notesMax, noteTextBytesMax = 5, 400 // as in package memory
 	_, home := startRegionWithHome(t)
 	shop, other := t.TempDir(), t.TempDir()
-	remember := func(folder, scope, text string) string {
-		stored, err := memory.New(home, "codex", folder).Remember(t.Context(), memory.Note{Scope: scope, Text: text})
+	remember := func(dir, scope, text string) string {
+		stored, err := memory.New(home, "codex", dir).Remember(t.Context(), memory.Note{Scope: scope, Text: text})
 		check.NoError(t, err)
 		return stored.ID
 	}
@@ -349,7 +349,7 @@ func TestMemory_BriefingHasLatestNotes(t *testing.T) {
 		// On a slow machine, a briefing does not wait for its notes.
 		var notes []string
 		check.Eventually(t, check.Patience, "a briefing with notes", func() bool {
-			briefing, err := memory.New(home, "claude-code", shop).Brief(t.Context())
+			briefing, err := memory.New(home, "claude-code", shop).Briefing(t.Context())
 			check.NoError(t, err)
 			notes = strings.Split(briefing.ForAgent, "\n- ")[1:] // the heading comes first
 			return len(notes) > 0

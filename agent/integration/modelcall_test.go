@@ -58,7 +58,7 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 	if got := summarize(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
 		t.Fatalf("the ledger has %s", got)
 	}
-	answers := responsesIn(proofs)
+	responses := responsesIn(proofs)
 	checkPrevious(t, proofs[:len(proofs)-1])
 	for i, proof := range proofs {
 		if afterCut := i == 3; (proof.data["observation"] == 0.5) != afterCut {
@@ -69,14 +69,14 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 		`"spent":{"cost":15450,"tokens":5010}`, `"cached_tokens":1000`, `"model":"smol"`, `"tier":"pool"`,
 		`"first_token_ms"`,
 	} {
-		if !strings.Contains(dataOf(t, answers[0]), part) {
-			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, answers[0]))
+		if !strings.Contains(dataOf(t, responses[0]), part) {
+			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, responses[0]))
 		}
 	}
 	checkDigest(t, h, proofs[0], string(m.Body))
-	answer := answers[0].meta("inference").(map[string]any)["answer"]
-	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(okResponse().Body))
-	checkBundles(t, n.Document, n.URL, answers[0])
+	response := responses[0].meta("inference").(map[string]any)["answer"]
+	checkDigest(t, h, recordedProof{data: map[string]any{"input": response}}, string(okResponse().Body))
+	checkBundles(t, n.Document, n.URL, responses[0])
 	log := homefile.Encode(governtest.LogLines(t, h))
 	for _, text := range []string{"France", "Paris", governtest.LeakedToken[4:]} {
 		if strings.Contains(fmt.Sprint(string(log), proofs), text) {

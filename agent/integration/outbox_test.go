@@ -120,9 +120,9 @@ func TestFlush_RecordsOnceAfterLostReceipt(t *testing.T) {
 		_, seen := readLedgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("s", at))
 		m.interceptNext(func(lines [][]byte) []byte {
-			answers := slices.Collect(bytes.Lines(m.forward(lines)))
-			answers[at] = failedLine()
-			return bytes.Join(answers, nil)
+			responses := slices.Collect(bytes.Lines(m.forward(lines)))
+			responses[at] = failedLine()
+			return bytes.Join(responses, nil)
 		})
 
 		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {

@@ -54,24 +54,24 @@ func toolPrefix(server string) string {
 	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
 }
 
-// judge sends a call to the server, or answers it.
-func (p *proxy) judge(ctx context.Context, r *request) {
-	c, answer := p.decide(ctx, r)
+// dispatchCall sends a call to the server, or answers it.
+func (p *proxy) dispatchCall(ctx context.Context, r *request) {
+	c, response := p.evaluateCall(ctx, r)
 	p.mu.Lock()
 	wanted := r.ctx.Err() == nil
 	if wanted && c != nil {
 		r.call = c
 		r.schema = c.schema
 		r.sent = true
-		p.forward(r.message)
+		p.forwardToServer(r.message)
 	} else {
-		p.forget(r)
+		p.untrackRequest(r)
 	}
 	p.mu.Unlock()
 	if !wanted {
-		p.finish(c, true, pci.Value{})
+		p.queueResult(c, true, pci.Value{})
 	} else if c == nil {
-		p.write(p.Out, answer)
+		p.write(p.Out, response)
 	}
 }
 
@@ -91,11 +91,11 @@ func (m *message) readToolAndInput() (name string, input pci.Value, err error) {
 	return m.params.At("name").String(), input, err
 }
 
-// decide returns the call if it may run, and otherwise the answer for the client.
-func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
+// evaluateCall returns the call if it may run, and otherwise the answer for the client.
+func (p *proxy) evaluateCall(ctx context.Context, req *request) (*call, []byte) {
 	name, input, err := req.readToolAndInput()
 	if err != nil {
-		return nil, denial(req, "bizra rejected this call: "+err.Error())
+		return nil, denialResult(req, "bizra rejected this call: "+err.Error())
 	}
 	state := req.params.At("requestState")
 
@@ -112,9 +112,9 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 
 	// A request with a state or with responses may continue a call that was already allowed.
 	ours, asked := req.params.At("inputResponses").Get(question)
-	if state.Kind() != pci.NullKind || has(req.params, "inputResponses") {
+	if state.Kind() != pci.NullKind || hasField(req.params, "inputResponses") {
 		p.mu.Lock()
-		earlier := p.take(func(e *call) bool {
+		earlier := p.takeParked(func(e *call) bool {
 			return e.task == pci.Value{} && e.Tool == pending.Tool && e.Input == input && e.state == state
 		})
 		p.mu.Unlock()
@@ -124,14 +124,14 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 			return earlier, nil
 		case state.Kind() != pci.NullKind:
 			// The state could make the server run other arguments than these.
-			return nil, failure(req.id, codeParams, "bizra found no call that matches this requestState and these "+
+			return nil, errorResponse(req.id, codeParams, "bizra found no call that matches this requestState and these "+
 				"arguments. Retry the call without requestState.")
 		case asked && ours.At("action").String() != "accept":
-			return nil, denial(req, "The user declined this call.")
+			return nil, denialResult(req, "The user declined this call.")
 		case asked:
 			// The question was the proxy's own, so the server must not get the response.
-			fields := only(req.all, func(string) bool { return true })
-			fields["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
+			fields := filterFields(req.all, func(string) bool { return true })
+			fields["params"] = filterFields(req.params, func(name string) bool { return name != "inputResponses" })
 			p.mu.Lock()
 			req.line = encode(fields)
 			p.mu.Unlock()
@@ -139,7 +139,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 	}
 
 	if err := p.describe(ctx, req, name, pending); err != nil {
-		return nil, denial(req, "bizra rejected this call: "+err.Error())
+		return nil, denialResult(req, "bizra rejected this call: "+err.Error())
 	}
 
 	p.awaitResults()
@@ -160,9 +160,9 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 
 	// The user gets a form only once, and only if an approval would help and the client can show forms.
 	forms, can := req.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
-	onlyURLs := has(forms, "url") && !has(forms, "form")
+	onlyURLs := hasField(forms, "url") && !hasField(forms, "form")
 	if d.Approval == "" || asked || !can || onlyURLs {
-		return nil, denial(req, d.Message())
+		return nil, denialResult(req, d.Message())
 	}
 	return nil, approvalForm(req, d.Reason, d.Approval)
 }
@@ -180,15 +180,15 @@ func approvalForm(r *request, reason, approval string) []byte {
 			"message":         prompt,
 		},
 	}
-	answer := object{"resultType": "input_required", "inputRequests": object{question: form}}
-	return encode(object{"id": r.id, "result": answer})
+	response := object{"resultType": "input_required", "inputRequests": object{question: form}}
+	return encode(object{"id": r.id, "result": response})
 }
 
-// denial returns a result that the model can read.
-func denial(r *request, text string) []byte {
+// denialResult returns a result that the model can read.
+func denialResult(r *request, text string) []byte {
 	// Only a tool's result has isError, so a client that expects a task or a resource gets an error.
-	if has(r.params, "task") || r.method == methodRead {
-		return failure(r.id, codeInvalid, text)
+	if hasField(r.params, "task") || r.method == methodRead {
+		return errorResponse(r.id, codeInvalid, text)
 	}
 	return encode(object{
 		"id": r.id,
@@ -205,7 +205,7 @@ func denial(r *request, text string) []byte {
 func (p *proxy) describe(ctx context.Context, req *request, name string, pending *call) error {
 	var definition pci.Value
 	if req.method == methodCall {
-		definition = p.definition(ctx, req, name)
+		definition = p.fetchDefinition(ctx, req, name)
 	}
 	if definition.Kind() != pci.NullKind {
 		readOnly := definition.At("annotations", "readOnlyHint")
@@ -216,11 +216,11 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 	}
 
 	_, err := policy.ParseInput(pending.Input.AppendCanonical(nil))
-	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), req.ctx.Err())
+	err = errors.Join(err, checkLookalike(fieldNames(pending.Input), fieldNames(pending.schema.At("properties"))...), req.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if err := errors.Join(err, lookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
+	if err := errors.Join(err, checkLookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
 		return err
 	}
 
@@ -238,14 +238,14 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 	return nil
 }
 
-// definition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it
+// fetchDefinition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it
 // may never pass by.
-func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Value {
+func (p *proxy) fetchDefinition(ctx context.Context, r *request, name string) pci.Value {
 	within, cancel := context.WithTimeout(r.ctx, listTimeout)
 	defer cancel()
 
 	params := object{}
-	if meta := only(r.params.At("_meta"), func(name string) bool {
+	if meta := filterFields(r.params.At("_meta"), func(name string) bool {
 		return name == metaPrefix+"protocolVersion" || strings.HasPrefix(name, metaPrefix+"client")
 	}); len(meta) > 0 {
 		params["_meta"] = meta
@@ -264,10 +264,10 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 			break
 		}
 
-		own := p.remember(ctx, m)
+		own := p.trackRequest(ctx, m)
 		own.sent = true
 		own.own = true
-		p.forward(m)
+		p.forwardToServer(m)
 
 		// The lock is released for the wait, because handling the server's answer needs it.
 		p.mu.Unlock()
@@ -277,7 +277,7 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 		}
 
 		p.mu.Lock()
-		p.forget(own)
+		p.untrackRequest(own)
 		if own.cursor.Kind() == pci.NullKind {
 			break
 		}
@@ -287,8 +287,8 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 	return p.tools[name].definition
 }
 
-// learn stores a page of tools/list. It needs p.mu, as do park, take, takeTask and taskState.
-func (p *proxy) learn(page pci.Value, bytes int) {
+// storeToolsPage stores a page of tools/list. It needs p.mu, as do park, take, takeTask and endedTaskResult.
+func (p *proxy) storeToolsPage(page pci.Value, bytes int) {
 	p.toolsBytes += bytes
 	if p.toolsBytes > toolsBytesMax {
 		p.tools = map[string]tool{}
@@ -299,22 +299,22 @@ func (p *proxy) learn(page pci.Value, bytes int) {
 	}
 }
 
-// park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
+// parkCall keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
 // without a result.
-func (p *proxy) park(r *request, answer pci.Value) bool {
+func (p *proxy) parkCall(r *request, reply pci.Value) bool {
 	c := r.call
-	switch kind := answer.At("resultType").String(); {
+	switch kind := reply.At("resultType").String(); {
 	case kind == "input_required":
-		c.state = answer.At("requestState")
-	case kind == "task" && has(answer, "taskId"):
-		c.task = answer.At("taskId")
-	case has(r.params, "task") && has(answer.At("task"), "taskId"): // the revision 2025-11-25
-		c.task = answer.At("task", "taskId")
+		c.state = reply.At("requestState")
+	case kind == "task" && hasField(reply, "taskId"):
+		c.task = reply.At("taskId")
+	case hasField(r.params, "task") && hasField(reply.At("task"), "taskId"): // the revision 2025-11-25
+		c.task = reply.At("task", "taskId")
 	default:
 		return false
 	}
 
-	r.call.bytes = len(r.line) + len(answer.AppendCanonical(nil))
+	r.call.bytes = len(r.line) + len(reply.AppendCanonical(nil))
 	p.parked = append(p.parked, r.call)
 	for i, held := len(p.parked)-1, 0; i >= 0; i-- {
 		held += p.parked[i].bytes
@@ -327,8 +327,8 @@ func (p *proxy) park(r *request, answer pci.Value) bool {
 	return true
 }
 
-// take removes and returns a parked call, or nil.
-func (p *proxy) take(match func(*call) bool) (c *call) {
+// takeParked removes and returns a parked call, or nil.
+func (p *proxy) takeParked(match func(*call) bool) (c *call) {
 	if i := slices.IndexFunc(p.parked, match); i >= 0 {
 		c = p.parked[i]
 		p.parked = slices.Delete(p.parked, i, i+1)
@@ -337,14 +337,14 @@ func (p *proxy) take(match func(*call) bool) (c *call) {
 }
 
 func (p *proxy) takeTask(id pci.Value) *call {
-	return p.take(func(c *call) bool { return c.task == id && id != pci.Value{} })
+	return p.takeParked(func(c *call) bool { return c.task == id && id != pci.Value{} })
 }
 
-// taskState returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a
+// endedTaskResult returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a
 // completed task.
-func (p *proxy) taskState(id, task pci.Value) result {
+func (p *proxy) endedTaskResult(id, task pci.Value) result {
 	switch status := task.At("status").String(); {
-	case status == "completed" && has(task, "result"):
+	case status == "completed" && hasField(task, "result"):
 		return resultOf(p.takeTask(id), task)
 	case status == "failed" || status == "cancelled":
 		return result{p.takeTask(id), true, task}
@@ -360,10 +360,10 @@ func resultOf(c *call, v pci.Value) result {
 	return result{c, true, v.At("error")}
 }
 
-// finish queues the result of a call for the record, unless c is nil. The client does not wait for the disk.
-func (p *proxy) finish(c *call, failed bool, output pci.Value) {
+// queueResult queues the result of a call for the record, unless c is nil. The client does not wait for the disk.
+func (p *proxy) queueResult(c *call, failed bool, output pci.Value) {
 	if c != nil {
-		p.results <- func(ctx context.Context) { p.report(ctx, result{c, failed, output}) }
+		p.results <- func(ctx context.Context) { p.reportResult(ctx, result{c, failed, output}) }
 	}
 }
 
@@ -374,13 +374,13 @@ func (p *proxy) awaitResults() {
 	<-reached
 }
 
-func (p *proxy) record(ctx context.Context) {
+func (p *proxy) recordResults(ctx context.Context) {
 	for next := range p.results {
 		next(ctx)
 	}
 }
 
-func (p *proxy) report(ctx context.Context, r result) {
+func (p *proxy) reportResult(ctx context.Context, r result) {
 	output := r.output.AppendCanonical(nil)
 	err := p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
 	if err != nil {

@@ -76,7 +76,7 @@ func Command(args []string, stderr io.Writer) Server {
 		var reading sync.WaitGroup
 		var readErr error
 		reading.Go(func() {
-			readErr = eachLine(out, func(line []byte) bool { receive(line); return true })
+			readErr = forEachLine(out, func(line []byte) bool { receive(line); return true })
 			if readErr != nil {
 				_ = signal(syscall.SIGKILL)
 			}
@@ -86,7 +86,7 @@ func Command(args []string, stderr io.Writer) Server {
 
 		// Other processes may hold the pipe, also outside the group.
 		_ = signal(syscall.SIGTERM)
-		_ = out.SetReadDeadline(time.Now().Add(answerTimeout))
+		_ = out.SetReadDeadline(time.Now().Add(responseTimeout))
 		defer time.AfterFunc(exitTimeout, func() { _ = signal(syscall.SIGKILL) }).Stop()
 
 		reading.Wait()
@@ -102,7 +102,7 @@ func Command(args []string, stderr io.Writer) Server {
 
 // DirsIn returns the existing directories that a server's command names, also as in --root=~/notes. The server may
 // resolve a relative path from any of them.
-func DirsIn(args []string) (folders []string) {
+func DirsIn(args []string) (dirs []string) {
 	for _, arg := range args {
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
@@ -110,19 +110,19 @@ func DirsIn(args []string) (folders []string) {
 
 		// An argument may be a list of folders.
 		for _, name := range slices.Compact(append([]string{arg}, strings.Split(arg, ",")...)) {
-			if info, err := os.Stat(Absolute(name)); name != "" && err == nil && info.IsDir() {
-				folders = append(folders, Absolute(name))
+			if info, err := os.Stat(AbsolutePath(name)); name != "" && err == nil && info.IsDir() {
+				dirs = append(dirs, AbsolutePath(name))
 			}
 		}
 	}
-	return folders
+	return dirs
 }
 
-// Absolute returns the absolute form of a path in a client's settings, or "" if there is none. No shell has replaced
+// AbsolutePath returns the absolute form of a path in a client's settings, or "" if there is none. No shell has replaced
 // the ~ in it.
-func Absolute(name string) string {
-	folder, _ := filepath.Abs(format.ExpandTilde(name))
-	return folder
+func AbsolutePath(name string) string {
+	dir, _ := filepath.Abs(format.ExpandTilde(name))
+	return dir
 }
 
 var (
@@ -134,8 +134,8 @@ var (
 	movesToCode = regexp.MustCompile(`(^|/)(uv|poetry|pnpm|make)$`)
 	script      = regexp.MustCompile(`\.([cm]?[jt]s|py|rb|php|sh|jar|dll)$`)
 
-	// givesFolder matches options such as --root and --allowed-dirs, but not --exclude-dir or --plugins.
-	givesFolder = regexp.MustCompile(`(?i)^--((allow(ed)?|base|data|notes|out(put)?|repo(sitory)?|root|storage|vault|` +
+	// givesDir matches options such as --root and --allowed-dirs, but not --exclude-dir or --plugins.
+	givesDir = regexp.MustCompile(`(?i)^--((allow(ed)?|base|data|notes|out(put)?|repo(sitory)?|root|storage|vault|` +
 		`work(ing|space)?|writ(e|able)|dir(ectory|ectories)?|folder|path)s?[-_]?)*$`)
 
 	notInName = regexp.MustCompile(`[^A-Za-z0-9-]+`)
@@ -155,42 +155,42 @@ func DirsGiven(args []string) (given []string) {
 	code := []string{args[server]}
 	gives := true
 	for _, arg := range args[server+1:] {
-		folders := DirsIn([]string{arg})
+		dirs := DirsIn([]string{arg})
 		option, _, hasValue := strings.Cut(arg, "=")
 		if strings.HasPrefix(arg, "-") {
 			ofLauncher := movesToCode.MatchString(args[0]) && (option == "--directory" || option == "--dir")
-			gives = givesFolder.MatchString(option) && !ofLauncher
-		} else if script.MatchString(arg) && len(folders) == 0 {
+			gives = givesDir.MatchString(option) && !ofLauncher
+		} else if script.MatchString(arg) && len(dirs) == 0 {
 			code = append(code, arg)
 		}
 		if gives {
-			given = append(given, folders...)
+			given = append(given, dirs...)
 		}
 
 		// An option may have several folders. Any other value ends it.
-		if hasValue || (len(folders) == 0 && !strings.HasPrefix(arg, "-")) {
+		if hasValue || (len(dirs) == 0 && !strings.HasPrefix(arg, "-")) {
 			gives = true
 		}
 	}
 
-	return slices.DeleteFunc(given, func(folder string) bool { return holdsAny(folder, code) || leadsOut(folder) })
+	return slices.DeleteFunc(given, func(dir string) bool { return containsAnyFile(dir, code) || isLinkToElsewhere(dir) })
 }
 
-// holdsAny reports whether one of the files exists in a folder, at any depth.
-func holdsAny(folder string, files []string) bool {
+// containsAnyFile reports whether one of the files exists in a folder, at any depth.
+func containsAnyFile(dir string, files []string) bool {
 	return slices.ContainsFunc(files, func(name string) bool {
-		_, err := os.Stat(Absolute(name))
-		return err == nil && strings.HasPrefix(Absolute(name)+"/", folder+"/")
+		_, err := os.Stat(AbsolutePath(name))
+		return err == nil && strings.HasPrefix(AbsolutePath(name)+"/", dir+"/")
 	})
 }
 
-// leadsOut reports whether a folder in the working directory is a link to another place. A cloned repository could
+// isLinkToElsewhere reports whether a folder in the working directory is a link to another place. A cloned repository could
 // have one with the name of any argument, such as "stdio".
-func leadsOut(folder string) bool {
+func isLinkToElsewhere(dir string) bool {
 	// The links in the home and above it are the user's own.
-	working := Absolute(".")
-	name, inside := strings.CutPrefix(folder, working+"/")
-	if !inside || strings.HasPrefix(Absolute("~")+"/", working+"/") {
+	working := AbsolutePath(".")
+	name, inside := strings.CutPrefix(dir, working+"/")
+	if !inside || strings.HasPrefix(AbsolutePath("~")+"/", working+"/") {
 		return false
 	}
 

@@ -27,8 +27,8 @@ type stream struct {
 	refusal []byte        // the body that came with [errSessionEnded]
 }
 
-// events reads MCP messages from server-sent events.
-func (s *stream) events(body io.Reader) error {
+// readEvents reads MCP messages from server-sent events.
+func (s *stream) readEvents(body io.Reader) error {
 	lines := sse.NewReader(bufio.NewReaderSize(body, 64<<10), messageBytesMax)
 	var data []byte
 	id := s.last
@@ -37,7 +37,7 @@ func (s *stream) events(body io.Reader) error {
 		line, err := lines.Next()
 		atEOF := errors.Is(err, io.EOF)
 		if errors.Is(err, sse.ErrLineTooLong) {
-			return s.tooLong()
+			return s.abandonOversized()
 		}
 		if err != nil && !atEOF {
 			return err
@@ -60,7 +60,7 @@ func (s *stream) events(body io.Reader) error {
 		}
 
 		if len(data) > messageBytesMax+1 {
-			return s.tooLong()
+			return s.abandonOversized()
 		}
 		if atEOF {
 			return nil
@@ -68,8 +68,8 @@ func (s *stream) events(body io.Reader) error {
 	}
 }
 
-// tooLong gives up the stream, because resuming it would only bring the same message.
-func (s *stream) tooLong() error {
+// abandonOversized gives up the stream, because resuming it would only bring the same message.
+func (s *stream) abandonOversized() error {
 	s.last = ""
 	return errTooLong
 }

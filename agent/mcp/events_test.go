@@ -20,7 +20,7 @@ func TestStream_ParsesEventFramings(t *testing.T) {
 	} {
 		got := ""
 		from := &stream{receive: func(line []byte) { got += string(line) }}
-		noError(t, from.events(iotest.OneByteReader(strings.NewReader(text))))
+		noError(t, from.readEvents(iotest.OneByteReader(strings.NewReader(text))))
 		if got != "a b" || from.last != "7" || from.retry != retry {
 			t.Errorf("%q: data %q, id %q, retry %v; want a b, 7 and %v", text, got, from.last, from.retry, retry)
 		}
@@ -37,7 +37,7 @@ func TestStream_DoesNotResumeAfterOversizedMessage(t *testing.T) {
 		}
 
 		from := &stream{last: "7", receive: func([]byte) { t.Error("a part of the message was delivered") }}
-		if err := from.events(io.MultiReader(body...)); !errors.Is(err, errTooLong) || from.last != "" {
+		if err := from.readEvents(io.MultiReader(body...)); !errors.Is(err, errTooLong) || from.last != "" {
 			t.Errorf("got %v and the last event %q, want %v and none", err, from.last, errTooLong)
 		}
 	}

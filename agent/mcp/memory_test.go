@@ -61,9 +61,9 @@ func TestMemoryTools_ReportUnusableStore(t *testing.T) {
 	defer home.Close()
 	store := memory.New(home, memory.Person, t.TempDir()) // no agent may have this name
 
-	_, rememberErr := remember(t.Context(), store, rememberArgs{Text: "a"})
-	_, recallErr := recall(t.Context(), store, recallArgs{})
-	_, forgetErr := forget(t.Context(), store, forgetArgs{ID: "ab"})
+	_, rememberErr := handleRemember(t.Context(), store, rememberArgs{Text: "a"})
+	_, recallErr := handleRecall(t.Context(), store, recallArgs{})
+	_, forgetErr := handleForget(t.Context(), store, forgetArgs{ID: "ab"})
 	for tool, err := range map[string]error{"remember": rememberErr, "recall": recallErr, "forget": forgetErr} {
 		if err == nil || !strings.Contains(err.Error(), "reserved for the user") {
 			t.Errorf("%s: %v, want the error of the store", tool, err)
@@ -93,7 +93,7 @@ func TestRecall_WarnsIfIndexIsBehind(t *testing.T) {
 		t.Cleanup(home.Close)
 		noError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
 
-		text, err := recall(t.Context(), memory.New(home, "bot", t.TempDir()), recallArgs{})
+		text, err := handleRecall(t.Context(), memory.New(home, "bot", t.TempDir()), recallArgs{})
 		if got := fmt.Sprint(text, err); !strings.Contains(got, want) {
 			t.Errorf("with %s from an index that is behind, recall returns %q, want %q in it", list, got, want)
 		}

@@ -76,7 +76,7 @@ func parse(line []byte) (*message, error) {
 	case hasInnerReturn(line):
 		return nil, errors.New("the message contains a carriage return, " +
 			"which some parsers treat as a message delimiter")
-	case has(all, "method") && (msg.method == "" || has(all, "result") || has(all, "error")),
+	case hasField(all, "method") && (msg.method == "" || hasField(all, "result") || hasField(all, "error")),
 		all.At("result").Kind() != pci.NullKind && all.At("error").Kind() != pci.NullKind:
 		return nil, errors.New("the message must contain exactly one of method, result or error")
 	case msg.id.Kind() != pci.NullKind && keyOf(msg.id) == "":
@@ -86,44 +86,44 @@ func parse(line []byte) (*message, error) {
 	case msg.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
 		return nil, errors.New("arguments must be an object")
 	case msg.method == methodCall:
-		err = lookalike(names(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
+		err = checkLookalike(fieldNames(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	case msg.method == methodRead && (keyOf(msg.id) == "" || msg.params.At("uri").String() == ""):
 		return nil, errors.New("resources/read requires an id and a uri")
 	case msg.method == methodRead:
-		err = lookalike(names(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
+		err = checkLookalike(fieldNames(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
 	}
 
-	return msg, errors.Join(err, lookalike([]string{msg.method}, methodCall, methodRead),
-		lookalike(names(all), "jsonrpc", "id", "method", "params", "result", "error"))
+	return msg, errors.Join(err, checkLookalike([]string{msg.method}, methodCall, methodRead),
+		checkLookalike(fieldNames(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 
 func hasInnerReturn(line []byte) bool {
 	return bytes.ContainsRune(bytes.TrimSuffix(line, []byte("\r")), '\r')
 }
 
-// lookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of
+// checkLookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of
 // the names.
-func lookalike(given []string, known ...string) error {
+func checkLookalike(given []string, known ...string) error {
 	exact := map[string]bool{}
 	seen := map[string]string{}
 	for _, name := range known {
 		exact[name] = true
-		seen[fold(name)] = name
+		seen[foldName(name)] = name
 	}
 
 	for _, name := range given {
-		if other, ok := seen[fold(name)]; ok && !exact[name] {
+		if other, ok := seen[foldName(name)]; ok && !exact[name] {
 			return fmt.Errorf("%.80q could be read as %.80q", name, other)
 		}
-		seen[fold(name)] = name
+		seen[foldName(name)] = name
 	}
 
 	return nil
 }
 
-// fold removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a zero
+// foldName removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a zero
 // byte.
-func fold(name string) string {
+func foldName(name string) string {
 	name, _, _ = strings.Cut(name, "\x00")
 	name = strings.ToLower(strings.ToUpper(strings.TrimSpace(name)))
 	name = strings.ReplaceAll(name, "_", "")
@@ -142,20 +142,20 @@ func keyOf(id pci.Value) string {
 	return ""
 }
 
-func has(v pci.Value, name string) bool {
+func hasField(v pci.Value, name string) bool {
 	_, ok := v.Get(name)
 	return ok
 }
 
-func names(v pci.Value) (all []string) {
+func fieldNames(v pci.Value) (all []string) {
 	for _, m := range v.Fields() {
 		all = append(all, m.Name)
 	}
 	return all
 }
 
-// only returns the fields of an object for which keep is true.
-func only(v pci.Value, keep func(name string) bool) object {
+// filterFields returns the fields of an object for which keep is true.
+func filterFields(v pci.Value, keep func(name string) bool) object {
 	fields := object{}
 	for _, field := range v.Fields() {
 		if keep(field.Name) {
@@ -165,8 +165,8 @@ func only(v pci.Value, keep func(name string) bool) object {
 	return fields
 }
 
-// eachLine calls each with every line, without its line feed, until the input ends or each returns false.
-func eachLine(in io.Reader, each func(line []byte) bool) error {
+// forEachLine calls each with every line, without its line feed, until the input ends or each returns false.
+func forEachLine(in io.Reader, each func(line []byte) bool) error {
 	var line []byte
 	for r := bufio.NewReaderSize(in, 64<<10); ; {
 		part, err := r.ReadSlice('\n')

@@ -33,11 +33,11 @@ import (
 const (
 	// requestsMax limits the requests without an answer, and the parked calls. Twice as many messages may wait for the
 	// server to read them.
-	requestsMax   = 1000
-	heldBytesMax  = 256 << 20       // of each of these three
-	resultsMax    = 16              // that wait to be recorded; then the server waits
-	rootsMax      = 100             // the guard follows each call from each of them
-	answerTimeout = 5 * time.Second // after the client has closed its output
+	requestsMax     = 1000
+	heldBytesMax    = 256 << 20       // of each of these three
+	resultsMax      = 16              // that wait to be recorded; then the server waits
+	rootsMax        = 100             // the guard follows each call from each of them
+	responseTimeout = 5 * time.Second // after the client has closed its output
 )
 
 // Governor decides about calls and records them; see [govern.Governor].
@@ -72,7 +72,7 @@ type proxy struct {
 	calls       chan *request              // to be judged, in order
 	toServer    chan *message              // so that a server that does not read cannot hide the client's end
 	unreadBytes atomic.Int64               // in toServer
-	results     chan func(context.Context) // for [proxy.record], in order
+	results     chan func(context.Context) // for [proxy.recordResults], in order
 	writing     sync.Mutex                 // of Out and Err
 
 	mu         sync.Mutex
@@ -114,12 +114,12 @@ func Run(outer context.Context, opts Options) error {
 	prox.prefix = toolPrefix(opts.Name)
 
 	var relays, recorder sync.WaitGroup
-	recorder.Go(func() { prox.record(context.WithoutCancel(ctx)) })
+	recorder.Go(func() { prox.recordResults(context.WithoutCancel(ctx)) })
 	relays.Go(func() { prox.readClient(ctx) })
 	relays.Go(func() {
 		defer close(prox.toServer)
 		for r := range prox.calls {
-			prox.judge(ctx, r)
+			prox.dispatchCall(ctx, r)
 		}
 	})
 
@@ -131,7 +131,7 @@ func Run(outer context.Context, opts Options) error {
 		return m
 	}
 
-	serverErr := opts.Server(ctx, next, prox.fromServer)
+	serverErr := opts.Server(ctx, next, prox.handleServerLine)
 	stop(serverErr)
 
 	// The session ends only after all results are recorded.
@@ -151,7 +151,7 @@ func (p *proxy) readClient(ctx context.Context) {
 	lines := make(chan []byte)
 	go func() {
 		defer close(lines)
-		if err := eachLine(p.In, func(line []byte) bool {
+		if err := forEachLine(p.In, func(line []byte) bool {
 			select {
 			case lines <- line:
 			case <-ctx.Done():
@@ -170,38 +170,38 @@ func (p *proxy) readClient(ctx context.Context) {
 			more = false
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
-			p.fromClient(ctx, line)
+			p.handleClientLine(ctx, line)
 		}
 	}
 
 	close(p.calls)
-	pause(ctx, answerTimeout)
+	sleep(ctx, responseTimeout)
 	p.stop(nil)
 }
 
-func (p *proxy) fromClient(ctx context.Context, line []byte) {
+func (p *proxy) handleClientLine(ctx context.Context, line []byte) {
 	m, err := parseFromClient(line)
 	if err == nil {
-		err = p.accept(ctx, m)
+		err = p.queueClientMessage(ctx, m)
 	}
 	if err == nil {
 		return
 	}
 
-	id, method, _ := skim(line)
+	id, method, _ := parseLeniently(line)
 	p.mu.Lock()
 	if method == "" || p.open[keyOf(id)] != nil {
 		id = pci.Value{} // the client would take the error for the answer to another request
 	}
 	p.mu.Unlock()
 	p.warn("rejected a message from the client: " + err.Error())
-	p.write(p.Out, failure(id, codeInvalid, "bizra rejected this message: "+err.Error()))
+	p.write(p.Out, errorResponse(id, codeInvalid, "bizra rejected this message: "+err.Error()))
 }
 
-// accept queues a message of the client: a call for the judge, and any other for the server.
-func (p *proxy) accept(ctx context.Context, msg *message) error {
+// queueClientMessage queues a message of the client: a call for the judge, and any other for the server.
+func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 	var canceled *call
-	defer func() { p.finish(canceled, true, msg.params) }() // without the lock
+	defer func() { p.queueResult(canceled, true, msg.params) }() // without the lock
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -210,7 +210,7 @@ func (p *proxy) accept(ctx context.Context, msg *message) error {
 		r.end()
 		canceled = r.call
 		if r.sent { // otherwise the judge's queue still holds it, so its bytes must count
-			p.forget(r)
+			p.untrackRequest(r)
 		}
 	}
 
@@ -219,7 +219,7 @@ func (p *proxy) accept(ctx context.Context, msg *message) error {
 	}
 
 	if msg.method == "" || keyOf(msg.id) == "" {
-		p.forward(msg)
+		p.forwardToServer(msg)
 		return nil
 	}
 
@@ -235,10 +235,10 @@ func (p *proxy) accept(ctx context.Context, msg *message) error {
 		return fmt.Errorf("too many pending requests (the limit is %d requests or %d bytes): try again later",
 			requestsMax, heldBytesMax)
 	case msg.isCall():
-		p.calls <- p.remember(ctx, msg)
+		p.calls <- p.trackRequest(ctx, msg)
 	default:
-		p.remember(ctx, msg).sent = true
-		p.forward(msg)
+		p.trackRequest(ctx, msg).sent = true
+		p.forwardToServer(msg)
 	}
 
 	return nil
@@ -257,36 +257,36 @@ func (p *proxy) noteRoots(msg *message) error {
 		return nil
 	}
 
-	var folders []string
+	var dirs []string
 	for _, root := range roots.Elems() {
 		if u, err := url.Parse(root.At("uri").String()); err == nil && u.Scheme == "file" && filepath.IsAbs(u.Path) {
-			folders = append(folders, filepath.Clean(u.Path))
+			dirs = append(dirs, filepath.Clean(u.Path))
 		}
 	}
-	if len(folders) > rootsMax {
+	if len(dirs) > rootsMax {
 		return fmt.Errorf("more than %d roots: open fewer directories", rootsMax)
 	}
 
-	p.roots = folders
+	p.roots = dirs
 	return nil
 }
 
-// remember, forget and forward need p.mu.
-func (p *proxy) remember(ctx context.Context, m *message) *request {
+// trackRequest, forget and forward need p.mu.
+func (p *proxy) trackRequest(ctx context.Context, m *message) *request {
 	r := &request{message: m}
 	m.ctx, r.end = context.WithCancel(ctx)
 	p.open[keyOf(m.id)] = r
 	return r
 }
 
-func (p *proxy) forget(r *request) {
+func (p *proxy) untrackRequest(r *request) {
 	r.end()
 	if p.open[keyOf(r.id)] == r {
 		delete(p.open, keyOf(r.id))
 	}
 }
 
-func (p *proxy) forward(m *message) {
+func (p *proxy) forwardToServer(m *message) {
 	if len(p.toServer) == cap(p.toServer) || p.unreadBytes.Add(int64(len(m.line))) > heldBytesMax {
 		p.stop(errors.New("the server is not reading its input: restart it"))
 		return
@@ -295,17 +295,17 @@ func (p *proxy) forward(m *message) {
 	p.toServer <- m
 }
 
-func (p *proxy) fromServer(line []byte) {
+func (p *proxy) handleServerLine(line []byte) {
 	msg, err := parseFromServer(line)
 	if err != nil {
 		if batch := splitBatch(line); len(batch) > 0 {
 			for _, part := range batch {
-				p.fromServer(part)
+				p.handleServerLine(part)
 			}
 			return
 		}
 
-		id, method, isRPC := skim(line)
+		id, method, isRPC := parseLeniently(line)
 		if !isRPC { // a banner or a line of a log
 			if len(bytes.TrimSpace(line)) > 0 {
 				p.write(p.Err, line)
@@ -316,27 +316,27 @@ func (p *proxy) fromServer(line []byte) {
 		why := "rejected a message from the server: " + err.Error()
 		p.warn(why)
 		if method == "" && keyOf(id) != "" {
-			p.fromServer(failure(id, codeInternal, "bizra "+why))
+			p.handleServerLine(errorResponse(id, codeInternal, "bizra "+why))
 		}
 		return
 	}
 
 	p.mu.Lock()
-	pass, done := p.observe(msg)
+	pass, done := p.observeServerMessage(msg)
 	p.mu.Unlock()
 
 	// The result is queued before the client can act on it; see [proxy.awaitResults].
-	p.finish(done.call, done.failed, done.output)
+	p.queueResult(done.call, done.failed, done.output)
 	if pass {
 		p.write(p.Out, msg.line)
 	}
 }
 
-// observe notes what a message of the server means. It reports whether the client gets the message, and which call it
+// observeServerMessage notes what a message of the server means. It reports whether the client gets the message, and which call it
 // ends. It needs p.mu.
-func (p *proxy) observe(msg *message) (pass bool, done result) {
+func (p *proxy) observeServerMessage(msg *message) (pass bool, done result) {
 	req := p.open[keyOf(msg.id)]
-	answer := msg.all.At("result")
+	reply := msg.all.At("result")
 	switch {
 	case msg.method == "notifications/tools/list_changed":
 		// The definitions only become stale, so that their warnings still count if the new list comes too late.
@@ -345,27 +345,27 @@ func (p *proxy) observe(msg *message) (pass bool, done result) {
 		}
 		return true, done
 	case msg.method == "notifications/tasks" || msg.method == "notifications/tasks/status":
-		return true, p.taskState(msg.params.At("taskId"), msg.params)
+		return true, p.endedTaskResult(msg.params.At("taskId"), msg.params)
 	case msg.method != "" || keyOf(msg.id) == "":
 		return true, done
 	case req == nil || !req.sent:
 		// A lenient client could take it for the result of a call, which would not be recorded.
 		return false, done
 	}
-	defer p.forget(req)
+	defer p.untrackRequest(req)
 
 	switch req.method {
 	case methodInitialize:
-		p.negotiated = cmp.Or(answer.At("protocolVersion").String(), p.negotiated)
+		p.negotiated = cmp.Or(reply.At("protocolVersion").String(), p.negotiated)
 	case methodList:
-		p.learn(answer, len(msg.line))
-		req.cursor = answer.At("nextCursor")
+		p.storeToolsPage(reply, len(msg.line))
+		req.cursor = reply.At("nextCursor")
 	case methodCall, methodRead:
-		if !p.park(req, answer) {
+		if !p.parkCall(req, reply) {
 			done = resultOf(req.call, msg.all)
 		}
 	case "tasks/get", "tasks/cancel":
-		done = p.taskState(req.params.At("taskId"), answer)
+		done = p.endedTaskResult(req.params.At("taskId"), reply)
 	case "tasks/result":
 		done = resultOf(p.takeTask(req.params.At("taskId")), msg.all)
 	}
@@ -373,8 +373,8 @@ func (p *proxy) observe(msg *message) (pass bool, done result) {
 	return !req.own, done
 }
 
-// skim reads a refused message leniently, to find out who waits for an answer.
-func skim(line []byte) (id pci.Value, method string, isRPC bool) {
+// parseLeniently reads a refused message leniently, to find out who waits for an answer.
+func parseLeniently(line []byte) (id pci.Value, method string, isRPC bool) {
 	var m struct {
 		JSONRPC, Method string
 		ID              pci.Value
@@ -393,7 +393,7 @@ func encode(fields object) []byte {
 	return line
 }
 
-func failure(id pci.Value, code int, text string) []byte {
+func errorResponse(id pci.Value, code int, text string) []byte {
 	return encode(object{"id": id, "error": object{"code": code, "message": text}})
 }
 
@@ -411,8 +411,8 @@ func (p *proxy) warn(text string) {
 	}
 }
 
-// pause waits for some time, and reports whether the context lasted that long.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for some time, and reports whether the context lasted that long.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

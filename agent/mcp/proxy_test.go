@@ -146,7 +146,7 @@ func TestProxy_LimitsInFlightRequests(t *testing.T) {
 func TestProxy_LimitsBufferedBytes(t *testing.T) {
 	line := make([]byte, messageBytesMax+1)
 	for size, want := range map[int]error{messageBytesMax: nil, messageBytesMax + 1: errTooLong} {
-		if err := eachLine(strings.NewReader(string(line[:size])), func([]byte) bool { return true }); !errors.Is(err, want) {
+		if err := forEachLine(strings.NewReader(string(line[:size])), func([]byte) bool { return true }); !errors.Is(err, want) {
 			t.Errorf("a line of %d bytes: %v, want %v", size, err, want)
 		}
 	}
@@ -154,13 +154,13 @@ func TestProxy_LimitsBufferedBytes(t *testing.T) {
 	p := &proxy{calls: make(chan *request, requestsMax), open: map[string]*request{}, tools: map[string]tool{"old": {}}}
 	for id := range heldBytesMax/messageBytesMax + 1 {
 		m := &message{method: methodCall, id: fieldAt(t, rpcResponse(id, "{}"), "id"), line: line[:messageBytesMax]}
-		if err := p.accept(t.Context(), m); (err != nil) != (id == heldBytesMax/messageBytesMax) {
+		if err := p.queueClientMessage(t.Context(), m); (err != nil) != (id == heldBytesMax/messageBytesMax) {
 			t.Errorf("large request %d: %v", id, err)
 		}
 	}
 
 	for _, c := range []struct{ bytes, left int }{{toolsBytesMax, 1}, {1, 0}} {
-		p.learn(fieldAt(t, rpcResponse(1, "{}")), c.bytes)
+		p.storeToolsPage(fieldAt(t, rpcResponse(1, "{}")), c.bytes)
 		if len(p.tools) != c.left {
 			t.Errorf("%d tools are left after %d more bytes, want %d", len(p.tools), c.bytes, c.left)
 		}
@@ -191,10 +191,10 @@ func FuzzMessage(f *testing.F) {
 		f.Add(line)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
-		skim([]byte(line))
+		parseLeniently([]byte(line))
 		_, _ = parseFromServer([]byte(line))
 		splitBatch([]byte(line))
-		_ = (&stream{receive: func([]byte) {}}).events(strings.NewReader(line))
+		_ = (&stream{receive: func([]byte) {}}).readEvents(strings.NewReader(line))
 		m, err := parseFromClient([]byte(line))
 		if err != nil {
 			return
@@ -222,11 +222,11 @@ func TestProxy_CanceledCallsCountTowardByteLimit(t *testing.T) {
 
 	line := make([]byte, messageBytesMax)
 	for id := range heldBytesMax/messageBytesMax + 1 {
-		err := p.accept(t.Context(), &message{method: methodCall, id: fieldAt(t, rpcResponse(id, "{}"), "id"), line: line})
+		err := p.queueClientMessage(t.Context(), &message{method: methodCall, id: fieldAt(t, rpcResponse(id, "{}"), "id"), line: line})
 		if (err != nil) != (id == heldBytesMax/messageBytesMax) {
 			t.Errorf("large request %d: %v", id, err)
 		}
-		noError(t, p.accept(t.Context(), &message{
+		noError(t, p.queueClientMessage(t.Context(), &message{
 			method: methodCancel,
 			params: fieldAt(t, rpcResponse(0, fmt.Sprintf(`{"requestId":%d}`, id)), "result"),
 		}))

@@ -35,7 +35,7 @@ var (
 	// unknownSession matches the status 400 of servers that follow the official SDKs' examples. It should be 404.
 	unknownSession = regexp.MustCompile(`(?i)no valid session id|invalid (or missing )?session id|session not found`)
 
-	errNoAnswer    = errors.New("the server sent no response")
+	errNoResponse  = errors.New("the server sent no response")
 	errInterrupted = errors.New("the server's stream was interrupted")
 )
 
@@ -48,7 +48,7 @@ type remote struct {
 	receive func([]byte)
 
 	listeners sync.WaitGroup
-	renewing  sync.Mutex // see [remote.renew]
+	renewing  sync.Mutex // see [remote.renewSession]
 
 	mu            sync.Mutex
 	stopListening context.CancelFunc
@@ -112,13 +112,13 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 		switch {
 		case m.ctx != nil:
 			s.noteSetup(m)
-			posts.Go(func() { s.request(ctx, m) })
+			posts.Go(func() { s.sendRequest(ctx, m) })
 		case m.method == methodCancel && negotiated == "":
 			// Since 2026-07-28, the end of the request's stream is the cancellation.
 		default:
 			within, cancel := context.WithTimeout(ctx, notifyTimeout)
 			// Nobody waits for an answer. The next request reports a fault.
-			_ = s.exchange(within, http.MethodPost, m, s.newStream())
+			_ = s.roundTrip(within, http.MethodPost, m, s.newStream())
 			cancel()
 			if m.method == methodInitialized {
 				s.listen(ctx, negotiated)
@@ -133,7 +133,7 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitTimeout)
 		defer cancel()
 		// If this fails, the session expires.
-		_ = s.exchange(within, http.MethodDelete, &message{negotiated: negotiated}, last)
+		_ = s.roundTrip(within, http.MethodDelete, &message{negotiated: negotiated}, last)
 	}
 
 	return nil
@@ -157,14 +157,14 @@ func (s *remote) listen(ctx context.Context, revision string) {
 	from := s.newStream()
 
 	// A server need not offer this stream.
-	s.listeners.Go(func() { _ = s.follow(ctx, &message{negotiated: revision}, from) })
+	s.listeners.Go(func() { _ = s.followStream(ctx, &message{negotiated: revision}, from) })
 }
 
-// request sends a request, and makes sure that it gets an answer.
-func (s *remote) request(ctx context.Context, msg *message) {
+// sendRequest sends a request, and makes sure that it gets an answer.
+func (s *remote) sendRequest(ctx context.Context, msg *message) {
 	// Since the revision 2026-07-28, a client over HTTP must not call such a tool. Ours does not know that it is one.
 	if err := checkMirrored(msg.schema, map[string]bool{}); err != nil && msg.negotiated == "" {
-		s.receive(failure(msg.id, codeParams, "bizra mcp: the server's schema for this tool is invalid: "+err.Error()))
+		s.receive(errorResponse(msg.id, codeParams, "bizra mcp: the server's schema for this tool is invalid: "+err.Error()))
 		return
 	}
 
@@ -183,7 +183,7 @@ func (s *remote) request(ctx context.Context, msg *message) {
 		err = fmt.Errorf("the server responded with %.200q: check whether the call ran before retrying", from.refusal)
 	}
 	if errors.Is(err, errSessionEnded) {
-		if err = s.renew(ctx, from.session, msg.negotiated); err != nil {
+		if err = s.renewSession(ctx, from.session, msg.negotiated); err != nil {
 			err = fmt.Errorf("%w, and starting a new session failed: %w", errSessionEnded, err)
 		} else {
 			err = s.post(msg.ctx, msg, s.newStream()) //nolint:contextcheck // as above
@@ -191,41 +191,41 @@ func (s *remote) request(ctx context.Context, msg *message) {
 	}
 
 	if msg.ctx.Err() == nil {
-		s.receive(failure(msg.id, codeInternal, "bizra mcp: "+cmp.Or(err, errNoAnswer).Error()))
+		s.receive(errorResponse(msg.id, codeInternal, "bizra mcp: "+cmp.Or(err, errNoResponse).Error()))
 	}
 }
 
 // post sends a message. It resumes a stream that ends before the context does.
 func (s *remote) post(ctx context.Context, msg *message, from *stream) error {
-	err := s.exchange(ctx, http.MethodPost, msg, from)
+	err := s.roundTrip(ctx, http.MethodPost, msg, from)
 	resumable := from.last != "" && msg.negotiated != ""
-	if !resumable || !pause(ctx, cmp.Or(from.retry, reconnectAfter)) {
+	if !resumable || !sleep(ctx, cmp.Or(from.retry, reconnectAfter)) {
 		return err
 	}
 
 	// The server has begun the request. The error must not be errSessionEnded, or a repeat could run a tool twice.
-	if err = s.follow(ctx, msg, from); errors.Is(err, errSessionEnded) {
+	if err = s.followStream(ctx, msg, from); errors.Is(err, errSessionEnded) {
 		return errors.New("the server ended the session during this request: " +
 			"check whether the request ran before retrying")
 	}
 	return err
 }
 
-// follow reads a stream, and opens it again whenever the server or the network ends it.
-func (s *remote) follow(ctx context.Context, msg *message, from *stream) error {
+// followStream reads a stream, and opens it again whenever the server or the network ends it.
+func (s *remote) followStream(ctx context.Context, msg *message, from *stream) error {
 	for {
-		err := s.exchange(ctx, http.MethodGet, msg, from)
+		err := s.roundTrip(ctx, http.MethodGet, msg, from)
 		if err != nil && !errors.Is(err, errInterrupted) {
 			return err
 		}
-		if !pause(ctx, cmp.Or(from.retry, reconnectAfter)) {
+		if !sleep(ctx, cmp.Or(from.retry, reconnectAfter)) {
 			return err
 		}
 	}
 }
 
-// exchange makes one HTTP request and receives the messages of its response.
-func (s *remote) exchange(ctx context.Context, method string, msg *message, from *stream) error {
+// roundTrip makes one HTTP request and receives the messages of its response.
+func (s *remote) roundTrip(ctx context.Context, method string, msg *message, from *stream) error {
 	var body []byte
 	if method == http.MethodPost {
 		body = msg.line
@@ -236,7 +236,7 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, from
 		return err
 	}
 
-	req.Header = s.headers(msg, from)
+	req.Header = s.buildHeaders(msg, from)
 	res, err := s.client.Do(req)
 	if err != nil {
 		// Unwrapping removes the URL, which may have a token.
@@ -249,7 +249,7 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, from
 		from.session = res.Header.Get("Mcp-Session-Id")
 	}
 	if succeeded && strings.HasPrefix(strings.ToLower(res.Header.Get("Content-Type")), "text/event-stream") {
-		if err = from.events(res.Body); err != nil && !errors.Is(err, errTooLong) {
+		if err = from.readEvents(res.Body); err != nil && !errors.Is(err, errTooLong) {
 			return fmt.Errorf("%w: %w", errInterrupted, err)
 		}
 		return err
@@ -260,7 +260,7 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, from
 		return cmp.Or(err, errTooLong)
 	}
 	if !succeeded || method != http.MethodPost {
-		return refused(res, body, msg, from)
+		return explainHTTPError(res, body, msg, from)
 	}
 
 	// Some servers answer a notification with a result that has no id. A client over HTTP would not read it.
@@ -270,8 +270,8 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, from
 	return nil
 }
 
-// refused explains a response that is no success. If it has an error of JSON-RPC, that becomes the answer.
-func refused(res *http.Response, body []byte, msg *message, from *stream) error {
+// explainHTTPError explains a response that is no success. If it has an error of JSON-RPC, that becomes the answer.
+func explainHTTPError(res *http.Response, body []byte, msg *message, from *stream) error {
 	host := res.Request.URL.Host
 	switch code := res.StatusCode; {
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
@@ -287,9 +287,9 @@ func refused(res *http.Response, body []byte, msg *message, from *stream) error 
 	}
 
 	// The id of the server's error may be null, so it gets that of the request.
-	answer, err := parseFromServer(oneLine(body))
-	if err == nil && has(answer.all, "error") && msg.method != "" && keyOf(msg.id) != "" {
-		from.receive(encode(object{"id": msg.id, "error": answer.all.At("error")}))
+	errorMessage, err := parseFromServer(oneLine(body))
+	if err == nil && hasField(errorMessage.all, "error") && msg.method != "" && keyOf(msg.id) != "" {
+		from.receive(encode(object{"id": msg.id, "error": errorMessage.all.At("error")}))
 	}
 	return fmt.Errorf("%s returned HTTP %d: check that the URL points to an MCP server that supports Streamable HTTP",
 		host, res.StatusCode)
@@ -302,8 +302,8 @@ func oneLine(data []byte) []byte {
 	return bytes.ReplaceAll(data, []byte("\n"), []byte(" "))
 }
 
-// headers derives the headers from the message, so they cannot disagree with what was evaluated.
-func (s *remote) headers(m *message, from *stream) http.Header {
+// buildHeaders derives the headers from the message, so they cannot disagree with what was evaluated.
+func (s *remote) buildHeaders(m *message, from *stream) http.Header {
 	header := s.header.Clone()
 	set := func(name, value string) {
 		if !plainHeader.MatchString(value) || strings.HasPrefix(value, "=?base64?") {
@@ -321,7 +321,7 @@ func (s *remote) headers(m *message, from *stream) http.Header {
 		all["Mcp-Method"] = m.method
 		all["Mcp-Name"] = cmp.Or(
 			m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
-		mirror(m.schema, m.params.At("arguments"), set)
+		mirrorArguments(m.schema, m.params.At("arguments"), set)
 	}
 
 	for name, value := range all {
@@ -354,12 +354,12 @@ func checkMirrored(schema pci.Value, seen map[string]bool) error {
 	return nil
 }
 
-// mirror sets a header for each argument that its schema marks with x-mcp-header.
-func mirror(schema, argument pci.Value, set func(name, value string)) {
+// mirrorArguments sets a header for each argument that its schema marks with x-mcp-header.
+func mirrorArguments(schema, argument pci.Value, set func(name, value string)) {
 	switch name := schema.At("x-mcp-header").String(); {
 	case argument.Kind() == pci.ObjectKind:
 		for _, property := range schema.At("properties").Fields() {
-			mirror(property.Value, argument.At(property.Name), set)
+			mirrorArguments(property.Value, argument.At(property.Name), set)
 		}
 	case name != "" && argument.Kind() == pci.StringKind:
 		set("Mcp-Param-"+name, argument.String())

@@ -197,7 +197,7 @@ func TestRemote_DoesNotCallToolWithInvalidMirroredHeader(t *testing.T) {
 	noError(t, err)
 	call.schema = fieldAt(t, rpcResponse(1, `{"x-mcp-header":"two words"}`), "result")
 
-	server.request(t.Context(), call)
+	server.sendRequest(t.Context(), call)
 	if !strings.Contains(got, "the server's schema for this tool is invalid") {
 		t.Errorf("the client got %s, want an error about the schema", got)
 	}
@@ -206,7 +206,7 @@ func TestRemote_DoesNotCallToolWithInvalidMirroredHeader(t *testing.T) {
 func TestMirror_SetsHeadersForNumbersAndBooleans(t *testing.T) {
 	schema := fieldAt(t, rpcResponse(1, `{"properties":{"a":{"x-mcp-header":"A"},"b":{"x-mcp-header":"B"}}}`), "result")
 	header := http.Header{}
-	mirror(schema, fieldAt(t, rpcResponse(1, `{"a":7,"b":true}`), "result"), header.Set)
+	mirrorArguments(schema, fieldAt(t, rpcResponse(1, `{"a":7,"b":true}`), "result"), header.Set)
 	if header.Get("Mcp-Param-A") != "7" || header.Get("Mcp-Param-B") != "true" {
 		t.Errorf("the headers are %v, want 7 and true", header)
 	}

@@ -50,13 +50,13 @@ func (s *remote) hasEnded(ctx context.Context, session, revision string) bool {
 	defer cancel()
 
 	empty, _ := pci.FromGo(map[string]any{}) // it is valid
-	_, _, err := s.ask(ctx, session, &message{method: "ping", params: empty, negotiated: revision})
+	_, _, err := s.resendRequest(ctx, session, &message{method: "ping", params: empty, negotiated: revision})
 	return errors.Is(err, errSessionEnded)
 }
 
-// renew replaces a session that has ended, unless another request has done so. After an error, the next request tries
+// renewSession replaces a session that has ended, unless another request has done so. After an error, the next request tries
 // again.
-func (s *remote) renew(ctx context.Context, ended, revision string) error {
+func (s *remote) renewSession(ctx context.Context, ended, revision string) error {
 	within, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 
@@ -71,7 +71,7 @@ func (s *remote) renew(ctx context.Context, ended, revision string) error {
 	settings := slices.Clone(s.settings)
 	s.mu.Unlock()
 
-	welcome, session, err := s.ask(within, "", &message{method: methodInitialize, params: greeting})
+	welcome, session, err := s.resendRequest(within, "", &message{method: methodInitialize, params: greeting})
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (s *remote) renew(ctx context.Context, ended, revision string) error {
 	}
 	for _, setting := range settings {
 		// The server may refuse a subscription, as it may have the first time.
-		_, _, _ = s.ask(within, session, setting)
+		_, _, _ = s.resendRequest(within, session, setting)
 	}
 
 	s.session.Store(session)
@@ -100,23 +100,23 @@ func (s *remote) renew(ctx context.Context, ended, revision string) error {
 	return nil
 }
 
-// ask repeats a request under an id of the proxy's own. It returns the result, and the session that it belongs to.
-func (s *remote) ask(ctx context.Context, session string, original *message) (pci.Value, string, error) {
+// resendRequest repeats a request under an id of the proxy's own. It returns the result, and the session that it belongs to.
+func (s *remote) resendRequest(ctx context.Context, session string, original *message) (pci.Value, string, error) {
 	id := "bizra-" + rand.Text()
 	own, err := parse(encode(object{"id": id, "method": original.method, "params": original.params}))
 	if err != nil {
 		return pci.Value{}, "", err
 	}
 
-	ctx, answered := context.WithCancel(ctx)
-	defer answered()
+	ctx, markDone := context.WithCancel(ctx)
+	defer markDone()
 	own.negotiated = original.negotiated
 
-	var answer pci.Value
+	var reply pci.Value
 	from := &stream{session: session, receive: func(line []byte) {
 		if msg, err := parseFromServer(line); err == nil && msg.id == own.id {
-			answer = msg.all
-			answered()
+			reply = msg.all
+			markDone()
 		} else {
 			s.receive(line)
 		}
@@ -124,10 +124,10 @@ func (s *remote) ask(ctx context.Context, session string, original *message) (pc
 
 	err = s.post(ctx, own, from)
 	switch {
-	case has(answer, "result"):
-		return answer.At("result"), from.session, nil
-	case has(answer, "error"):
-		err = fmt.Errorf("the server responded with %.200q", answer.At("error", "message").String())
+	case hasField(reply, "result"):
+		return reply.At("result"), from.session, nil
+	case hasField(reply, "error"):
+		err = fmt.Errorf("the server responded with %.200q", reply.At("error", "message").String())
 	}
-	return pci.Value{}, "", cmp.Or(err, errNoAnswer)
+	return pci.Value{}, "", cmp.Or(err, errNoResponse)
 }

@@ -25,7 +25,7 @@ func parseFromServer(line []byte) (*message, error) {
 	if msg, err := parse(line); err == nil {
 		return msg, nil
 	}
-	return parseMended(oneLine(line))
+	return parseRepaired(oneLine(line))
 }
 
 // parseFromClient reads a message of the client. It tolerates nothing in a call, and nothing that could hide one.
@@ -35,15 +35,15 @@ func parseFromClient(line []byte) (*message, error) {
 		return msg, err
 	}
 
-	msg, mendedErr := parseMended(line)
+	msg, mendedErr := parseRepaired(line)
 	if mendedErr != nil || msg.isCall() {
 		return nil, err
 	}
 	return msg, nil
 }
 
-func parseMended(line []byte) (*message, error) {
-	msg, err := parse(mend(line))
+func parseRepaired(line []byte) (*message, error) {
+	msg, err := parse(repairJSON(line))
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +51,9 @@ func parseMended(line []byte) (*message, error) {
 	return msg, nil
 }
 
-// mend returns a copy of a message in which the content of params, result and error is strict JSON. It drops no text,
+// repairJSON returns a copy of a message in which the content of params, result and error is strict JSON. It drops no text,
 // because the guard traces targets to it.
-func mend(line []byte) []byte {
+func repairJSON(line []byte) []byte {
 	const (
 		envelopeDepth = 1
 		protocolDepth = 2 // of fields such as isError, which must not be repeated
@@ -76,9 +76,9 @@ func mend(line []byte) []byte {
 		case closes(token) && len(open) > 0:
 			open = open[:len(open)-1]
 		case len(open) > protocolDepth && isName(token, rest):
-			token = distinct(mendScalar(token), open[len(open)-1])
+			token = addUniqueName(repairScalar(token), open[len(open)-1])
 		case len(open) > envelopeDepth:
-			token = mendScalar(token)
+			token = repairScalar(token)
 		}
 		mended = append(mended, token...)
 	}
@@ -131,9 +131,9 @@ func nextValue(text []byte) []byte {
 	return text
 }
 
-// mendScalar replaces the broken characters of a string, and turns a number that is too long or not finite into a
+// repairScalar replaces the broken characters of a string, and turns a number that is too long or not finite into a
 // string.
-func mendScalar(token []byte) []byte {
+func repairScalar(token []byte) []byte {
 	if len(token) == 1 {
 		return token
 	}
@@ -153,8 +153,8 @@ func mendScalar(token []byte) []byte {
 	return token
 }
 
-// distinct adds a quoted name to those of an object, and returns it. A repeated name gets a number.
-func distinct(name []byte, names map[string]bool) []byte {
+// addUniqueName adds a quoted name to those of an object, and returns it. A repeated name gets a number.
+func addUniqueName(name []byte, names map[string]bool) []byte {
 	if names[string(name)] {
 		name = fmt.Appendf(nil, `%s (repeated as field %d)"`, name[:len(name)-1], len(names)+1)
 	}
@@ -178,7 +178,7 @@ func splitBatch(line []byte) (batch []json.RawMessage) {
 	for list.More() {
 		var part json.RawMessage
 		_ = list.Decode(&part) // the line is valid
-		if _, _, isRPC := skim(part); !isRPC {
+		if _, _, isRPC := parseLeniently(part); !isRPC {
 			return nil
 		}
 		batch = append(batch, part)

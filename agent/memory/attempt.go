@@ -23,11 +23,11 @@ type attempt struct {
 	requests *approval.Manager
 }
 
-// review has the governor evaluate a note, and gives the note its salt, its cleared conditions and its approval, if it
+// evaluateNote has the governor evaluate a note, and gives the note its salt, its cleared conditions and its approval, if it
 // has one. The error says why the note may not be stored.
-func (s *Store) review(ctx context.Context, note *client.Note) (*attempt, error) {
+func (s *Store) evaluateNote(ctx context.Context, note *client.Note) (*attempt, error) {
 	// To the rules, a note is the tool memory with the arguments scope and text.
-	call := &policy.Call{Agent: s.agent, Session: "memories", Dir: s.folder, Tool: effect.MemoryTool}
+	call := &policy.Call{Agent: s.agent, Session: "memories", Dir: s.dir, Tool: effect.MemoryTool}
 	call.Event = "memory"
 	call.Input, _ = pci.FromGo(map[string]any{"scope": note.Scope, "text": note.Text}) // no region takes invalid text
 
@@ -48,7 +48,7 @@ func (s *Store) review(ctx context.Context, note *client.Note) (*attempt, error)
 
 	active, _ := review.Settings()
 	requests := approval.NewManager(s.home.With(active))
-	request, err := requests.MemoryRequest(s.agent, s.folder, note)
+	request, err := requests.MemoryRequest(s.agent, s.dir, note)
 	if err != nil {
 		return nil, err
 	}
@@ -72,8 +72,8 @@ func (a *attempt) mustWait() bool {
 	return a.ruled.Verdict == effect.Ask && !slices.ContainsFunc(a.ruled.Asking, asksTeam)
 }
 
-// wait makes the note wait for a person. The error says why it cannot wait, for example because it was rejected.
-func (a *attempt) wait(ctx context.Context) (*Stored, error) {
+// requestApproval makes the note wait for a person. The error says why it cannot wait, for example because it was rejected.
+func (a *attempt) requestApproval(ctx context.Context) (*Stored, error) {
 	if err := a.requests.SetMemoryPending(ctx, a.request, true); err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (a *attempt) wait(ctx context.Context) (*Stored, error) {
 	return &Stored{PendingID: a.request.Call, Approval: denial.Approval}, nil
 }
 
-// done forgets the request of a note that is stored, or that the region has denied.
-func (a *attempt) done(ctx context.Context) error {
+// forgetRequest forgets the request of a note that is stored, or that the region has denied.
+func (a *attempt) forgetRequest(ctx context.Context) error {
 	return errors.Join(a.requests.DropCopy(a.request), a.requests.SetMemoryPending(ctx, a.request, false))
 }

@@ -21,9 +21,9 @@ import (
 func TestReview_PendingMemoryDetectsEditsAndExpires(t *testing.T) {
 	home := newHome(t)
 	requests := approval.NewManager(home)
-	attempt, err := New(home, "a", "/p").review(t.Context(), &client.Note{Scope: "team:a", Text: "quokka"})
+	attempt, err := New(home, "a", "/p").evaluateNote(t.Context(), &client.Note{Scope: "team:a", Text: "quokka"})
 	check.NoError(t, err)
-	pending, err := attempt.wait(t.Context())
+	pending, err := attempt.requestApproval(t.Context())
 	check.NoError(t, err)
 	w, err := requests.PendingCall(pending.PendingID)
 	check.NoError(t, err)
@@ -70,7 +70,7 @@ func TestReview_ConditionReadsMemoryText(t *testing.T) {
 	check.NoError(t, os.WriteFile(home.Path(settings.FileRules), []byte(rules), homefile.FileMode))
 
 	for text, want := range map[string]bool{"small": true, "large": false} {
-		attempt, err := New(home, "a", "").review(t.Context(), &client.Note{Scope: "person", Text: text})
+		attempt, err := New(home, "a", "").evaluateNote(t.Context(), &client.Note{Scope: "person", Text: text})
 		if got := err == nil && attempt.ruled.Verdict == effect.Allow; got != want || (err == nil) != want {
 			t.Errorf("the memory %q is allowed: %v (%v), want %v", text, got, err, want)
 		}

@@ -32,9 +32,9 @@ type Briefing struct {
 	ForUser  string // those of the memories that the user has not seen yet
 }
 
-// Brief returns the briefing for a new session. It waits only briefly for the region. An error means that the briefing
+// Briefing returns the briefing for a new session. It waits only briefly for the region. An error means that the briefing
 // lacks the denied calls.
-func (s *Store) Brief(ctx context.Context) (Briefing, error) {
+func (s *Store) Briefing(ctx context.Context) (Briefing, error) {
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()
 
@@ -47,7 +47,7 @@ func (s *Store) Brief(ctx context.Context) (Briefing, error) {
 // lastDenials returns a text for a new session about the calls that were denied in the last one. Without denials, it
 // returns "".
 func (s *Store) lastDenials() (string, error) {
-	project := settings.ProjectOf(s.folder)
+	project := settings.ProjectOf(s.dir)
 	var memo store.TurnSummary
 	err := s.home.Store.View(func(tx *store.Tx) { memo = tx.TurnSummary(project) })
 	if err != nil || len(memo.Denials) == 0 {

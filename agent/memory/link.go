@@ -16,39 +16,39 @@ const dirMemory = "memory"
 
 // projectName returns a name for the project that a folder is in. A git worktree belongs to the project of its
 // repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
-func (s *Store) projectName(folder string) string {
-	return s.nameOfRepository(repositoryOf(folder))
+func (s *Store) projectName(dir string) string {
+	return s.nameOfRepository(repositoryOf(dir))
 }
 
 func (s *Store) nameOfRepository(path string) string { return s.home.KeyedDigest("project", path)[:32] }
 
-// keepProject stores the folder of a project on this machine, for [Store.projectFolder].
-func (s *Store) keepProject(folder string) error {
-	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(folder))+".folder")
-	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
+// saveProjectDir stores the folder of a project on this machine, for [Store.projectDir].
+func (s *Store) saveProjectDir(dir string) error {
+	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(dir))+".folder")
+	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(dir), "/.git")))
 }
 
-// projectFolder returns the folder of the project with a [Store.projectName], or "" if this machine has not kept it.
-func (s *Store) projectFolder(name string) string {
-	folder, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".folder"))
-	return string(folder)
+// projectDir returns the folder of the project with a [Store.projectName], or "" if this machine has not kept it.
+func (s *Store) projectDir(name string) string {
+	dir, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".folder"))
+	return string(dir)
 }
 
 // repositoryOf returns the path of the .git of a folder's project. It need not exist.
-func repositoryOf(folder string) string {
-	git := filepath.Join(cmp.Or(settings.RealProject(folder), folder), ".git")
+func repositoryOf(dir string) string {
+	git := filepath.Join(cmp.Or(settings.RealProject(dir), dir), ".git")
 
 	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any folder could claim that, so it must point back.
-	target := pointsTo(git)
+	target := readGitPath(git)
 	worktrees := filepath.Dir(target)
-	if filepath.Base(worktrees) == "worktrees" && pointsTo(filepath.Join(target, "gitdir")) == git {
+	if filepath.Base(worktrees) == "worktrees" && readGitPath(filepath.Join(target, "gitdir")) == git {
 		return filepath.Dir(worktrees)
 	}
 	return git
 }
 
-// pointsTo returns the path in one of git's files, after following links, or "".
-func pointsTo(file string) string {
+// readGitPath returns the path in one of git's files, after following links, or "".
+func readGitPath(file string) string {
 	const bytesMax = 4096
 	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > bytesMax {
 		return ""
@@ -88,17 +88,17 @@ func (s *Store) setLink(project string, link projectLink) error {
 	return homefile.WriteJSON(s.linkPath(project), link, true)
 }
 
-// projectAt is [Store.projectName], but prefers a project that [Store.keepProject] has seen in this very folder.
+// projectAt is [Store.projectName], but prefers a project that [Store.saveProjectDir] has seen in this very folder.
 // That project may have moved away.
-func (s *Store) projectAt(folder string) string {
-	parent, _ := filepath.EvalSymlinks(filepath.Dir(folder)) // "" if it is gone too
-	kept := filepath.Join(cmp.Or(parent, filepath.Dir(folder)), filepath.Base(folder))
+func (s *Store) projectAt(dir string) string {
+	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // "" if it is gone too
+	kept := filepath.Join(cmp.Or(parent, filepath.Dir(dir)), filepath.Base(dir))
 
 	// A bare repository has no .git.
 	for _, repository := range []string{filepath.Join(kept, ".git"), kept} {
-		if name := s.nameOfRepository(repository); s.projectFolder(name) != "" {
+		if name := s.nameOfRepository(repository); s.projectDir(name) != "" {
 			return name
 		}
 	}
-	return s.projectName(folder)
+	return s.projectName(dir)
 }

@@ -44,16 +44,16 @@ func TestProjectName(t *testing.T) {
 		"job/app job/app/sub fix fix/sub short", "private/app", "a-b", "a_b", "a.b", "项目", "工程", "claims", "whole",
 		"forged", "linked",
 	} {
-		folders := strings.Fields(same)
-		name := h.projectName(filepath.Join(root, folders[0]))
+		dirs := strings.Fields(same)
+		name := h.projectName(filepath.Join(root, dirs[0]))
 		if seen[name] != "" {
 			t.Errorf("%s has the name of %s", same, seen[name])
 		}
 
 		seen[name] = same
-		for _, folder := range folders {
-			if h.projectName(filepath.Join(root, folder)) != name {
-				t.Errorf("%s does not have the name of %s", folder, folders[0])
+		for _, dir := range dirs {
+			if h.projectName(filepath.Join(root, dir)) != name {
+				t.Errorf("%s does not have the name of %s", dir, dirs[0])
 			}
 		}
 	}

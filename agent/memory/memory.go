@@ -41,24 +41,24 @@ const Person = "person"
 // IDDigits is the length of the short id of a memory.
 const IDDigits = 12
 
-const answerTimeout = 30 * time.Second
+const responseTimeout = 30 * time.Second
 
 // Store is the memory of one agent in one project.
 type Store struct {
-	home          *homedir.Home
-	governor      *govern.Governor
-	agent, folder string
-	person        bool
+	home       *homedir.Home
+	governor   *govern.Governor
+	agent, dir string
+	person     bool
 }
 
 // New returns the memory of an agent that works in a folder. agent is a [policy.Call.Agent], such as "claude-code".
-func New(home *homedir.Home, agent, folder string) *Store {
-	return &Store{home: home, governor: govern.New(home), agent: agent, folder: folder}
+func New(home *homedir.Home, agent, dir string) *Store {
+	return &Store{home: home, governor: govern.New(home), agent: agent, dir: dir}
 }
 
 // OfPerson returns the memory of the [Person].
-func OfPerson(home *homedir.Home, folder string) *Store {
-	memories := New(home, Person, folder)
+func OfPerson(home *homedir.Home, dir string) *Store {
+	memories := New(home, Person, dir)
 	memories.person = true
 	return memories
 }
@@ -83,21 +83,21 @@ type Stored struct {
 
 // Remember stores a note, or makes it wait for a person if a rule asks. It is safe to repeat after an error.
 func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
-	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*Stored, error) {
-		note, err := s.complete(ctx, c, me, n)
+	return withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*Stored, error) {
+		note, err := s.completeNote(ctx, c, me, n)
 		if err != nil {
 			return nil, err
 		}
 
-		r, err := s.store(ctx, c, me, note)
+		r, err := s.submitNote(ctx, c, me, note)
 		if err != nil {
 			return nil, err
 		}
 		if strings.HasPrefix(note.Scope, memory.ProjectPrefix) {
-			_ = s.keepProject(s.folder) // without it, the person sees the project's digest
+			_ = s.saveProjectDir(s.dir) // without it, the person sees the project's digest
 		}
 
-		s.showFolders(r.Similar)
+		s.showProjectDirs(r.Similar)
 		r.Masked = note.Text != strings.TrimSpace(n.Text)
 		return r, nil
 	})
@@ -122,12 +122,12 @@ func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(name 
 	return stored, err
 }
 
-// store sends no text that waits for this machine's user, so that it stays here if they refuse.
-func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, note client.Note) (*Stored, error) {
+// submitNote sends no text that waits for this machine's user, so that it stays here if they refuse.
+func (s *Store) submitNote(ctx context.Context, c *client.Client, me client.Sender, note client.Note) (*Stored, error) {
 	if err := s.checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
 		return nil, err
 	}
-	attempt, err := s.review(ctx, &note)
+	attempt, err := s.evaluateNote(ctx, &note)
 	if err != nil {
 		return nil, err
 	}
@@ -140,21 +140,21 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
 			known := client.RememberResult{ID: found[at].ID, Known: true}
-			return &Stored{RememberResult: known}, attempt.done(ctx)
+			return &Stored{RememberResult: known}, attempt.forgetRequest(ctx)
 		}
-		return attempt.wait(ctx)
+		return attempt.requestApproval(ctx)
 	}
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{RememberResult: *r}, attempt.done(ctx)
+		return &Stored{RememberResult: *r}, attempt.forgetRequest(ctx)
 	}
 
 	if _, asks := errors.AsType[*client.ApprovalError](err); asks {
-		return attempt.wait(ctx)
+		return attempt.requestApproval(ctx)
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused {
-		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.done(ctx))
+		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.forgetRequest(ctx))
 	}
 	return nil, err
 }
@@ -182,8 +182,8 @@ func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID,
 		team, command)
 }
 
-// complete returns a note with its scope and its ids as the region needs them.
-func (s *Store) complete(
+// completeNote returns a note with its scope and its ids as the region needs them.
+func (s *Store) completeNote(
 	ctx context.Context, region *client.Client, me client.Sender, given Note,
 ) (note client.Note, err error) {
 	text := secret.Mask(strings.TrimSpace(given.Text))
@@ -201,7 +201,7 @@ func (s *Store) complete(
 			given.Until.Format(time.DateOnly))
 	}
 
-	scopes, err := s.resolve(given.Scope)
+	scopes, err := s.resolveScope(given.Scope)
 	if err != nil {
 		return note, err
 	}
@@ -247,7 +247,7 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 		return nil, fmt.Errorf("limit must be at most %d: use different search terms to find more", wire.MemoriesMax)
 	}
 
-	resolved, err := s.resolveAll(scopes)
+	resolved, err := s.resolveScopes(scopes)
 	if err != nil {
 		return nil, err
 	}
@@ -259,23 +259,23 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 // projects too.
 func (s *Store) Search(ctx context.Context, q wire.MemoryQuery) ([]wire.Memory, error) {
 	q.Query = secret.Mask(q.Query) // the region may send it to an embedding endpoint
-	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
+	return withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
 		found, err := c.Recall(ctx, q, me.Key)
-		s.showFolders(found)
+		s.showProjectDirs(found)
 		return found, err
 	})
 }
 
-// showFolders replaces the digest in the scope of a project with its folder, for the [Person].
-func (s *Store) showFolders(list []wire.Memory) {
+// showProjectDirs replaces the digest in the scope of a project with its folder, for the [Person].
+func (s *Store) showProjectDirs(list []wire.Memory) {
 	for i := range list {
-		s.showFolder(&list[i])
+		s.showProjectDir(&list[i])
 	}
 }
 
-func (s *Store) showFolder(m *wire.Memory) {
+func (s *Store) showProjectDir(m *wire.Memory) {
 	if name, ok := strings.CutPrefix(m.Scope, memory.ProjectPrefix); ok && s.person {
-		m.Scope = memory.ProjectPrefix + cmp.Or(format.Tilde(s.projectFolder(name)), name)
+		m.Scope = memory.ProjectPrefix + cmp.Or(format.Tilde(s.projectDir(name)), name)
 	}
 }
 
@@ -284,17 +284,17 @@ func (s *Store) History(ctx context.Context, id string) (*wire.MemoryHistory, er
 	read := func(ctx context.Context, c *client.Client, me client.Sender) (*wire.MemoryHistory, error) {
 		h, err := c.Memory(ctx, id, me.Key)
 		if err == nil {
-			s.showFolder(&h.Memory)
-			s.showFolders(h.History)
+			s.showProjectDir(&h.Memory)
+			s.showProjectDirs(h.History)
 		}
 		return h, err
 	}
-	return inRegion(ctx, s, read)
+	return withRegionClient(ctx, s, read)
 }
 
 // Forget erases a memory that [Store.Recall] could find, or an earlier version of one. id may be a unique prefix.
 func (s *Store) Forget(ctx context.Context, id string) error {
-	_, err := inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*wire.Memory, error) {
+	_, err := withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*wire.Memory, error) {
 		m, err := s.readHere(ctx, c, me, id)
 		if err != nil {
 			return nil, err
@@ -334,11 +334,11 @@ func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender
 
 func isHex(id string) bool { return strings.Trim(id, "0123456789abcdef") == "" }
 
-// inRegion calls do with a client of the region and the agent's key, after the region has got to know the agent.
-func inRegion[T any](
+// withRegionClient calls do with a client of the region and the agent's key, after the region has got to know the agent.
+func withRegionClient[T any](
 	ctx context.Context, s *Store, do func(context.Context, *client.Client, client.Sender) (T, error),
 ) (result T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 
 	home := s.home

@@ -22,9 +22,9 @@ const exportLineBytesMax = 64 << 10
 // importedMax limits the memories of one file. A short line takes many times its size in RAM.
 const importedMax = 200_000
 
-// Owned returns all that the [Person] and their agents have stored and not forgotten, oldest first. Without scopes, it
+// ListOwned returns all that the [Person] and their agents have stored and not forgotten, oldest first. Without scopes, it
 // looks in all. A memory of a revoked agent, or in a team that they have left, has no text.
-func (s *Store) Owned(ctx context.Context, scopes ...string) (all []wire.Memory, err error) {
+func (s *Store) ListOwned(ctx context.Context, scopes ...string) (all []wire.Memory, err error) {
 	if !s.person {
 		return nil, errNotPerson
 	}
@@ -32,7 +32,7 @@ func (s *Store) Owned(ctx context.Context, scopes ...string) (all []wire.Memory,
 	// Each batch has a time limit of its own.
 	const batch = 10 * wire.MemoriesMax
 	query := wire.MemoryQuery{Owned: true, Limit: batch}
-	if query.Scopes, err = s.resolveAll(scopes); err != nil {
+	if query.Scopes, err = s.resolveScopes(scopes); err != nil {
 		return nil, err
 	}
 
@@ -51,14 +51,14 @@ func (s *Store) Owned(ctx context.Context, scopes ...string) (all []wire.Memory,
 	}
 }
 
-// LeftBehind returns the live memories that this project stored before its link, which the other side cannot read.
-func (s *Store) LeftBehind(ctx context.Context) ([]wire.Memory, error) {
+// ListLeftBehind returns the live memories that this project stored before its link, which the other side cannot read.
+func (s *Store) ListLeftBehind(ctx context.Context) ([]wire.Memory, error) {
 	scopes, err := s.ProjectScopes()
 	if err != nil || len(scopes) == 1 {
 		return nil, err
 	}
 
-	owned, err := s.Owned(ctx, scopes[1:]...)
+	owned, err := s.ListOwned(ctx, scopes[1:]...)
 	return slices.DeleteFunc(owned, isObsolete), err
 }
 
@@ -68,14 +68,14 @@ func isObsolete(m wire.Memory) bool {
 	return m.Text == "" || m.ReplacedBy != "" || expired
 }
 
-// ForgetAll erases memories of [Store.Owned]. It is safe to repeat after an error.
+// ForgetAll erases memories of [Store.ListOwned]. It is safe to repeat after an error.
 func (s *Store) ForgetAll(ctx context.Context, memories []wire.Memory) error {
 	if !s.person {
 		return errNotPerson
 	}
 
 	for i, m := range memories {
-		_, err := inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (struct{}, error) {
+		_, err := withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (struct{}, error) {
 			return struct{}{}, s.erase(ctx, c, me, &m)
 		})
 		if err != nil {
@@ -148,12 +148,12 @@ func (s *Store) Import(
 	// All scopes are resolved first, so that the person sees where each memory goes.
 	for i := range live {
 		name := cmp.Or(scope, live[i].Scope)
-		scopes, err := s.resolve(name)
+		scopes, err := s.resolveScope(name)
 		if err != nil {
 			return count, fmt.Errorf("nothing was imported: %w", err)
 		}
-		if folder, ok := s.folderIn(name); ok {
-			_ = s.keepProject(folder) // without it, the person sees the project's digest
+		if dir, ok := s.dirOfScope(name); ok {
+			_ = s.saveProjectDir(dir) // without it, the person sees the project's digest
 		}
 		live[i].Scope = scopes[0]
 	}
@@ -178,7 +178,7 @@ func (s *Store) Import(
 	return count, nil
 }
 
-// Move stores the memories of [Store.LeftBehind] where the link points. Only then does it erase the originals.
+// Move stores the memories of [Store.ListLeftBehind] where the link points. Only then does it erase the originals.
 func (s *Store) Move(ctx context.Context, memories []wire.Memory, approve Approve) error {
 	if _, err := s.Import(ctx, memories, ScopeProject, approve); err != nil {
 		return err

@@ -39,14 +39,14 @@ func TestParseExport_RejectsTooManyMemories(t *testing.T) {
 
 func TestOwned_IsRefusedToAgents(t *testing.T) {
 	s := New(newHome(t), "bot", t.TempDir())
-	_, err := s.Owned(t.Context())
+	_, err := s.ListOwned(t.Context())
 	check.ErrorIs(t, err, errNotPerson)
 	check.ErrorIs(t, s.ForgetAll(t.Context(), []wire.Memory{{ID: "ab"}}), errNotPerson)
 }
 
 func TestOwned_RejectsInvalidScopeBeforeAnyRequest(t *testing.T) {
 	s := newStore(t)
-	_, err := s.Owned(t.Context(), "everyone")
+	_, err := s.ListOwned(t.Context(), "everyone")
 	wantError(t, err, "invalid scope")
 	_, err = s.Import(t.Context(), []wire.Memory{{Text: "a"}, {Text: "b", Scope: "everyone"}}, "", nil)
 	wantError(t, err, "nothing was imported: invalid scope")
@@ -57,7 +57,7 @@ func TestOwned_ReportsProgressIfKeyIsDamaged(t *testing.T) {
 	check.NoError(t, homefile.WriteDurably(s.home.KeyPath(s.home.AgentID(Person)), []byte("damaged")))
 	memories := []wire.Memory{{ID: "ab", Text: "a"}}
 
-	_, err := s.Owned(t.Context())
+	_, err := s.ListOwned(t.Context())
 	wantError(t, err, "failed to load the key")
 	wantError(t, s.ForgetAll(t.Context(), memories), "forgot 0 of 1 memories")
 

@@ -17,18 +17,18 @@ import (
 )
 
 var (
-	errNoFolder  = errors.New("failed to determine the project directory: change to a directory that exists")
-	errNotPerson = errors.New("only the user can do this, by running `bizra memory`")
+	errNoProjectDir = errors.New("failed to determine the project directory: change to a directory that exists")
+	errNotPerson    = errors.New("only the user can do this, by running `bizra memory`")
 )
 
 // ProjectScopes returns the region's names of the scopes that this project reads. New memories go to the first. The
 // last is the folder's own, so a link hides nothing that was stored there.
 func (s *Store) ProjectScopes() ([]string, error) {
-	if s.folder == "" {
-		return nil, errNoFolder
+	if s.dir == "" {
+		return nil, errNoProjectDir
 	}
 
-	own := s.projectName(s.folder)
+	own := s.projectName(s.dir)
 	link, err := s.linkOf(own)
 	if err != nil {
 		return nil, err
@@ -43,13 +43,13 @@ func (s *Store) inProject(scope string) bool {
 	return slices.Contains(scopes, scope)
 }
 
-// resolve returns the region's names for the name of a scope. Only the [Person] can name another project.
-func (s *Store) resolve(name string) ([]string, error) {
+// resolveScope returns the region's names for the name of a scope. Only the [Person] can name another project.
+func (s *Store) resolveScope(name string) ([]string, error) {
 	if name == "" || name == ScopeProject {
 		return s.ProjectScopes()
 	}
-	if folder, ok := s.folderIn(name); ok && s.person {
-		return []string{memory.ProjectPrefix + s.projectAt(folder)}, nil
+	if dir, ok := s.dirOfScope(name); ok && s.person {
+		return []string{memory.ProjectPrefix + s.projectAt(dir)}, nil
 	}
 
 	namesProject := s.person && strings.HasPrefix(name, memory.ProjectPrefix)
@@ -61,9 +61,9 @@ func (s *Store) resolve(name string) ([]string, error) {
 	return []string{name}, memory.CheckScope(name)
 }
 
-func (s *Store) resolveAll(names []string) (all []string, err error) {
+func (s *Store) resolveScopes(names []string) (all []string, err error) {
 	for _, name := range names {
-		scopes, err := s.resolve(name)
+		scopes, err := s.resolveScope(name)
 		if err != nil {
 			return nil, err
 		}
@@ -72,8 +72,8 @@ func (s *Store) resolveAll(names []string) (all []string, err error) {
 	return all, nil
 }
 
-// folderIn returns the absolute path in a scope such as project:~/shop.
-func (s *Store) folderIn(scope string) (folder string, ok bool) {
+// dirOfScope returns the absolute path in a scope such as project:~/shop.
+func (s *Store) dirOfScope(scope string) (dir string, ok bool) {
 	path, isProject := strings.CutPrefix(scope, memory.ProjectPrefix)
 	if !isProject {
 		return "", false
@@ -83,20 +83,20 @@ func (s *Store) folderIn(scope string) (folder string, ok bool) {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path), true
 	}
-	return filepath.Join(s.folder, path), strings.Contains(path, "/") || path == "." || path == ".."
+	return filepath.Join(s.dir, path), strings.Contains(path, "/") || path == "." || path == ".."
 }
 
 // Link ties this project to team:NAME, or to another project by its name or folder. An empty target removes both ties.
-// It moves no memory; see [Store.LeftBehind].
+// It moves no memory; see [Store.ListLeftBehind].
 func (s *Store) Link(ctx context.Context, target string) error {
 	switch {
 	case !s.person:
 		return errNotPerson
-	case s.folder == "":
-		return errNoFolder
+	case s.dir == "":
+		return errNoProjectDir
 	}
 
-	own := s.projectName(s.folder)
+	own := s.projectName(s.dir)
 	if target == "" {
 		return s.setLink(own, projectLink{})
 	}
@@ -110,7 +110,7 @@ func (s *Store) Link(ctx context.Context, target string) error {
 		return err
 	}
 
-	_, err = inRegion(ctx, s, func(ctx context.Context, region *client.Client, me client.Sender) (struct{}, error) {
+	_, err = withRegionClient(ctx, s, func(ctx context.Context, region *client.Client, me client.Sender) (struct{}, error) {
 		return struct{}{}, s.checkMember(ctx, region, me.AgentID, added.Team)
 	})
 	if err != nil {
@@ -125,26 +125,26 @@ func (s *Store) Link(ctx context.Context, target string) error {
 // linkTo returns the link to a target. A folder passes on its own link.
 func (s *Store) linkTo(target string) (link projectLink, err error) {
 	if memory.IsTeam(target) {
-		_, err := s.resolve(target)
+		_, err := s.resolveScope(target)
 		return projectLink{Team: target}, err
 	}
 
 	scope := memory.ProjectPrefix + strings.TrimPrefix(target, memory.ProjectPrefix)
-	folder, isFolder := s.folderIn(scope)
-	if !isFolder {
-		_, err := s.resolve(scope)
+	dir, isDir := s.dirOfScope(scope)
+	if !isDir {
+		_, err := s.resolveScope(scope)
 		return projectLink{Project: scope}, err
 	}
 
-	project := s.projectAt(folder)
+	project := s.projectAt(dir)
 	if link, err = s.linkOf(project); err != nil {
 		return link, err
 	}
 
-	neverSeen := link == projectLink{} && s.projectFolder(project) == ""
-	if neverSeen && homefile.Missing(folder) {
+	neverSeen := link == projectLink{} && s.projectDir(project) == ""
+	if neverSeen && homefile.Missing(dir) {
 		return link, fmt.Errorf("no current or former project found in %s: "+
-			"run `bizra memory search --all` to see your projects", folder)
+			"run `bizra memory search --all` to see your projects", dir)
 	}
 
 	link.Project = cmp.Or(link.Project, memory.ProjectPrefix+project)

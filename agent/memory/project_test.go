@@ -12,20 +12,20 @@ func TestLink_OnlyPersonInProjectMayLink(t *testing.T) {
 	check.ErrorIs(t, New(home, "bot", t.TempDir()).Link(t.Context(), "team:ops"), errNotPerson)
 
 	nowhere := OfPerson(home, "")
-	check.ErrorIs(t, nowhere.Link(t.Context(), "team:ops"), errNoFolder)
+	check.ErrorIs(t, nowhere.Link(t.Context(), "team:ops"), errNoProjectDir)
 	_, err := nowhere.ProjectScopes()
-	check.ErrorIs(t, err, errNoFolder)
+	check.ErrorIs(t, err, errNoProjectDir)
 }
 
 func TestLink_DamagedFileIsReportedUntilRemoved(t *testing.T) {
 	const advice = "run `bizra memory link --none`"
 	s := newStore(t)
-	check.NoError(t, homefile.WriteDurably(s.linkPath(s.projectName(s.folder)), []byte("{")))
+	check.NoError(t, homefile.WriteDurably(s.linkPath(s.projectName(s.dir)), []byte("{")))
 
 	_, err := s.ProjectScopes()
 	wantError(t, err, advice)
 	wantError(t, s.Link(t.Context(), "team:ops"), advice)
-	wantError(t, OfPerson(s.home, t.TempDir()).Link(t.Context(), s.folder), advice)
+	wantError(t, OfPerson(s.home, t.TempDir()).Link(t.Context(), s.dir), advice)
 
 	check.NoError(t, s.Link(t.Context(), ""))
 	if scopes, err := s.ProjectScopes(); len(scopes) != 1 {

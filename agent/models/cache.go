@@ -69,8 +69,8 @@ func (c *cache) put(key, value string) {
 	_ = durable.Swap(c.path, text, 0o600, false) // this process still has the entry
 }
 
-// stamp identifies the present version of a file. It is "" if there is no such file.
-func stamp(file string) string {
+// fileStamp identifies the present version of a file. It is "" if there is no such file.
+func fileStamp(file string) string {
 	info, err := os.Stat(file)
 	if err != nil || !info.Mode().IsRegular() {
 		return ""
@@ -80,11 +80,11 @@ func stamp(file string) string {
 
 // digest returns the digest of weights, which are a digest or a file. It returns "" until a file is hashed.
 func (c *cache) digest(weights string) string {
-	if !rooted(weights) {
+	if !isRooted(weights) {
 		return weights
 	}
 
-	version := stamp(format.ExpandTilde(weights))
+	version := fileStamp(format.ExpandTilde(weights))
 	digest, ok := c.get(version)
 	if !ok && version != "" {
 		select {
@@ -110,7 +110,7 @@ func (c *cache) run(ctx context.Context) {
 // hash puts a file's digest into the cache. A server chooses the file, so it must be a model and not, say, a short
 // secret.
 func (c *cache) hash(ctx context.Context, file string) {
-	before := stamp(file)
+	before := fileStamp(file)
 	if _, ok := c.get(before); ok || before == "" {
 		return
 	}
@@ -130,7 +130,7 @@ func (c *cache) hash(ctx context.Context, file string) {
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })()
 
 	sum := sha256.New()
-	if _, err := io.Copy(sum, f); err == nil && stamp(file) == before {
+	if _, err := io.Copy(sum, f); err == nil && fileStamp(file) == before {
 		c.put(before, fmt.Sprintf("sha256:%x", sum.Sum(nil)))
 	}
 }

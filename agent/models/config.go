@@ -126,14 +126,14 @@ func Parse(text []byte) (*Config, error) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(cfg.Aliases)) {
-		if !validName(name) || !cfg.validChoices(cfg.Aliases[name]) {
+		if !isValidName(name) || !cfg.areValidChoices(cfg.Aliases[name]) {
 			fault := fmt.Sprintf("alias %.80q must list 1 to %d backends defined in this file, "+
 				"each as BACKEND or BACKEND/MODEL", name, backendsMax)
 			return nil, at(fault, "aliases", name)
 		}
 	}
 
-	if cfg.Embeddings != "" && !cfg.validEmbeddings() {
+	if cfg.Embeddings != "" && !cfg.hasValidEmbeddings() {
 		return nil, at("embeddings must be BACKEND/MODEL, where BACKEND is defined in this file, "+
 			"has a url and does not use passthrough", "embeddings")
 	}
@@ -148,7 +148,7 @@ func (c *Config) checkBackends(at func(fault string, path ...string) error) erro
 
 	for _, name := range slices.Sorted(maps.Keys(c.Backends)) {
 		b := c.Backends[name]
-		if !validName(name) || strings.ContainsAny(name, "/*") {
+		if !isValidName(name) || strings.ContainsAny(name, "/*") {
 			return at("a backend name must be a single short word without / or *", "backends", name)
 		}
 		if field, fault := b.check(); fault != "" {
@@ -165,23 +165,23 @@ func (c *Config) checkBackends(at func(fault string, path ...string) error) erro
 	return nil
 }
 
-// validChoices reports whether an alias may list these entries.
-func (c *Config) validChoices(entries []string) bool {
+// areValidChoices reports whether an alias may list these entries.
+func (c *Config) areValidChoices(entries []string) bool {
 	unknown := slices.ContainsFunc(entries, func(entry string) bool {
 		backend, _, _ := strings.Cut(entry, "/")
-		return c.Backends[backend].Tier == "" || !validName(entry)
+		return c.Backends[backend].Tier == "" || !isValidName(entry)
 	})
 	return !unknown && len(entries) > 0 && len(entries) <= backendsMax
 }
 
-func (c *Config) validEmbeddings() bool {
+func (c *Config) hasValidEmbeddings() bool {
 	backend, model, _ := strings.Cut(c.Embeddings, "/")
 	b := c.Backends[backend]
-	return b.URL != "" && b.Key != Passthrough && validName(model)
+	return b.URL != "" && b.Key != Passthrough && isValidName(model)
 }
 
-// validName reports whether a name is fit for a proof, a header and a terminal.
-func validName(name string) bool {
+// isValidName reports whether a name is fit for a proof, a header and a terminal.
+func isValidName(name string) bool {
 	unfit := func(r rune) bool { return r <= ' ' || r > '~' }
 	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, unfit)
 }
@@ -201,13 +201,13 @@ func (b *Backend) check() (field, fault string) {
 		return "url", "url must not contain a password or #, because it is logged: use `key` or `headers`"
 	case b.Peer != "" && (b.Tier != Pool || b.Key != "" || !strings.Contains(b.Peer, "/p2p/")):
 		return "peer", "a peer backend must have tier pool, no key, and the address printed by `bizra models share`"
-	case b.Tier == Edge && !loopback(parsed.Hostname()):
+	case b.Tier == Edge && !isLoopback(parsed.Hostname()):
 		return "url", "tier edge means this machine, so the url host must be 127.0.0.1, [::1] or localhost: " +
 			"use tier local or pool for other hosts"
 	case b.Key != "" && b.Key != Passthrough && !namesSecret(b.Key):
 		return "key", "key must be file:~/PATH, file:/PATH, env:NAME or passthrough: " +
 			"do not put the key itself in this file"
-	case b.sendsSecret() && parsed.Scheme == "http" && !loopback(parsed.Hostname()) && !b.PlainHTTP:
+	case b.sendsSecret() && parsed.Scheme == "http" && !isLoopback(parsed.Hostname()) && !b.PlainHTTP:
 		return "url", "the key would be sent unencrypted: use https, or add `plain_http: true`"
 	case slices.ContainsFunc(b.APIs, func(api string) bool { return !slices.Contains(APIs(), api) }):
 		return "apis", "supported APIs are " + strings.Join(APIs(), ", ")
@@ -252,28 +252,30 @@ func (m Model) check(name string) (fault string) {
 	digest, hasPrefix := strings.CutPrefix(m.Weights, "sha256:")
 	isDigest := hasPrefix && len(digest) == 64 && strings.Trim(digest, "0123456789abcdef") == ""
 	switch {
-	case !validName(name) || strings.Contains(strings.TrimSuffix(name, "*"), "*"):
+	case !isValidName(name) || strings.Contains(strings.TrimSuffix(name, "*"), "*"):
 		return fmt.Sprintf("the name must be a single word of at most %d bytes, with * allowed only at the end",
 			nameBytesMax)
 	case min(m.Context, m.MaxOutput) < 0 || max(m.Context, m.MaxOutput) > tokensMax:
 		return fmt.Sprintf("context and max_output must be between 1 and %d tokens", tokensMax)
-	case m.Weights != "" && !rooted(m.Weights) && !isDigest:
+	case m.Weights != "" && !isRooted(m.Weights) && !isDigest:
 		return "weights must be the path to a GGUF file (/PATH or ~/PATH), or sha256: followed by 64 hex digits"
 	}
 
 	return m.checkPrice()
 }
 
-func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
-// rooted reports whether a path means the same in every working directory.
-func rooted(path string) bool { return filepath.IsAbs(path) || strings.HasPrefix(path, "~/") }
+// isRooted reports whether a path means the same in every working directory.
+func isRooted(path string) bool { return filepath.IsAbs(path) || strings.HasPrefix(path, "~/") }
 
-// speaks reports whether the backend has one of the [APIs].
-func (b *Backend) speaks(api string) bool { return len(b.APIs) == 0 || slices.Contains(b.APIs, api) }
+// supportsAPI reports whether the backend has one of the [APIs].
+func (b *Backend) supportsAPI(api string) bool {
+	return len(b.APIs) == 0 || slices.Contains(b.APIs, api)
+}
 
-// declared returns what the file says about a model: the entry with its name, or else the longest pattern that matches.
-func (b *Backend) declared(model string) (m Model, ok bool) {
+// declaredModel returns what the file says about a model: the entry with its name, or else the longest pattern that matches.
+func (b *Backend) declaredModel(model string) (m Model, ok bool) {
 	m, ok = b.Models[model]
 	if ok {
 		return m, !strings.HasSuffix(model, "*")

@@ -107,7 +107,7 @@ func FuzzModels(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if added, err := Add([]byte(text), "llama", Edge, "http://"+llamaHost); err == nil {
-			if c, err := Parse(added); err != nil || c.At("http://"+llamaHost) == "" {
+			if c, err := Parse(added); err != nil || c.BackendAt("http://"+llamaHost) == "" {
 				t.Errorf("the result %q lacks the backend: %v", added, err)
 			}
 		}

@@ -16,8 +16,8 @@ import (
 // apiMessages is Anthropic's API. Its base URLs and its header for the key differ from those of OpenAI's APIs.
 const apiMessages = "messages"
 
-// base returns the backend's URL without its query, which [Backend.Prepare] adds.
-func (b *Backend) base() string {
+// baseURL returns the backend's URL without its query, which [Backend.Prepare] adds.
+func (b *Backend) baseURL() string {
 	if b.Peer != "" {
 		return "http://peer" // the transport knows the address
 	}
@@ -25,16 +25,16 @@ func (b *Backend) base() string {
 	return strings.TrimRight(base, "/")
 }
 
-// Root returns the backend's URL without its query, and without /v1 at its end.
-func (b *Backend) Root() string {
+// RootURL returns the backend's URL without its query, and without /v1 at its end.
+func (b *Backend) RootURL() string {
 	if !b.hasPath() {
-		return b.base()
+		return b.baseURL()
 	}
-	return strings.TrimSuffix(b.base(), "/v1")
+	return strings.TrimSuffix(b.baseURL(), "/v1")
 }
 
 // hasPath reports whether the backend's URL names more than a server.
-func (b *Backend) hasPath() bool { return strings.Count(b.base(), "/") > len("//") }
+func (b *Backend) hasPath() bool { return strings.Count(b.baseURL(), "/") > len("//") }
 
 // AssumesVersion reports whether [Backend.Endpoint] adds /v1 for an API only because the URL has no path.
 func (b *Backend) AssumesVersion(api string) bool {
@@ -45,9 +45,9 @@ func (b *Backend) AssumesVersion(api string) bool {
 // URL of OpenAI includes the version, and one of Anthropic does not. But see [Backend.AssumesVersion].
 func (b *Backend) Endpoint(api, path string) string {
 	if api == apiMessages || b.Peer != "" || b.AssumesVersion(api) {
-		return b.Root() + path
+		return b.RootURL() + path
 	}
-	return b.base() + strings.TrimPrefix(path, "/v1")
+	return b.baseURL() + strings.TrimPrefix(path, "/v1")
 }
 
 // Prepare adds the backend's key, headers and query to a request of an API, and returns the secrets among them. It
@@ -58,7 +58,7 @@ func (b *Backend) Prepare(r *http.Request, api string) (secrets []string, err er
 			return setting
 		}
 		value := readSecret(setting)
-		if value == "" || !printable(value) || (setting == b.Key && strings.Contains(value, " ")) {
+		if value == "" || !isPrintable(value) || (setting == b.Key && strings.Contains(value, " ")) {
 			err = fmt.Errorf("backend %s has no key: %s must contain only the key", b.Name, setting)
 		}
 		secrets = append(secrets, value)
@@ -86,19 +86,19 @@ func (b *Backend) Prepare(r *http.Request, api string) (secrets []string, err er
 	return secrets, err
 }
 
-// Preparing returns a transport that calls [Backend.Prepare] for each request of an API. Its client must not follow
+// PreparingTransport returns a transport that calls [Backend.Prepare] for each request of an API. Its client must not follow
 // redirects, because they would get the key too.
-func (b *Backend) Preparing(api string, next http.RoundTripper) http.RoundTripper {
-	return preparing{b, api, next}
+func (b *Backend) PreparingTransport(api string, next http.RoundTripper) http.RoundTripper {
+	return preparingTransport{b, api, next}
 }
 
-type preparing struct {
+type preparingTransport struct {
 	backend *Backend
 	api     string
 	next    http.RoundTripper
 }
 
-func (p preparing) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p preparingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	if _, err := p.backend.Prepare(r, p.api); err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (p preparing) RoundTrip(r *http.Request) (*http.Response, error) {
 // namesSecret reports whether a setting is file:PATH or env:NAME.
 func namesSecret(setting string) bool {
 	source, where, _ := strings.Cut(setting, ":")
-	return (source == "env" && where != "") || (source == "file" && rooted(where))
+	return (source == "env" && where != "") || (source == "file" && isRooted(where))
 }
 
 // readSecret returns the secret that a setting names, or "" if it is missing.
@@ -122,7 +122,7 @@ func readSecret(setting string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func printable(text string) bool {
+func isPrintable(text string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
@@ -169,7 +169,7 @@ func (b *Backend) checkAdditions(inURL string) (field, fault string) {
 func checkSettings(settings map[string]string) (fault string) {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		setting := settings[name]
-		if !validName(name) || strings.ContainsAny(name, `"(),/:;<=>?@[\]{}`) || !printable(setting) {
+		if !isValidName(name) || strings.ContainsAny(name, `"(),/:;<=>?@[\]{}`) || !isPrintable(setting) {
 			return "each name must be a single word such as X-Team, and each value must be a single line of ASCII"
 		}
 		if !namesSecret(setting) && (isCredential(name) || strings.HasPrefix(setting, "file:")) {

@@ -63,9 +63,9 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 		return nil, err
 	}
 
-	backends := cfg.sorted()
+	backends := cfg.backendsByTier()
 	for _, address := range []string{"http://127.0.0.1:8080", "http://127.0.0.1:11434"} {
-		if cfg.At(address) == "" {
+		if cfg.BackendAt(address) == "" {
 			backends = append(backends, Backend{Tier: Edge, URL: address})
 		}
 	}
@@ -77,14 +77,14 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 	}
 
 	// The models are fetched now, so that the aliases need not wait for one backend after another.
-	for _, b := range cfg.sorted() {
-		asking.Go(func() { r.served(ctx, b, false) })
+	for _, b := range cfg.backendsByTier() {
+		asking.Go(func() { r.currentSurvey(ctx, b, false) })
 	}
 	asking.Wait()
 
 	faults := map[string][]string{}
 	for name := range cfg.Aliases {
-		_, skipped := r.alias(ctx, cfg, name, false)
+		_, skipped := r.routeAlias(ctx, cfg, name, false)
 		if reasons, _ := Reasons(slices.DeleteFunc(skipped, func(s Skipped) bool { return s.Down })); len(reasons) > 0 {
 			faults[name] = reasons
 		}
@@ -113,8 +113,8 @@ func (r *Registry) ListHashed(ctx context.Context, slow func()) (*Listing, error
 	return r.List(ctx)
 }
 
-// At returns the name of the backend at a URL's host and port, or "".
-func (c *Config) At(address string) string {
+// BackendAt returns the name of the backend at a URL's host and port, or "".
+func (c *Config) BackendAt(address string) string {
 	host := func(address string) string {
 		u, err := url.Parse(address)
 		if err != nil {
@@ -123,7 +123,7 @@ func (c *Config) At(address string) string {
 		return strings.Replace(u.Host, "localhost", "127.0.0.1", 1)
 	}
 
-	for _, b := range c.sorted() {
+	for _, b := range c.backendsByTier() {
 		if b.URL != "" && host(b.URL) == host(address) {
 			return b.Name
 		}
@@ -145,7 +145,7 @@ func (r *Registry) Check(ctx context.Context, backend Backend) Status {
 		return Status{Health: Down, Problem: fault}
 	}
 	if backend.Key != Passthrough && (backend.Peer == "" || r.opts.Peer != nil) {
-		s = r.ask(ctx, backend)
+		s = r.surveyBackend(ctx, backend)
 		status.Health = Up
 		if s.err != nil {
 			status.Health = Down
@@ -159,8 +159,8 @@ func (r *Registry) Check(ctx context.Context, backend Backend) Status {
 		s = &survey{}
 	}
 
-	for _, name := range names(backend, s) {
-		if t, ok := r.target(backend, s, strings.TrimSuffix(name, "*")); ok {
+	for _, name := range modelNames(backend, s) {
+		if t, ok := r.buildTarget(backend, s, strings.TrimSuffix(name, "*")); ok {
 			t.Model = name
 			status.Models = append(status.Models, t.Listed())
 		}

@@ -124,12 +124,12 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 	}
 
 	if len(targets) == 0 {
-		return nil, r.unknown(ctx, c, model)
+		return nil, r.unknownModelError(ctx, c, model)
 	}
 
 	first := targets[0].Backend
 	targets = slices.DeleteFunc(targets, func(t Target) bool {
-		return api != "" && !t.Backend.speaks(api)
+		return api != "" && !t.Backend.supportsAPI(api)
 	})
 	if len(targets) == 0 {
 		return nil, fmt.Errorf("%w for the %s API: %q is on backend %s, which supports only %s, "+
@@ -154,8 +154,8 @@ func (r *Registry) RouteToBackend(api, name string) ([]Target, error) {
 	}
 
 	var choices []string
-	for _, b := range c.sorted() {
-		if b.Peer == "" && b.speaks(api) {
+	for _, b := range c.backendsByTier() {
+		if b.Peer == "" && b.supportsAPI(api) {
 			choices = append(choices, b.Name)
 		}
 	}
@@ -173,16 +173,16 @@ func (r *Registry) RouteToBackend(api, name string) ([]Target, error) {
 
 func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool) (targets []Target, skipped []Skipped) {
 	add := func(b Backend, model, why string) {
-		if t, ok := r.target(b, r.served(ctx, b, anew), model); ok {
+		if t, ok := r.buildTarget(b, r.currentSurvey(ctx, b, anew), model); ok {
 			t.Why = why
 			targets = append(targets, t)
 		}
 	}
-	if !validName(name) {
+	if !isValidName(name) {
 		return nil, nil
 	}
 	if _, ok := c.Aliases[name]; ok {
-		return r.alias(ctx, c, name, anew)
+		return r.routeAlias(ctx, c, name, anew)
 	}
 
 	farthest := Backend{Tier: Pool}
@@ -195,7 +195,7 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 		}
 	}
 
-	for _, b := range c.sorted() {
+	for _, b := range c.backendsByTier() {
 		if slices.ContainsFunc(targets, func(t Target) bool { return byTier(t.Backend, b) < 0 }) {
 			break
 		}
@@ -209,14 +209,14 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	}), nil
 }
 
-// alias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends
+// routeAlias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends
 // prompts to a farther tier.
-func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool) (targets []Target, skipped []Skipped) {
+func (r *Registry) routeAlias(ctx context.Context, c *Config, name string, anew bool) (targets []Target, skipped []Skipped) {
 	for i, entry := range c.Aliases[name] {
 		backend, model, _ := strings.Cut(entry, "/")
 		b := c.backend(backend)
-		s := r.served(ctx, b, anew)
-		switch t, ok := r.target(b, s, model); {
+		s := r.currentSurvey(ctx, b, anew)
+		switch t, ok := r.buildTarget(b, s, model); {
 		case ok:
 			earlier, _ := Reasons(skipped)
 			choice := fmt.Sprintf("choice %d of %d for alias %s", i+1, len(c.Aliases[name]), name)
@@ -259,8 +259,8 @@ func (c *Config) backend(name string) Backend {
 	return b
 }
 
-// sorted returns the backends, the nearest first.
-func (c *Config) sorted() (all []Backend) {
+// backendsByTier returns the backends, the nearest first.
+func (c *Config) backendsByTier() (all []Backend) {
 	for name := range c.Backends {
 		all = append(all, c.backend(name))
 	}
@@ -270,8 +270,8 @@ func (c *Config) sorted() (all []Backend) {
 
 func byTier(a, b Backend) int { return slices.Index(Tiers(), a.Tier) - slices.Index(Tiers(), b.Tier) }
 
-// names returns the models of a backend: those that it serves, and the entries of the file.
-func names(b Backend, s *survey) []string {
+// modelNames returns the models of a backend: those that it serves, and the entries of the file.
+func modelNames(b Backend, s *survey) []string {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(s.models)), maps.Keys(b.Models))
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -286,10 +286,10 @@ func (r *Registry) Names(ctx context.Context) ([]string, error) {
 	}
 
 	all := slices.Collect(maps.Keys(c.Aliases))
-	for _, b := range c.sorted() {
-		s := r.served(ctx, b, true)
-		for _, model := range append(names(b, s), "") {
-			if _, ok := r.target(b, s, model); ok {
+	for _, b := range c.backendsByTier() {
+		s := r.currentSurvey(ctx, b, true)
+		for _, model := range append(modelNames(b, s), "") {
+			if _, ok := r.buildTarget(b, s, model); ok {
 				all = append(all, cmp.Or(model, b.Name), strings.TrimSuffix(b.Name+"/"+model, "/"))
 			}
 		}
@@ -299,8 +299,8 @@ func (r *Registry) Names(ctx context.Context) ([]string, error) {
 	return slices.Compact(all), nil
 }
 
-// target combines what the file and the backend say about a model. "" is the backend's only model.
-func (r *Registry) target(backend Backend, surveyed *survey, model string) (Target, bool) {
+// buildTarget combines what the file and the backend say about a model. "" is the backend's only model.
+func (r *Registry) buildTarget(backend Backend, surveyed *survey, model string) (Target, bool) {
 	if model == "" {
 		only := slices.Collect(maps.Keys(surveyed.models))
 		if len(only) == 0 {
@@ -312,7 +312,7 @@ func (r *Registry) target(backend Backend, surveyed *survey, model string) (Targ
 		model = only[0]
 	}
 
-	entry, declared := backend.declared(model)
+	entry, declared := backend.declaredModel(model)
 	// Ollama lists a model without a tag under its default tag.
 	if _, ok := surveyed.models[model+":latest"]; ok {
 		model += ":latest"
@@ -372,13 +372,13 @@ func (noPeers) RoundTrip(*http.Request) (*http.Response, error) {
 	return nil, errors.New("this process can't connect to peers")
 }
 
-// unknown returns the error for a name without a target. It lists the names that have one.
-func (r *Registry) unknown(ctx context.Context, c *Config, model string) error {
+// unknownModelError returns the error for a name without a target. It lists the names that have one.
+func (r *Registry) unknownModelError(ctx context.Context, c *Config, model string) error {
 	known := slices.Sorted(maps.Keys(c.Aliases))
 	down := ""
-	for _, b := range c.sorted() {
-		s := r.served(ctx, b, false)
-		known = append(known, names(b, s)...)
+	for _, b := range c.backendsByTier() {
+		s := r.currentSurvey(ctx, b, false)
+		known = append(known, modelNames(b, s)...)
 		if s.err != nil {
 			down += fmt.Sprintf("; backend %s is down: %v", b.Name, s.err)
 		}

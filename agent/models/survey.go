@@ -62,44 +62,44 @@ func (s *survey) interval() time.Duration {
 
 // server has the newest survey of a backend.
 type server struct {
-	backend Backend
-	asking  sync.Mutex // held during a survey, so that concurrent requests share one
-	newest  atomic.Pointer[survey]
-	used    time.Time // guarded by Registry.mu
+	backend   Backend
+	surveying sync.Mutex // held during a survey, so that concurrent requests share one
+	latest    atomic.Pointer[survey]
+	used      time.Time // guarded by Registry.mu
 }
 
-// served returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file lists its
+// currentSurvey returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file lists its
 // models.
-func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
+func (r *Registry) currentSurvey(ctx context.Context, b Backend, anew bool) *survey {
 	if b.Tier == Pool || b.Key == Passthrough {
 		return &survey{}
 	}
 
 	r.mu.Lock()
 	s := r.servers[b.Name]
-	if s == nil || !s.backend.asksAlike(&b) {
+	if s == nil || !s.backend.sharesSurveyWith(&b) {
 		s = &server{backend: b}
-		s.newest.Store(&survey{})
+		s.latest.Store(&survey{})
 		r.servers[b.Name] = s
 	}
 
 	s.used = time.Now()
 	r.mu.Unlock()
 	periodic.Wake(r.used)
-	last := s.newest.Load()
+	last := s.latest.Load()
 
 	// A server of this machine that is down refuses at once, so it can be asked each time. Another one costs a timeout.
 	if last.err != nil {
 		anew = b.Tier == Edge
 	}
 	if anew || time.Since(last.at) > 2*last.interval() {
-		return r.renew(context.WithoutCancel(ctx), s, last) // other requests share the result
+		return r.renewSurvey(context.WithoutCancel(ctx), s, last) // other requests share the result
 	}
 	return last
 }
 
-// asksAlike reports whether the survey of one backend holds for the other.
-func (b *Backend) asksAlike(other *Backend) bool {
+// sharesSurveyWith reports whether the survey of one backend holds for the other.
+func (b *Backend) sharesSurveyWith(other *Backend) bool {
 	sameAdditions := maps.Equal(b.Headers, other.Headers) && maps.Equal(b.Query, other.Query)
 	sameServer := b.URL == other.URL && b.APIAtRoot == other.APIAtRoot && b.Tier == other.Tier
 	return sameServer && b.Key == other.Key && sameAdditions
@@ -113,14 +113,14 @@ func (b *Backend) surveyAPI() string {
 	return "chat"
 }
 
-func (r *Registry) renew(ctx context.Context, s *server, last *survey) *survey {
-	s.asking.Lock()
-	defer s.asking.Unlock()
-	if newer := s.newest.Load(); newer != last {
+func (r *Registry) renewSurvey(ctx context.Context, s *server, last *survey) *survey {
+	s.surveying.Lock()
+	defer s.surveying.Unlock()
+	if newer := s.latest.Load(); newer != last {
 		return newer
 	}
-	next := r.ask(ctx, s.backend)
-	s.newest.Store(next)
+	next := r.surveyBackend(ctx, s.backend)
+	s.latest.Store(next)
 	return next
 }
 
@@ -133,7 +133,7 @@ func (r *Registry) Run(ctx context.Context) {
 
 	running.Go(func() { r.cache.run(ctx) })
 	for periodic.Sleep(ctx, time.Second) == nil {
-		if busy := r.renewDue(ctx, &running); busy {
+		if busy := r.renewDueSurveys(ctx, &running); busy {
 			continue
 		}
 
@@ -144,8 +144,8 @@ func (r *Registry) Run(ctx context.Context) {
 	}
 }
 
-// renewDue starts the surveys that are due, and reports whether any backend is busy.
-func (r *Registry) renewDue(ctx context.Context, running *sync.WaitGroup) (busy bool) {
+// renewDueSurveys starts the surveys that are due, and reports whether any backend is busy.
+func (r *Registry) renewDueSurveys(ctx context.Context, running *sync.WaitGroup) (busy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -155,18 +155,18 @@ func (r *Registry) renewDue(ctx context.Context, running *sync.WaitGroup) (busy 
 		}
 
 		busy = true
-		last := s.newest.Load()
-		if time.Since(last.at) > last.interval()/2 && s.asking.TryLock() {
-			s.asking.Unlock()
-			running.Go(func() { r.renew(ctx, s, last) })
+		last := s.latest.Load()
+		if time.Since(last.at) > last.interval()/2 && s.surveying.TryLock() {
+			s.surveying.Unlock()
+			running.Go(func() { r.renewSurvey(ctx, s, last) })
 		}
 	}
 
 	return busy
 }
 
-// ask asks a backend for its models.
-func (r *Registry) ask(ctx context.Context, backend Backend) *survey {
+// surveyBackend asks a backend for its models.
+func (r *Registry) surveyBackend(ctx context.Context, backend Backend) *survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 
@@ -178,9 +178,9 @@ func (r *Registry) ask(ctx context.Context, backend Backend) *survey {
 		}
 	}
 
-	found.err = r.get(ctx, backend, backend.Endpoint(backend.surveyAPI(), "/v1/models"), &list)
+	found.err = r.getJSON(ctx, backend, backend.Endpoint(backend.surveyAPI(), "/v1/models"), &list)
 	if len(backend.Models) > 0 {
-		found.err = unlessMissing(found.err)
+		found.err = ignoreMissing(found.err)
 	}
 	if errors.Is(found.err, errMissing) && backend.AssumesVersion(backend.surveyAPI()) {
 		found.err = fmt.Errorf("%w; if its API is not under /v1, list it in models.yaml with `api_at_root: true`",
@@ -191,26 +191,26 @@ func (r *Registry) ask(ctx context.Context, backend Backend) *survey {
 		if m.OwnedBy == "llamacpp" {
 			found.kind = llamaCpp
 		}
-		if validName(m.ID) {
+		if isValidName(m.ID) {
 			found.models[m.ID] = servedModel{}
 		}
 	}
 
-	root := backend.Root()
+	root := backend.RootURL()
 	if found.err == nil && backend.Tier != Pool && found.kind == llamaCpp {
-		found.err = r.askLlamaCpp(ctx, backend, root, found)
+		found.err = r.surveyLlamaCpp(ctx, backend, root, found)
 	} else if found.err == nil && backend.Tier != Pool {
-		found.err = r.askOllama(ctx, backend, root, found)
+		found.err = r.surveyOllama(ctx, backend, root, found)
 	}
 
 	found.at = time.Now()
-	r.keepModels(backend, found)
+	r.cacheModels(backend, found)
 	return found
 }
 
-// keepModels caches the models of a survey, or fills a failed survey from the cache.
+// cacheModels caches the models of a survey, or fills a failed survey from the cache.
 // The models of a backend that is down keep their place. Otherwise a pattern of the pool could get their prompts.
-func (r *Registry) keepModels(b Backend, s *survey) {
+func (r *Registry) cacheModels(b Backend, s *survey) {
 	if s.err != nil {
 		s.kind = ""
 		s.models = map[string]servedModel{}
@@ -230,7 +230,7 @@ func (r *Registry) keepModels(b Backend, s *survey) {
 	}
 }
 
-func (r *Registry) askLlamaCpp(ctx context.Context, b Backend, root string, s *survey) error {
+func (r *Registry) surveyLlamaCpp(ctx context.Context, b Backend, root string, s *survey) error {
 	var props struct {
 		Path     string `json:"model_path"`
 		Settings struct {
@@ -238,7 +238,7 @@ func (r *Registry) askLlamaCpp(ctx context.Context, b Backend, root string, s *s
 		} `json:"default_generation_settings"`
 	}
 
-	err := r.get(ctx, b, root+"/props", &props)
+	err := r.getJSON(ctx, b, root+"/props", &props)
 	if b.Tier != Edge || !filepath.IsAbs(props.Path) { // the file is on another machine, or in an unknown folder
 		props.Path = ""
 	}
@@ -249,10 +249,10 @@ func (r *Registry) askLlamaCpp(ctx context.Context, b Backend, root string, s *s
 		}
 	}
 
-	return unlessMissing(err)
+	return ignoreMissing(err)
 }
 
-func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *survey) error {
+func (r *Registry) surveyOllama(ctx context.Context, b Backend, root string, s *survey) error {
 	for _, path := range []string{"/api/tags", "/api/ps"} {
 		var list struct {
 			Models []struct {
@@ -262,12 +262,12 @@ func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *sur
 			}
 		}
 
-		if err := r.get(ctx, b, root+path, &list); err != nil {
-			return unlessMissing(err)
+		if err := r.getJSON(ctx, b, root+path, &list); err != nil {
+			return ignoreMissing(err)
 		}
 
 		for _, m := range list.Models {
-			if was, ok := s.models[m.Name]; ok && validName("ollama:"+m.Digest) && m.Digest != "" {
+			if was, ok := s.models[m.Name]; ok && isValidName("ollama:"+m.Digest) && m.Digest != "" {
 				s.kind = ollama
 				s.models[m.Name] = servedModel{
 					"ollama:" + m.Digest, min(max(m.Context, 0), tokensMax), was.remote || m.Remote != "",
@@ -281,14 +281,14 @@ func (r *Registry) askOllama(ctx context.Context, b Backend, root string, s *sur
 // errMissing means that a server answers, but not on this path.
 var errMissing = errors.New("the backend does not list its models: check the url, or add the models under `models`")
 
-func unlessMissing(err error) error {
+func ignoreMissing(err error) error {
 	if errors.Is(err, errMissing) {
 		return nil
 	}
 	return err
 }
 
-func (r *Registry) get(ctx context.Context, b Backend, address string, reply any) error {
+func (r *Registry) getJSON(ctx context.Context, b Backend, address string, reply any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return err
@@ -297,7 +297,7 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, reply any
 		request.Header.Set("Anthropic-Version", "2023-06-01")
 	}
 
-	response, err := b.Preparing(b.surveyAPI(), r.transportTo(b)).RoundTrip(request)
+	response, err := b.PreparingTransport(b.surveyAPI(), r.transportTo(b)).RoundTrip(request)
 	if err != nil {
 		return err
 	}

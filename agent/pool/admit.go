@@ -41,7 +41,7 @@ type Region interface {
 	Receipt(ctx context.Context, id string) (*outcome.Receipt, error)
 }
 
-func refuse(status int, format string, args ...any) *reply {
+func newRefusal(status int, format string, args ...any) *reply {
 	return &reply{Status: status, Refusal: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
@@ -50,8 +50,8 @@ type allowance struct {
 	rate    *rate.Limiter
 }
 
-// enter counts a new stream. If the caller is within its limits, it must call leave.
-func (p *Provider) enter(from peer.ID) (leave func(), ok bool) {
+// admitStream counts a new stream. If the caller is within its limits, it must call leave.
+func (p *Provider) admitStream(from peer.ID) (leave func(), ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -73,8 +73,8 @@ func (p *Provider) enter(from peer.ID) (leave func(), ok bool) {
 	}, true
 }
 
-// remember gives a registered agent its own allowance, so that strangers cannot keep it out.
-func (p *Provider) remember(from peer.ID) {
+// addKnownAgent gives a registered agent its own allowance, so that strangers cannot keep it out.
+func (p *Provider) addKnownAgent(from peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.known[from] == nil && len(p.known) < knownMax {
@@ -83,15 +83,15 @@ func (p *Provider) remember(from peer.ID) {
 	}
 }
 
-// admit asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or
+// authorizeCaller asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or
 // a sale applies to the next request.
-func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*wire.License, *reply) {
+func (p *Provider) authorizeCaller(ctx context.Context, from peer.ID, agentID string) ([]*wire.License, *reply) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 
-	unanswered := func(err error) *reply {
+	lookupFailed := func(err error) *reply {
 		p.cfg.Log.Warn("failed to query the region", "error", err)
-		return refuse(http.StatusServiceUnavailable, "the provider failed to look up your agent in its region: "+
+		return newRefusal(http.StatusServiceUnavailable, "the provider failed to look up your agent in its region: "+
 			"try again later")
 	}
 
@@ -99,23 +99,23 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	key, _ := p2p.NodeKey(from)
 	agent, err := p.cfg.Region.Agent(ctx, agentID)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
-		return nil, unanswered(err)
+		return nil, lookupFailed(err)
 	}
 	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Inactive || agent.SelfRegistered {
-		return nil, refuse(http.StatusForbidden, "agent %s is revoked or is not registered with this key in the "+
+		return nil, newRefusal(http.StatusForbidden, "agent %s is revoked or is not registered with this key in the "+
 			"provider's region: its machine must join with `bizra up --team CODE`", agentID)
 	}
 
-	p.remember(from)
+	p.addKnownAgent(from)
 
 	m, err := p.cfg.Region.Market(ctx)
 	if err != nil {
-		return nil, unanswered(err)
+		return nil, lookupFailed(err)
 	}
 
 	licenses, err := p.licensesOf(ctx, agent.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
 	if err != nil {
-		return nil, unanswered(err)
+		return nil, lookupFailed(err)
 	}
 	if len(licenses) == 0 {
 		price := int64(market.Credit)
@@ -125,7 +125,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		}
 		trade := fmt.Sprintf("%s --key %s --agent-id %s",
 			market.FormatCredits(price), keyFileMark, format.Shell(agentID))
-		return nil, refuse(http.StatusPaymentRequired, "owner %s has no inference license. "+
+		return nil, newRefusal(http.StatusPaymentRequired, "owner %s has no inference license. "+
 			"Buy one with `bizra market buy inference 1 --price %s`. "+
 			"An operator can grant credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
@@ -180,7 +180,7 @@ func (p *Provider) takeUnit(licenses []*wire.License) (taken *wire.License, refu
 		select {
 		case <-freed:
 		case <-limit:
-			return nil, refuse(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
+			return nil, newRefusal(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
 				"allows one concurrent request): wait for a request to finish, "+
 				"or buy more units with `bizra market buy inference 1 --price CREDITS`", licenses[0].Owner)
 		}

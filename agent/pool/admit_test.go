@@ -28,7 +28,7 @@ func TestAdmit_UnknownPeersCannotStarveAgent(t *testing.T) {
 		var open []func()
 		entered := func(name func(i int) peer.ID) (n int) {
 			for i := range 100 {
-				if leave, ok := p.enter(name(i)); ok {
+				if leave, ok := p.admitStream(name(i)); ok {
 					n, open = n+1, append(open, leave)
 				}
 			}

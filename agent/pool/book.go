@@ -63,8 +63,8 @@ func (b *book) transact(change func(*bbolt.Bucket) error) (err error) {
 	})
 }
 
-// edit changes one record. A new record begins as the zero value.
-func edit[T any](records *bbolt.Bucket, key string, change func(*T) error) error {
+// updateRecord changes one record. A new record begins as the zero value.
+func updateRecord[T any](records *bbolt.Bucket, key string, change func(*T) error) error {
 	var record T
 	if text := records.Get([]byte(key)); text != nil {
 		if err := json.Unmarshal(text, &record); err != nil {

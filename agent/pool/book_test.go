@@ -19,9 +19,9 @@ func TestBook_ReportsDamage(t *testing.T) {
 
 	// A damaged account must not begin again at zero.
 	editErr := accounts.transact(func(records *bbolt.Bucket) error {
-		return edit(records, key, func(*Earning) error { return nil })
+		return updateRecord(records, key, func(*Earning) error { return nil })
 	})
-	_, readErr := Earnings(dir)
+	_, readErr := ReadEarnings(dir)
 	for _, err := range []error{editErr, readErr} {
 		if err == nil || !strings.Contains(err.Error(), "failed to read record") {
 			t.Errorf("with a damaged record: %v, want an error about it", err)
@@ -29,7 +29,7 @@ func TestBook_ReportsDamage(t *testing.T) {
 	}
 
 	check.NoError(t, os.WriteFile(accounts.path, []byte("garbage"), 0o600))
-	if _, err := Earnings(dir); err == nil || !strings.Contains(err.Error(), "failed to open "+accounts.path) {
+	if _, err := ReadEarnings(dir); err == nil || !strings.Contains(err.Error(), "failed to open "+accounts.path) {
 		t.Errorf("with a damaged file: %v, want an error that names it", err)
 	}
 }

@@ -30,9 +30,9 @@ type Peers struct {
 	hosts map[[32]byte]host.Host // by the agent's key
 }
 
-// To returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches
+// TransportTo returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches
 // the provider. A GET request only checks that the provider is reachable, and is answered with an empty object.
-func (p *Peers) To(multiaddr string) http.RoundTripper { return transport{p, multiaddr} }
+func (p *Peers) TransportTo(multiaddr string) http.RoundTripper { return transport{p, multiaddr} }
 
 // Close ends all connections.
 func (p *Peers) Close() (err error) {
@@ -45,7 +45,7 @@ func (p *Peers) Close() (err error) {
 	return err
 }
 
-func (p *Peers) host(key *pci.PrivateKey) (host.Host, error) {
+func (p *Peers) hostFor(key *pci.PrivateKey) (host.Host, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -76,7 +76,7 @@ type Call struct {
 	hello    hello
 	provider peer.ID
 	request  []byte
-	answer   []byte // as far as it was received; nil if the provider has not begun one
+	response []byte // as far as it was received; nil if the provider has not begun one
 	receipt  []byte
 	events   bool // the answer is a stream of events
 	declined bool // the call ended in a way that costs nothing
@@ -97,7 +97,7 @@ func CallOf(ctx context.Context) *Call {
 }
 
 // Responded reports whether the provider began a response, and so owes a receipt.
-func (c *Call) Responded() bool { return c.answer != nil }
+func (c *Call) Responded() bool { return c.response != nil }
 
 // ErrNoReceipt means that a provider sent no receipt.
 var ErrNoReceipt = errors.New("the provider sent no receipt")
@@ -125,7 +125,7 @@ func (c *Call) verify(model, weights string) (*receipt.Receipt, error) {
 
 	r, err := receipt.Parse(c.receipt)
 	if err == nil {
-		err = r.Covers(c.hello.Call, c.hello.API.Path(), c.request, c.answer)
+		err = r.CheckCovers(c.hello.Call, c.hello.API.Path(), c.request, c.response)
 	}
 
 	switch key, _ := p2p.NodeKey(c.provider); {
@@ -160,7 +160,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
-		return reply{Status: http.StatusOK}.response(io.NopCloser(strings.NewReader("{}"))), nil
+		return reply{Status: http.StatusOK}.toHTTPResponse(io.NopCloser(strings.NewReader("{}"))), nil
 	}
 
 	c := CallOf(ctx)
@@ -175,7 +175,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if len(c.request) > requestBytesMax {
-		return c.refused(refuse(http.StatusRequestEntityTooLarge,
+		return c.refusalResponse(newRefusal(http.StatusRequestEntityTooLarge,
 			"requests to a shared model must be at most %d bytes", requestBytesMax)), nil
 	}
 
@@ -185,13 +185,13 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			"check that it is running `bizra models share` and that its port is open",
 			err)
 	}
-	return c.ask(ctx, s)
+	return c.sendRequest(ctx, s)
 }
 
 func (t transport) open(ctx context.Context, key *pci.PrivateKey, to peer.AddrInfo) (network.Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	h, err := t.peers.host(key)
+	h, err := t.peers.hostFor(key)
 	if err == nil {
 		err = p2p.Connect(ctx, h, to)
 	}
@@ -201,44 +201,44 @@ func (t transport) open(ctx context.Context, key *pci.PrivateKey, to peer.AddrIn
 	return h.NewStream(ctx, to.ID, Protocol)
 }
 
-// ask sends the request, and returns when the answer begins.
-func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error) {
+// sendRequest sends the request, and returns when the answer begins.
+func (c *Call) sendRequest(ctx context.Context, s network.Stream) (*http.Response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	got, err := c.negotiate(ctx, s)
 	stop()
 	if why, unpaid := errors.AsType[unpaidError](err); unpaid {
-		got = *refuse(http.StatusPaymentRequired, "%s", why)
+		got = *newRefusal(http.StatusPaymentRequired, "%s", why)
 		err = nil
 	}
 
 	if err == nil && got.Status == http.StatusOK && got.Refusal == "" {
 		b := &body{call: c, stream: s}
 		b.stop = context.AfterFunc(ctx, b.cancel)
-		c.answer = []byte{}
+		c.response = []byte{}
 		c.events = got.Events
-		return got.response(b), nil
+		return got.toHTTPResponse(b), nil
 	}
 
 	c.declined = err == nil
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
-		busy := refuse(http.StatusTooManyRequests, "the provider is receiving too many requests: try again later")
-		return c.refused(busy), nil
+		busy := newRefusal(http.StatusTooManyRequests, "the provider is receiving too many requests: try again later")
+		return c.refusalResponse(busy), nil
 	case err != nil:
 		return nil, fmt.Errorf("request to the provider failed: %w", err)
 	case got.Status < http.StatusBadRequest || got.Status > 599:
 		return nil, fmt.Errorf("the provider returned status %d", got.Status)
 	}
 
-	return c.refused(&got), nil
+	return c.refusalResponse(&got), nil
 }
 
 // negotiate sends the hello, the request and any payments. It returns the reply that begins or refuses the answer.
 func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, error) {
 	const stepWait, modelWait = 3 * stepTimeout, TimeMax + stepTimeout
 
-	got, err := exchange(stream, c.hello, stepWait)
+	got, err := exchangeMessage(stream, c.hello, stepWait)
 	if err != nil || got.Status != http.StatusContinue {
 		return got, err
 	}
@@ -246,26 +246,26 @@ func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, err
 		return reply{}, err
 	}
 
-	got, err = exchange(stream, c.request, modelWait)
-	if err != nil || !got.demands() {
+	got, err = exchangeMessage(stream, c.request, modelWait)
+	if err != nil || !got.demandsPayment() {
 		return got, err
 	}
 	if c.tab == nil {
 		return reply{}, unpaidError("the provider charges credits, but its backend in models.yaml has no pay_to")
 	}
 
-	got, err = c.tab.pay(ctx, func(shown payment) (reply, error) { return exchange(stream, shown, stepWait) })
+	got, err = c.tab.pay(ctx, func(shown payment) (reply, error) { return exchangeMessage(stream, shown, stepWait) })
 	if err != nil {
 		return reply{}, fmt.Errorf("failed to pay for the request: %w", err)
 	}
 	if got.Status != http.StatusContinue {
 		return got, nil
 	}
-	return exchange(stream, nil, modelWait)
+	return exchangeMessage(stream, nil, modelWait)
 }
 
-// exchange sends a message, unless it is nil, and waits for the next reply.
-func exchange(s network.Stream, message any, wait time.Duration) (got reply, err error) {
+// exchangeMessage sends a message, unless it is nil, and waits for the next reply.
+func exchangeMessage(s network.Stream, message any, wait time.Duration) (got reply, err error) {
 	_ = s.SetDeadline(time.Now().Add(wait))
 	if message != nil {
 		err = p2p.WriteMessage(s, requestBytesMax+frameOverhead, message)
@@ -276,14 +276,14 @@ func exchange(s network.Stream, message any, wait time.Duration) (got reply, err
 	return got, err
 }
 
-// refused returns a refusal as an error of the call's API.
-func (c *Call) refused(r *reply) *http.Response {
+// refusalResponse returns a refusal as an error of the call's API.
+func (c *Call) refusalResponse(r *reply) *http.Response {
 	message := strings.ReplaceAll(r.Refusal, keyFileMark, format.Shell(c.KeyFile))
 	data := dialect.ErrorJSON(c.hello.API, r.Status, message)
-	return reply{Status: r.Status}.response(io.NopCloser(bytes.NewReader(data)))
+	return reply{Status: r.Status}.toHTTPResponse(io.NopCloser(bytes.NewReader(data)))
 }
 
-func (r reply) response(body io.ReadCloser) *http.Response {
+func (r reply) toHTTPResponse(body io.ReadCloser) *http.Response {
 	media := "application/json"
 	if r.Events {
 		media = "text/event-stream"
@@ -312,8 +312,8 @@ func (b *body) Read(buf []byte) (int, error) {
 		case err != nil:
 			//nolint:errorlint // it must not match io.EOF
 			b.err = fmt.Errorf("the provider's response was interrupted: %v", err)
-		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
-			b.err = fmt.Errorf("the provider sent an empty chunk or more than %d bytes", answerBytesMax)
+		case len(b.call.response)+len(next.Data) > responseBytesMax, len(next.Data) == 0 && !next.End:
+			b.err = fmt.Errorf("the provider sent an empty chunk or more than %d bytes", responseBytesMax)
 		case next.End && next.Broken:
 			b.err = errors.New("the provider ended the response early")
 			b.call.receipt = next.Receipt
@@ -322,7 +322,7 @@ func (b *body) Read(buf []byte) (int, error) {
 			b.call.receipt = next.Receipt
 		default:
 			b.unread = next.Data
-			b.call.answer = append(b.call.answer, next.Data...)
+			b.call.response = append(b.call.response, next.Data...)
 		}
 	}
 

@@ -81,7 +81,7 @@ func TestClient_DetectsByzantineProvider(t *testing.T) {
 		})
 
 		_, response := f.send(t.Context(), chatRequest)
-		if got, err := io.ReadAll(response.Body); err == nil || len(got) > answerBytesMax {
+		if got, err := io.ReadAll(response.Body); err == nil || len(got) > responseBytesMax {
 			t.Errorf("endless %s give %d bytes and the error %v", name, len(got), err)
 		}
 		_ = response.Body.Close()
@@ -92,11 +92,11 @@ func TestCall_RejectsReceiptWithForgedSignature(t *testing.T) {
 	provider := pci.NewKeyFromSeed([32]byte{2})
 	call := &Call{
 		AgentID: "ada", provider: p2p.PeerID(provider.Public()), hello: hello{Call: "1", API: dialect.Chat},
-		request: []byte(chatRequest), answer: []byte("answer"),
+		request: []byte(chatRequest), response: []byte("answer"),
 	}
 	r := &receipt.Receipt{
 		Consumer: "ada", Call: "1", Model: "m", Path: dialect.Chat.Path(),
-		Request: chatRequest, Response: receipt.Digest(call.answer),
+		Request: chatRequest, Response: receipt.Digest(call.response),
 	}
 	call.receipt = check.Must(r.Sign(provider))
 	check.Must(call.Finish("m", ""))
@@ -113,7 +113,7 @@ func TestPeers_RejectsInvalidRequestsBeforeConnecting(t *testing.T) {
 	var peers Peers
 	request := func(ctx context.Context, body io.Reader) error {
 		r := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://peer/v1/chat/completions", body)
-		_, err := peers.To(address).RoundTrip(r)
+		_, err := peers.TransportTo(address).RoundTrip(r)
 		return err
 	}
 

@@ -35,8 +35,8 @@ type Earning struct {
 	Used      int64  `json:"used_micro"`
 }
 
-// Earnings returns what the providers of a home have earned from each owner. They may be running.
-func Earnings(dir string) ([]Earning, error) {
+// ReadEarnings returns what the providers of a home have earned from each owner. They may be running.
+func ReadEarnings(dir string) ([]Earning, error) {
 	owners := []Earning{}
 	accounts := &book{path: filepath.Join(dir, fileEarnings)}
 	err := accounts.transact(func(records *bbolt.Bucket) error {
@@ -79,7 +79,7 @@ type bill struct {
 	reserved int64
 }
 
-func (b *bill) account() string {
+func (b *bill) accountKey() string {
 	return keyAccount + strings.Join([]string{b.owner, b.agent, b.tariff.PayTo}, ":")
 }
 
@@ -97,7 +97,7 @@ func (t *till) reserve(owed *bill, paid deposit) (due int64, _ error) {
 
 	var balance int64
 	err := t.book.transact(func(records *bbolt.Bucket) error {
-		return edit(records, owed.account(), func(account *Earning) (err error) {
+		return updateRecord(records, owed.accountKey(), func(account *Earning) (err error) {
 			account.Owner = owed.owner
 			if key := []byte(keyPayment + paid.digest); paid.amount > 0 && records.Get(key) == nil {
 				account.Paid += paid.amount
@@ -112,13 +112,13 @@ func (t *till) reserve(owed *bill, paid deposit) (due int64, _ error) {
 		return 0, err
 	}
 
-	highest := owed.tariff.highest(owed.request)
-	if due := t.reserved[owed.account()] + highest - balance; due > 0 {
+	highest := owed.tariff.maxCost(owed.request)
+	if due := t.reserved[owed.accountKey()] + highest - balance; due > 0 {
 		return due, nil
 	}
 
 	owed.reserved = highest
-	t.reserved[owed.account()] += highest
+	t.reserved[owed.accountKey()] += highest
 	return 0, nil
 }
 
@@ -130,10 +130,10 @@ func (t *till) release(b *bill) {
 }
 
 func (t *till) releaseLocked(b *bill) {
-	t.reserved[b.account()] -= b.reserved
+	t.reserved[b.accountKey()] -= b.reserved
 	b.reserved = 0
-	if t.reserved[b.account()] == 0 {
-		delete(t.reserved, b.account())
+	if t.reserved[b.accountKey()] == 0 {
+		delete(t.reserved, b.accountKey())
 	}
 }
 
@@ -149,7 +149,7 @@ func (t *till) charge(b *bill, events bool, sent []byte) (cost, balance int64, e
 
 	t.releaseLocked(b)
 	err = t.book.transact(func(records *bbolt.Bucket) error {
-		return edit(records, b.account(), func(account *Earning) error {
+		return updateRecord(records, b.accountKey(), func(account *Earning) error {
 			account.Responses++
 			account.Used += cost
 			balance = account.Paid - account.Used
@@ -168,8 +168,8 @@ func (p *Provider) openBill(caller hello, owner string) (*bill, *reply) {
 		return &bill{}, nil
 	}
 
-	if !tariff.within(caller.Agreed) {
-		return nil, refuse(http.StatusPaymentRequired, "this provider charges more than your models.yaml allows. "+
+	if !tariff.isWithin(caller.Agreed) {
+		return nil, newRefusal(http.StatusPaymentRequired, "this provider charges more than your models.yaml allows. "+
 			"To accept its price, set `pay_to: %q`, `credits_per_million: %s` and `credits_per_day` on the backend, "+
 			"and `max_output: %d` on the model. Then run `bizra hook sign`",
 			tariff.PayTo, tariff.Prices(), tariff.OutputMax)
@@ -177,15 +177,15 @@ func (p *Provider) openBill(caller hello, owner string) (*bill, *reply) {
 	return &bill{tariff: tariff, owner: owner, agent: caller.Agent}, nil
 }
 
-// collect reserves the highest cost of a request, and asks for payments until the balance covers it.
-func (p *Provider) collect(stream network.Stream, owed *bill, api dialect.API, request []byte) *reply {
+// collectPayment reserves the highest cost of a request, and asks for payments until the balance covers it.
+func (p *Provider) collectPayment(stream network.Stream, owed *bill, api dialect.API, request []byte) *reply {
 	if owed.tariff.PayTo == "" {
 		return nil
 	}
 
 	var err error
 	if owed.request, err = dialect.Read(api, request); err != nil {
-		return refuse(http.StatusBadRequest, "%.200v", err)
+		return newRefusal(http.StatusBadRequest, "%.200v", err)
 	}
 
 	var paid deposit
@@ -193,7 +193,7 @@ func (p *Provider) collect(stream network.Stream, owed *bill, api dialect.API, r
 		due, err := p.till.reserve(owed, paid)
 		if err != nil {
 			p.cfg.Log.Error("failed to update accounts", "error", err)
-			return refuse(http.StatusServiceUnavailable, "the provider failed to update its accounts: try again later")
+			return newRefusal(http.StatusServiceUnavailable, "the provider failed to update its accounts: try again later")
 		}
 		if due == 0 {
 			if round > 0 {
@@ -203,27 +203,27 @@ func (p *Provider) collect(stream network.Stream, owed *bill, api dialect.API, r
 		}
 
 		var refusal *reply
-		if paid, refusal = p.demand(stream, owed, due); refusal != nil {
+		if paid, refusal = p.demandPayment(stream, owed, due); refusal != nil {
 			return refusal
 		}
 	}
 
-	return refuse(http.StatusPaymentRequired, "the payments do not cover this request: try again")
+	return newRefusal(http.StatusPaymentRequired, "the payments do not cover this request: try again")
 }
 
-// demand asks the caller for an amount, and returns the payment that it shows, if any.
-func (p *Provider) demand(stream network.Stream, owed *bill, due int64) (deposit, *reply) {
+// demandPayment asks the caller for an amount, and returns the payment that it shows, if any.
+func (p *Provider) demandPayment(stream network.Stream, owed *bill, due int64) (deposit, *reply) {
 	var shown payment
 	err := write(stream, reply{Status: http.StatusPaymentRequired, Due: due})
 	if err == nil {
 		err = read(stream, paymentBytesMax, &shown)
 	}
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
-		return deposit{}, refuse(http.StatusRequestTimeout, "no payment arrived within %v: try again", stepTimeout)
+		return deposit{}, newRefusal(http.StatusRequestTimeout, "no payment arrived within %v: try again", stepTimeout)
 	}
 	// A caller that cannot pay hangs up, so usually only the provider's log gets this refusal.
 	if err != nil {
-		return deposit{}, refuse(http.StatusPaymentRequired, "no payment was presented: check your credit balance")
+		return deposit{}, newRefusal(http.StatusPaymentRequired, "no payment was presented: check your credit balance")
 	}
 
 	if len(shown.Envelope) == 0 {
@@ -236,13 +236,13 @@ func (p *Provider) demand(stream network.Stream, owed *bill, due int64) (deposit
 func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	env, err := pci.Decode(envelope)
 	if err != nil || env.Payload.Action != action.MarketPay || env.Sender.AgentID != agent {
-		return deposit{}, refuse(http.StatusPaymentRequired, "this payment is not from agent %s", agent)
+		return deposit{}, newRefusal(http.StatusPaymentRequired, "this payment is not from agent %s", agent)
 	}
 
 	data := env.Payload.Data
 	ownKey := fmt.Sprintf("%x", p.cfg.Host.Key.Public())
 	if data.At("to").String() != p.cfg.Tariff.PayTo || data.At("for").String() != ownKey {
-		return deposit{}, refuse(http.StatusPaymentRequired, "this payment is for a different owner or provider")
+		return deposit{}, newRefusal(http.StatusPaymentRequired, "this payment is for a different owner or provider")
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
@@ -252,11 +252,11 @@ func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	decision, err := p.cfg.Region.Receipt(ctx, digest)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		p.cfg.Log.Warn("failed to query the region", "error", err)
-		return deposit{}, refuse(http.StatusServiceUnavailable,
+		return deposit{}, newRefusal(http.StatusServiceUnavailable,
 			"the provider failed to look up your payment in its region; the payment is still valid: try again later")
 	}
 	if err != nil || decision.Digest != digest || !decision.Accepted() {
-		return deposit{}, refuse(http.StatusPaymentRequired, "the provider's region has not accepted this payment")
+		return deposit{}, newRefusal(http.StatusPaymentRequired, "the provider's region has not accepted this payment")
 	}
 
 	return deposit{digest, pci.ReadObject(data).Int("amount_micro")}, nil

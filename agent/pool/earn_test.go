@@ -46,7 +46,7 @@ func TestProvider_CreditsOnlyValidPaymentsOnce(t *testing.T) {
 	for _, spelling := range []string{"", "", " "} {
 		paid, refusal := s.verify([]byte(spelling+string(good)), "ada")
 		_, err := s.till.reserve(&bill{tariff: s.terms.Tariff, owner: "acme", agent: "ada", request: request}, paid)
-		if owners, _ := Earnings(s.cfg.Dir); refusal != nil || err != nil || owners[0].Paid != market.Credit {
+		if owners, _ := ReadEarnings(s.cfg.Dir); refusal != nil || err != nil || owners[0].Paid != market.Credit {
 			t.Errorf("one payment gives %+v (%v, %v), want one credit however often it is shown", owners, refusal, err)
 		}
 		s.startProvider(neverCrash)
@@ -58,7 +58,7 @@ func TestProvider_ChargesOnlyForPlausibleUsage(t *testing.T) {
 	canceled := func(r *http.Request) (*http.Response, error) {
 		rest, w := io.Pipe()
 		context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
-		return reply{Status: 200, Events: true}.response(io.NopCloser(io.MultiReader(strings.NewReader(event+event), rest))), nil
+		return reply{Status: 200, Events: true}.toHTTPResponse(io.NopCloser(io.MultiReader(strings.NewReader(event+event), rest))), nil
 	}
 
 	inflated := strings.NewReplacer("100", "1000000", "9", "1000000").Replace(paidResponse)
@@ -99,7 +99,7 @@ func TestProvider_DistinguishesUnpaidDisconnectFromTimeout(t *testing.T) {
 		network.ErrReset:       http.StatusPaymentRequired,
 		os.ErrDeadlineExceeded: http.StatusRequestTimeout,
 	} {
-		_, refusal := new(Provider).demand(unpaidStream{err: err}, &bill{}, market.Credit)
+		_, refusal := new(Provider).demandPayment(unpaidStream{err: err}, &bill{}, market.Credit)
 		if refusal == nil || refusal.Status != want {
 			t.Errorf("a demand that ends with %q gives %+v, want status %d", err, refusal, want)
 		}

@@ -137,7 +137,7 @@ func (f *fixture) send(ctx context.Context, body string) (*Call, *http.Response)
 	c := &Call{AgentID: "ada", Key: f.key, KeyFile: "/keys/ada.key"}
 	r, _ := http.NewRequestWithContext(WithCall(ctx, c), http.MethodPost, "http://peer"+dialect.Chat.Path(), strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer private")
-	response, err := f.peers.To(f.Addresses()[0]).RoundTrip(r)
+	response, err := f.peers.TransportTo(f.Addresses()[0]).RoundTrip(r)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -42,17 +42,17 @@ func NewOffer(ctx context.Context, backends *models.Registry, model string) (*Of
 			model, b.Name)
 	}
 	if backends.Check(ctx, o.Backend).Kind == "llama.cpp" {
-		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.Root(), o.Weights)
+		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.RootURL(), o.Weights)
 		if err == nil {
-			o.caches, err = o.llama.Caches(ctx)
+			o.caches, err = o.llama.CachesPrompts(ctx)
 		}
 	}
 
 	return o, err
 }
 
-// Auditable reports whether the receipts allow an audit.
-func (o *Offer) Auditable() bool { return o.llama != nil && o.Weights != "" }
+// IsAuditable reports whether the receipts allow an audit.
+func (o *Offer) IsAuditable() bool { return o.llama != nil && o.Weights != "" }
 
 // RoundTrip sends a request to the backend, with the backend's key.
 func (o *Offer) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -90,8 +90,8 @@ func allowedFields(api dialect.API) []string {
 	}[api])
 }
 
-// prepare returns what the backend gets for the request in a receipt, or refuses that request.
-func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *reply) {
+// prepareRequest returns what the backend gets for the request in a receipt, or refuses that request.
+func (o *Offer) prepareRequest(api dialect.API, signed *receipt.Receipt) ([]byte, *reply) {
 	var fields map[string]json.RawMessage
 	var all map[string]any
 	body := []byte(signed.Request)
@@ -100,40 +100,40 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 		err = cmp.Or(json.Unmarshal(body, &fields), json.Unmarshal(body, &all))
 	}
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%.200v", err)
+		return nil, newRefusal(http.StatusBadRequest, "%.200v", err)
 	}
 
 	allowed := allowedFields(api)
 	for name := range fields {
 		if !slices.Contains(allowed, name) {
-			return nil, refuse(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
+			return nil, newRefusal(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
 				name)
 		}
 	}
 
 	switch {
 	case req.Model != o.Model:
-		return nil, refuse(http.StatusNotFound, "this provider only shares model %q", o.Model)
+		return nil, newRefusal(http.StatusNotFound, "this provider only shares model %q", o.Model)
 	case req.NamesURLOrFile() || hasField(all, refersOutside):
-		return nil, refuse(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
+		return nil, newRefusal(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
 			"send the content inline")
 	case req.Pinned || req.NamesStoredObject():
-		return nil, refuse(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
+		return nil, newRefusal(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
 			"stored or signed: start a new conversation")
 	case req.Choices > 1:
-		return nil, refuse(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
-	case !fewCandidates(fields["top_logprobs"]) || !fewCandidates(fields["logprobs"]):
-		return nil, refuse(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
+		return nil, newRefusal(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
+	case !hasFewCandidates(fields["top_logprobs"]) || !hasFewCandidates(fields["logprobs"]):
+		return nil, newRefusal(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
 			"lower %q", candidatesMax, "top_logprobs")
-	case !callersTools(fields["tools"]):
-		return nil, refuse(http.StatusBadRequest, "shared models do not run tools on the provider: "+
+	case !hasOnlyCallerTools(fields["tools"]):
+		return nil, newRefusal(http.StatusBadRequest, "shared models do not run tools on the provider: "+
 			"declare only functions")
 	case hasRegexp(all):
-		return nil, refuse(http.StatusBadRequest, "shared models do not accept regular expressions in schemas: "+
+		return nil, newRefusal(http.StatusBadRequest, "shared models do not accept regular expressions in schemas: "+
 			"remove every \"pattern\", \"patternProperties\", \"regex\" and grammar")
 	case o.caches && api == dialect.Messages:
 		// In this API, llama.cpp ignores cache_prompt.
-		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp requires --no-cache-prompt to serve the "+
+		return nil, newRefusal(http.StatusBadRequest, "the provider's llama.cpp requires --no-cache-prompt to serve the "+
 			"Messages API: use Chat Completions or Responses")
 	}
 
@@ -142,7 +142,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 		req, err = dialect.Read(api, body)
 	}
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%.200v", err)
+		return nil, newRefusal(http.StatusBadRequest, "%.200v", err)
 	}
 
 	// By the count of cached tokens, a caller could guess another's prompt token by token.
@@ -156,7 +156,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 // an answer.
 const candidatesMax = 20
 
-func fewCandidates(count []byte) bool {
+func hasFewCandidates(count []byte) bool {
 	if n, err := strconv.ParseUint(string(count), 10, 64); err == nil {
 		return n <= candidatesMax
 	}
@@ -223,9 +223,9 @@ func hasField(v any, matches func(name string, value any) bool) bool {
 	return false
 }
 
-// callersTools reports whether all tools are run by the caller. Others, such as a web search, would run on the
+// hasOnlyCallerTools reports whether all tools are run by the caller. Others, such as a web search, would run on the
 // provider's machine.
-func callersTools(list []byte) bool {
+func hasOnlyCallerTools(list []byte) bool {
 	var tools []map[string]any
 	if list != nil && json.Unmarshal(list, &tools) != nil {
 		return false

@@ -18,7 +18,7 @@ import (
 
 func prepareRequest(api dialect.API, body string) ([]byte, *reply) {
 	o := &Offer{Target: models.Target{Model: "m"}, TokensMax: 64}
-	return o.prepare(api, &receipt.Receipt{Request: body})
+	return o.prepareRequest(api, &receipt.Receipt{Request: body})
 }
 
 func TestOffer_RejectsUnsafeRequests(t *testing.T) {
@@ -146,7 +146,7 @@ func TestOffer_DisablesPromptCache(t *testing.T) {
 		}
 
 		for _, api := range []dialect.API{dialect.Chat, dialect.Responses, dialect.Messages} {
-			sent, refusal := o.prepare(api, &receipt.Receipt{Path: api.Path(), Request: `{"model":"m"}`})
+			sent, refusal := o.prepareRequest(api, &receipt.Receipt{Path: api.Path(), Request: `{"model":"m"}`})
 			if refused := api == dialect.Messages && cached > 0; (refusal != nil) != refused || !refused && !strings.Contains(string(sent), `"cache_prompt":false`) {
 				t.Errorf("%s, %d cached tokens: the backend gets %s, and the refusal is %+v",
 					api, cached, sent, refusal)

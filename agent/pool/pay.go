@@ -46,7 +46,7 @@ type Terms struct {
 
 // TermsOf returns the terms that models.yaml has for a target.
 func TermsOf(t *models.Target) Terms {
-	return Terms{NewTariff(t.Backend.PayTo, t.Backend.CreditsPerMillion, t.MaxOutput), micro(t.Backend.CreditsPerDay)}
+	return Terms{NewTariff(t.Backend.PayTo, t.Backend.CreditsPerMillion, t.MaxOutput), toMicroCredits(t.Backend.CreditsPerDay)}
 }
 
 // Wallet pays providers for the agents of one gateway. It is safe for concurrent use.
@@ -99,12 +99,12 @@ type tab struct {
 	paid    int64 // what the provider had confirmed before it began to answer
 }
 
-func (t *tab) update(change func(*payee, *credit) error) error {
+func (t *tab) updateAccount(change func(*payee, *credit) error) error {
 	provider := t.provider.String()
 	account := strings.Join([]string{provider, t.AgentID, t.Terms.PayTo}, ":")
 	return t.Wallet.book.transact(func(records *bbolt.Bucket) error {
-		return edit(records, provider, func(to *payee) error {
-			return edit(records, account, func(own *credit) error { return change(to, own) })
+		return updateRecord(records, provider, func(to *payee) error {
+			return updateRecord(records, account, func(own *credit) error { return change(to, own) })
 		})
 	})
 }
@@ -145,8 +145,8 @@ func (c *Call) openTab() error {
 		return err
 	}
 
-	opened := &tab{Call: c, parsed: parsed, highest: c.Terms.highest(parsed)}
-	err = opened.update(func(to *payee, own *credit) error {
+	opened := &tab{Call: c, parsed: parsed, highest: c.Terms.maxCost(parsed)}
+	err = opened.updateAccount(func(to *payee, own *credit) error {
 		own.Counted += opened.highest
 		opened.paid = own.Paid
 		return to.checkStopped(c.Terms)
@@ -177,19 +177,19 @@ func (t *tab) pay(ctx context.Context, show func(payment) (reply, error)) (reply
 
 	for round := 1; ; round++ {
 		got, err := show(payment{envelope})
-		credited := got.Status == http.StatusContinue || got.demands()
+		credited := got.Status == http.StatusContinue || got.demandsPayment()
 		if err != nil || !credited {
 			return got, err
 		}
 
-		if err := t.confirm(got.Due); err != nil || !got.demands() {
+		if err := t.confirmPayment(got.Due); err != nil || !got.demandsPayment() {
 			return got, err
 		}
 		if round == paymentRoundsMax {
-			return *refuse(http.StatusTooManyRequests, "other requests have used up the payments: try again"), nil
+			return *newRefusal(http.StatusTooManyRequests, "other requests have used up the payments: try again"), nil
 		}
 
-		if err := t.sign(ctx, bank, max(got.Due, market.Credit)); err != nil {
+		if err := t.signPayment(ctx, bank, max(got.Due, market.Credit)); err != nil {
 			return reply{}, err
 		}
 		if envelope, err = t.submitPending(ctx, bank); err != nil {
@@ -198,10 +198,10 @@ func (t *tab) pay(ctx context.Context, show func(payment) (reply, error)) (reply
 	}
 }
 
-// confirm notes that the provider has the pending payment, and checks what it demands beyond that.
-func (t *tab) confirm(due int64) error {
+// confirmPayment notes that the provider has the pending payment, and checks what it demands beyond that.
+func (t *tab) confirmPayment(due int64) error {
 	var stopped error
-	err := t.update(func(to *payee, own *credit) error {
+	err := t.updateAccount(func(to *payee, own *credit) error {
 		if own.Pending != nil {
 			own.Paid += own.Pending.Amount
 			own.Pending = nil
@@ -221,8 +221,8 @@ func (t *tab) confirm(due int64) error {
 // writeOff gives up a balance that the provider denies, so that a person who trusts it again starts from nothing.
 func (t *tab) writeOff(own *credit) { own.Counted = max(own.Counted, own.Paid+t.highest) }
 
-// sign stores a new pending payment, if the limit of the day allows it.
-func (t *tab) sign(ctx context.Context, bank Bank, amount int64) error {
+// signPayment stores a new pending payment, if the limit of the day allows it.
+func (t *tab) signPayment(ctx context.Context, bank Bank, amount int64) error {
 	if err := t.checkFunds(ctx, bank, amount); err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (t *tab) sign(ctx context.Context, bank Bank, amount int64) error {
 		return err
 	}
 
-	return t.update(func(to *payee, own *credit) error {
+	return t.updateAccount(func(to *payee, own *credit) error {
 		// A clock that is set back begins no new day.
 		if today := time.Now().UTC().Format(time.DateOnly); today > to.Day {
 			to.Day = today
@@ -291,7 +291,7 @@ func (t *tab) checkFunds(ctx context.Context, bank Bank, amount int64) error {
 // answers a repeated envelope with its first decision. After an [unpaidError], nothing is pending.
 func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 	var open *pending
-	err := t.update(func(_ *payee, own *credit) error {
+	err := t.updateAccount(func(_ *payee, own *credit) error {
 		open = own.Pending
 		return nil
 	})
@@ -314,7 +314,7 @@ func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 		return nil, decision.Err()
 	}
 
-	err = t.update(func(to *payee, own *credit) error {
+	err = t.updateAccount(func(to *payee, own *credit) error {
 		if to.Day == open.Day {
 			to.Signed -= open.Amount
 		}
@@ -330,11 +330,11 @@ func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 // settle replaces the highest cost of a call by what it has cost. signed and fault are the results of [Call.verify].
 // It returns that fault, or an error if the receipt's amounts are wrong.
 func (t *tab) settle(signed *receipt.Receipt, fault error) error {
-	cost := t.Terms.cost(t.parsed, t.events, t.answer)
+	cost := t.Terms.cost(t.parsed, t.events, t.response)
 	defer t.lock()()
 
 	// If this fails, the highest cost stays counted, as after a crash.
-	_ = t.update(func(to *payee, own *credit) error {
+	_ = t.updateAccount(func(to *payee, own *credit) error {
 		if fault == nil {
 			fault = checkAmounts(signed, cost, t.paid-(own.Counted-t.highest))
 		}

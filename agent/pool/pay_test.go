@@ -152,7 +152,7 @@ func (s *paidFixture) newCall() *Call {
 func (s *paidFixture) sendRequest() string {
 	c := s.newCall()
 	r, _ := http.NewRequestWithContext(WithCall(s.t.Context(), c), http.MethodPost, "http://peer"+dialect.Chat.Path(), strings.NewReader(chatRequest))
-	response, err := s.peers.To(s.Addresses()[0]).RoundTrip(r)
+	response, err := s.peers.TransportTo(s.Addresses()[0]).RoundTrip(r)
 	text := make([]byte, replyBytesMax)
 	n := 0
 	if err == nil {
@@ -182,7 +182,7 @@ func (s *paidFixture) payeeBalance() int64 {
 // checkBooks checks that the provider has credited exactly what the ledger has moved, and returns the caller's account.
 func (s *paidFixture) checkBooks() Earning {
 	s.t.Helper()
-	owners, err := Earnings(s.cfg.Dir)
+	owners, err := ReadEarnings(s.cfg.Dir)
 	if err != nil || len(owners) != 1 || owners[0].Paid != s.payeeBalance() || owners[0].Used > owners[0].Paid {
 		s.t.Fatalf("the provider's book has %+v (%v), and the ledger has moved %d", owners, err, s.payeeBalance())
 	}
@@ -198,7 +198,7 @@ func (s *paidFixture) wantPaid(credits int64) {
 
 func (s *paidFixture) editWallet(change func(*payee, *credit)) {
 	s.t.Helper()
-	err := (&tab{Call: s.newCall()}).update(func(to *payee, own *credit) error {
+	err := (&tab{Call: s.newCall()}).updateAccount(func(to *payee, own *credit) error {
 		change(to, own)
 		return nil
 	})
@@ -322,13 +322,13 @@ func TestPayment_ConcurrentRequestsAgreeOnCost(t *testing.T) {
 	const callers, each = 6, 4
 	s := newPaidFixture(t, respondWith(200, paidResponse))
 
-	var answered atomic.Int64
+	var served atomic.Int64
 	var running sync.WaitGroup
 	for range callers {
 		running.Go(func() {
 			for range each {
 				if got := s.sendRequest(); strings.Contains(got, "cost_micro") {
-					answered.Add(1)
+					served.Add(1)
 				} else if !strings.Contains(got, "try again") {
 					t.Errorf("a request gets %s", got)
 				}
@@ -338,8 +338,8 @@ func TestPayment_ConcurrentRequestsAgreeOnCost(t *testing.T) {
 	running.Wait()
 
 	got := s.checkBooks()
-	if got.Used == 0 || got.Used != answered.Load()*responseCost || got.Paid > got.Used+(callers+1)*market.Credit {
-		t.Errorf("after %d answers, the account is %+v", answered.Load(), got)
+	if got.Used == 0 || got.Used != served.Load()*responseCost || got.Paid > got.Used+(callers+1)*market.Credit {
+		t.Errorf("after %d answers, the account is %+v", served.Load(), got)
 	}
 }
 

@@ -37,7 +37,7 @@ const (
 	paymentBytesMax  = 8 << 10
 	paymentRoundsMax = 4 // payments that a caller shows for one request
 	requestBytesMax  = 1 << 20
-	answerBytesMax   = 16 << 20
+	responseBytesMax = 16 << 20
 	replyBytesMax    = 4 << 10
 	frameOverhead    = 64
 	partBytesMax     = 32 << 10
@@ -60,8 +60,8 @@ type reply struct {
 	Due     int64  `cbor:"4,keyasint,omitempty"` // what the caller's balance lacks
 }
 
-// demands reports whether the provider waits for a [payment].
-func (r reply) demands() bool { return r.Status == http.StatusPaymentRequired && r.Due > 0 }
+// demandsPayment reports whether the provider waits for a [payment].
+func (r reply) demandsPayment() bool { return r.Status == http.StatusPaymentRequired && r.Due > 0 }
 
 type payment struct {
 	Envelope []byte `cbor:"1,keyasint,omitempty"` // of market.pay; without one, the provider only looks again

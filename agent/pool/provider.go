@@ -93,7 +93,7 @@ func (p *Provider) Close() error {
 }
 
 func (p *Provider) handle(s network.Stream) {
-	leave, ok := p.enter(s.Conn().RemotePeer())
+	leave, ok := p.admitStream(s.Conn().RemotePeer())
 	if !ok {
 		_ = s.ResetWithError(network.StreamRateLimited)
 		return
@@ -106,7 +106,7 @@ func (p *Provider) handle(s network.Stream) {
 		return
 	}
 
-	refusal := refuse(http.StatusNotFound, "this provider only serves the inference APIs, "+
+	refusal := newRefusal(http.StatusNotFound, "this provider only serves the inference APIs, "+
 		"and requests must identify an agent")
 	if api, _ := dialect.APIOf(http.MethodPost, h.API.Path()); api == h.API && api != "" && h.Agent != "" {
 		refusal = p.serve(s, h)
@@ -129,7 +129,7 @@ func write(s network.Stream, message any) error {
 
 // serve answers a request, or returns the reason for refusing it. It reads the body only if the caller has a free unit.
 func (p *Provider) serve(stream network.Stream, caller hello) *reply {
-	licenses, refusal := p.admit(context.Background(), stream.Conn().RemotePeer(), caller.Agent)
+	licenses, refusal := p.authorizeCaller(context.Background(), stream.Conn().RemotePeer(), caller.Agent)
 	if refusal != nil {
 		return refusal
 	}
@@ -153,7 +153,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		err = read(stream, requestBytesMax+frameOverhead, &request)
 	}
 	if err != nil || len(request) > requestBytesMax {
-		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v and be at most %d bytes",
+		return newRefusal(http.StatusRequestEntityTooLarge, "a request must arrive within %v and be at most %d bytes",
 			stepTimeout, requestBytesMax)
 	}
 
@@ -166,38 +166,38 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		Request:  string(request),
 	}
 
-	prepared, refusal := p.cfg.prepare(caller.API, draft)
+	prepared, refusal := p.cfg.prepareRequest(caller.API, draft)
 	if refusal != nil {
 		return refusal
 	}
 
-	if refusal := p.collect(stream, owed, caller.API, request); refusal != nil {
+	if refusal := p.collectPayment(stream, owed, caller.API, request); refusal != nil {
 		return refusal
 	}
 	defer p.till.release(owed)
 
-	ctx, stop := p.whileWanted(stream)
+	ctx, stop := p.requestContext(stream)
 	defer stop()
 
-	answer, err := p.cfg.send(ctx, caller.API, prepared)
+	response, err := p.cfg.send(ctx, caller.API, prepared)
 	if err == nil {
-		defer answer.Body.Close()
+		defer response.Body.Close()
 	}
-	if refusal := p.failure(ctx, answer, err); refusal != nil {
+	if refusal := p.refusalForError(ctx, response, err); refusal != nil {
 		return refusal
 	}
 
-	sent, err := relay(stream, answer)
+	sent, err := relayResponse(stream, response)
 	last := part{End: true, Broken: err != nil}
 
 	// Closing the body stops the model, if the answer is not whole.
-	_ = answer.Body.Close()
-	draft.Cost, draft.Balance, err = p.till.charge(owed, hasEvents(answer), sent)
+	_ = response.Body.Close()
+	draft.Cost, draft.Balance, err = p.till.charge(owed, hasEvents(response), sent)
 
 	// The unit is freed before the last part is sent, so that the caller's next request finds it free.
 	free()
 	if err == nil {
-		last.Receipt = p.sign(draft, sent)
+		last.Receipt = p.signReceipt(draft, sent)
 	} else {
 		p.cfg.Log.Error("failed to update accounts, so the response has no receipt", "error", err)
 	}
@@ -208,9 +208,9 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	return nil
 }
 
-// whileWanted returns a context that ends when the caller closes its side of the stream, or when the time for an answer
+// requestContext returns a context that ends when the caller closes its side of the stream, or when the time for an answer
 // is over.
-func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func()) {
+func (p *Provider) requestContext(s network.Stream) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), p.cfg.Timeout)
 	_ = s.SetReadDeadline(time.Time{})
 	var watch sync.WaitGroup
@@ -224,38 +224,38 @@ func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func
 	}
 }
 
-// failure returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name
+// refusalForError returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name
 // a key or a path.
-func (p *Provider) failure(ctx context.Context, answer *http.Response, err error) *reply {
+func (p *Provider) refusalForError(ctx context.Context, response *http.Response, err error) *reply {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return refuse(http.StatusGatewayTimeout, "the response exceeded this provider's time limit of %v: "+
+		return newRefusal(http.StatusGatewayTimeout, "the response exceeded this provider's time limit of %v: "+
 			"send a smaller request, or ask for a shorter response",
 			p.cfg.Timeout)
 	case err != nil:
 		p.cfg.Log.Warn("the backend is not responding", "error", err)
-		return refuse(http.StatusBadGateway, "the provider's model is not responding")
-	case answer.StatusCode == http.StatusOK:
+		return newRefusal(http.StatusBadGateway, "the provider's model is not responding")
+	case response.StatusCode == http.StatusOK:
 		return nil
-	case answer.StatusCode == http.StatusBadRequest:
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, replyBytesMax/4))
-		return refuse(http.StatusBadRequest, "the provider's model rejected the request: %s", text)
+	case response.StatusCode == http.StatusBadRequest:
+		text, _ := io.ReadAll(io.LimitReader(response.Body, replyBytesMax/4))
+		return newRefusal(http.StatusBadRequest, "the provider's model rejected the request: %s", text)
 	}
-	return refuse(http.StatusBadGateway, "the provider's model returned status %d", answer.StatusCode)
+	return newRefusal(http.StatusBadGateway, "the provider's model returned status %d", response.StatusCode)
 }
 
-func hasEvents(answer *http.Response) bool {
-	return strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream")
+func hasEvents(response *http.Response) bool {
+	return strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
-// relay passes a backend's answer on as it arrives, and returns what it has sent.
-func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
-	err = write(s, reply{Status: http.StatusOK, Events: hasEvents(answer)})
+// relayResponse passes a backend's answer on as it arrives, and returns what it has sent.
+func relayResponse(s network.Stream, response *http.Response) (sent []byte, err error) {
+	err = write(s, reply{Status: http.StatusOK, Events: hasEvents(response)})
 	for buffer := make([]byte, partBytesMax); err == nil; {
 		var n int
-		n, err = answer.Body.Read(buffer)
-		if len(sent)+n > answerBytesMax {
-			return sent, fmt.Errorf("the response exceeds the limit of %d bytes", answerBytesMax)
+		n, err = response.Body.Read(buffer)
+		if len(sent)+n > responseBytesMax {
+			return sent, fmt.Errorf("the response exceeds the limit of %d bytes", responseBytesMax)
 		}
 		if n > 0 {
 			sent = append(sent, buffer[:n]...)
@@ -271,8 +271,8 @@ func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
 	return sent, err
 }
 
-// sign completes a receipt, and returns its text or nil.
-func (p *Provider) sign(r *receipt.Receipt, sent []byte) []byte {
+// signReceipt completes a receipt, and returns its text or nil.
+func (p *Provider) signReceipt(r *receipt.Receipt, sent []byte) []byte {
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	unauditable := p.cfg.llama.Finish(ctx, r, sent)

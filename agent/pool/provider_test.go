@@ -25,9 +25,9 @@ func TestProvider_EnforcesLimitsAndHidesKeys(t *testing.T) {
 	f.expect(largest, 200, "http://backend/v1/chat/completions []")
 	f.expect(largest+" ", 413, "at most")
 
-	newFixture(t, respondWith(200, strings.Repeat("a", answerBytesMax)), TimeMax).expect(chatRequest, 200, "a")
+	newFixture(t, respondWith(200, strings.Repeat("a", responseBytesMax)), TimeMax).expect(chatRequest, 200, "a")
 	for name, f := range map[string]*fixture{
-		"long": newFixture(t, respondWith(200, strings.Repeat("a", answerBytesMax+1)), TimeMax),
+		"long": newFixture(t, respondWith(200, strings.Repeat("a", responseBytesMax+1)), TimeMax),
 		"slow": newFixture(t, hangAfterFirstEvent, time.Millisecond),
 	} {
 		_, response := f.send(t.Context(), chatRequest)

@@ -29,43 +29,43 @@ func NewTariff(payTo string, creditsPerMillion []float64, outputMax int64) Tarif
 	if payTo == "" {
 		return Tariff{}
 	}
-	return Tariff{payTo, micro(creditsPerMillion[0]), micro(creditsPerMillion[1]), outputMax}
+	return Tariff{payTo, toMicroCredits(creditsPerMillion[0]), toMicroCredits(creditsPerMillion[1]), outputMax}
 }
 
-func micro(credits float64) int64 { return int64(math.Round(credits * market.Credit)) }
+func toMicroCredits(credits float64) int64 { return int64(math.Round(credits * market.Credit)) }
 
 // Prices returns the value of credits_per_million in models.yaml.
 func (t Tariff) Prices() string {
 	return fmt.Sprintf("[%s, %s]", market.FormatCredits(t.Input), market.FormatCredits(t.Output))
 }
 
-// within reports whether a caller that has agreed to another tariff has also agreed to this one.
-func (t Tariff) within(agreed Tariff) bool {
+// isWithin reports whether a caller that has agreed to another tariff has also agreed to this one.
+func (t Tariff) isWithin(agreed Tariff) bool {
 	return t.PayTo == agreed.PayTo && t.Input <= agreed.Input && t.Output <= agreed.Output &&
 		t.OutputMax <= agreed.OutputMax
 }
 
-// highest returns the most that the answer to a request can cost.
-func (t Tariff) highest(request *dialect.Request) int64 {
-	return t.price(request, math.MaxInt64, answerBytesMax)
+// maxCost returns the most that the answer to a request can cost.
+func (t Tariff) maxCost(request *dialect.Request) int64 {
+	return t.priceTokens(request, math.MaxInt64, responseBytesMax)
 }
 
 // cost returns what an answer costs, or the part of it that was sent. A token has at least one byte.
-func (t Tariff) cost(request *dialect.Request, events bool, answer []byte) int64 {
-	if t.PayTo == "" || len(answer) == 0 {
+func (t Tariff) cost(request *dialect.Request, events bool, sent []byte) int64 {
+	if t.PayTo == "" || len(sent) == 0 {
 		return 0
 	}
 
-	response := reply{Status: http.StatusOK, Events: events}.response(io.NopCloser(bytes.NewReader(answer)))
+	response := reply{Status: http.StatusOK, Events: events}.toHTTPResponse(io.NopCloser(bytes.NewReader(sent)))
 	defer response.Body.Close()
 
 	// The counts are valid also for an answer that broke off.
 	seen, _ := dialect.Relay(nobody{}, response, request, nil)
-	return t.price(request, seen.Input+seen.Cached, min(seen.Output, int64(len(answer))))
+	return t.priceTokens(request, seen.Input+seen.Cached, min(seen.Output, int64(len(sent))))
 }
 
-// price lowers counts of tokens to what a request allows, and returns their price, rounded up.
-func (t Tariff) price(request *dialect.Request, input, output int64) int64 {
+// priceTokens lowers counts of tokens to what a request allows, and returns their price, rounded up.
+func (t Tariff) priceTokens(request *dialect.Request, input, output int64) int64 {
 	const million = 1_000_000
 
 	input = min(input, request.InputMax(0)+TemplateTokensMax)

@@ -24,26 +24,30 @@ func (tx *Tx) DeletePending(key, record string) {
 }
 
 // PendingWithKey returns the pending calls with a key, oldest first.
-func (tx *Tx) PendingWithKey(key string) []Pending { return tx.pending("WHERE key = ?", key) }
+func (tx *Tx) PendingWithKey(key string) []Pending { return tx.queryPending("WHERE key = ?", key) }
 
 // PendingOffered returns the pending calls with a [Pending.Offered], oldest first.
-func (tx *Tx) PendingOffered(tool string) []Pending { return tx.pending("WHERE offered = ?", tool) }
+func (tx *Tx) PendingOffered(tool string) []Pending {
+	return tx.queryPending("WHERE offered = ?", tool)
+}
 
 // PendingIn returns the pending calls of a CLI session, oldest first.
-func (tx *Tx) PendingIn(session string) []Pending { return tx.pending("WHERE session = ?", session) }
+func (tx *Tx) PendingIn(session string) []Pending {
+	return tx.queryPending("WHERE session = ?", session)
+}
 
 // AllPending returns all pending calls, oldest first.
-func (tx *Tx) AllPending() []Pending { return tx.pending("") }
+func (tx *Tx) AllPending() []Pending { return tx.queryPending("") }
 
-func (tx *Tx) pending(where string, args ...any) (all []Pending) {
-	for r := range tx.rows("SELECT record, session, key, call FROM pending "+where+" ORDER BY rowid", args...) {
+func (tx *Tx) queryPending(where string, args ...any) (all []Pending) {
+	for r := range tx.queryRows("SELECT record, session, key, call FROM pending "+where+" ORDER BY rowid", args...) {
 		all = append(all, Pending{Record: r.text(0), Session: r.text(1), Key: r.text(2), Call: []byte(r.text(3))})
 	}
 	return all
 }
 
-// answersKept is how many answers the store remembers. A call has two: one before it runs, and one for its result.
-const answersKept = 40_000
+// responsesKept is how many answers the store remembers. A call has two: one before it runs, and one for its result.
+const responsesKept = 40_000
 
 // Response is what an integration was told. It shows that a repeated message is recorded already.
 type Response struct {
@@ -53,21 +57,21 @@ type Response struct {
 
 // Response returns the latest response to the message with a key.
 func (tx *Tx) Response(key string) Response {
-	found := tx.first("SELECT record, said FROM answers WHERE key = ?", key)
+	found := tx.queryRow("SELECT record, said FROM answers WHERE key = ?", key)
 	return Response{Record: found.text(0), Summary: found.text(1)}
 }
 
 // PutResponse remembers a response, and forgets the oldest one if there are too many.
 func (tx *Tx) PutResponse(key string, a Response) {
 	tx.exec("REPLACE INTO answers VALUES (?, ?, ?)", key, a.Record, a.Summary)
-	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(answersKept))
+	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(responsesKept))
 }
 
 // Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one. If the stored
 // turn is unreadable, the transaction fails with [ErrDamaged].
 func (tx *Tx) Turn(session string) *Turn {
 	last := &Turn{Number: 1}
-	if found := tx.first("SELECT turn FROM turns WHERE session = ?", session); found != nil {
+	if found := tx.queryRow("SELECT turn FROM turns WHERE session = ?", session); found != nil {
 		tx.decodeTurn(found, last)
 	}
 	last.CLI = session
@@ -87,7 +91,7 @@ func (tx *Tx) decodeTurn(stored row, into *Turn) {
 
 // checkTurns fails the transaction if any turn is unreadable.
 func (tx *Tx) checkTurns() {
-	for stored := range tx.rows("SELECT turn FROM turns") {
+	for stored := range tx.queryRows("SELECT turn FROM turns") {
 		tx.decodeTurn(stored, &Turn{})
 	}
 }
@@ -104,7 +108,7 @@ func (tx *Tx) PutTurn(turn *Turn) {
 
 // OpenTurns returns the turns that are not over.
 func (tx *Tx) OpenTurns() (turns []Turn) {
-	for r := range tx.rows("SELECT turn FROM turns") {
+	for r := range tx.queryRows("SELECT turn FROM turns") {
 		var turn Turn
 		if r.decode(0, &turn) && !turn.Over {
 			turns = append(turns, turn)
@@ -115,7 +119,7 @@ func (tx *Tx) OpenTurns() (turns []Turn) {
 
 // TurnSummary returns the summary of the last turn in a project. It is empty if there was none.
 func (tx *Tx) TurnSummary(project string) (memo TurnSummary) {
-	tx.state("memo "+project).decode(0, &memo)
+	tx.readState("memo "+project).decode(0, &memo)
 	return memo
 }
 

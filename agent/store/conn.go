@@ -127,7 +127,7 @@ func (c *conn) prepare(query string) (statement, error) {
 func (c *conn) exec(query string, args ...any) error {
 	prepared, err := c.prepare(query)
 	if err == nil {
-		_, err = prepared.ExecContext(context.Background(), numbered(args))
+		_, err = prepared.ExecContext(context.Background(), toNamedValues(args))
 	}
 	return err
 }
@@ -137,10 +137,10 @@ func (c *conn) query(query string, args ...any) (driver.Rows, error) {
 	if err != nil {
 		return nil, err
 	}
-	return prepared.QueryContext(context.Background(), numbered(args))
+	return prepared.QueryContext(context.Background(), toNamedValues(args))
 }
 
-func numbered(args []any) []driver.NamedValue {
+func toNamedValues(args []any) []driver.NamedValue {
 	values := make([]driver.NamedValue, len(args))
 	for i, arg := range args {
 		values[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
@@ -212,20 +212,20 @@ func (s *Store) connect() error {
 }
 
 // configure checks the version of the tables, and chooses how commits reach the disk.
-func (c *conn) configure(sharedFolder bool) error {
+func (c *conn) configure(isSharedDir bool) error {
 	tx := &Tx{conn: c}
-	version := tx.first("PRAGMA user_version").number(0)
+	version := tx.queryRow("PRAGMA user_version").number(0)
 	if tx.err == nil && version != schemaVersion {
 		return fmt.Errorf("%w (schema version is %d, expected %d)", ErrDamaged, version, schemaVersion)
 	}
 
 	// A write-ahead log needs memory that all processes share, and two machines have none. The mode is stored in the
 	// file, so it also applies to the machine for which the folder is local.
-	if sharedFolder {
+	if isSharedDir {
 		tx.exec("PRAGMA journal_mode = DELETE")
 	}
 
-	c.usesWAL = tx.first("PRAGMA journal_mode").text(0) == "wal"
+	c.usesWAL = tx.queryRow("PRAGMA journal_mode").text(0) == "wal"
 	if c.usesWAL {
 		tx.exec("PRAGMA synchronous = NORMAL") // see [Store.sync]
 		tx.exec("PRAGMA wal_autocheckpoint = " + checkpointPages)
@@ -239,14 +239,14 @@ func (c *conn) configure(sharedFolder bool) error {
 // Like a view, it could also run until the agent CLI goes on without an answer.
 func (tx *Tx) checkSchema() {
 	// A connection reads the tables' definitions again only if this number changes.
-	version := tx.first("PRAGMA schema_version").number(0)
+	version := tx.queryRow("PRAGMA schema_version").number(0)
 	if version != 0 && version == tx.conn.checkedSchema {
 		return
 	}
 
 	found := 0
 	allKnown := true
-	for r := range tx.rows("SELECT sql FROM sqlite_schema WHERE sql NOT GLOB 'CREATE TABLE sqlite_*'") {
+	for r := range tx.queryRows("SELECT sql FROM sqlite_schema WHERE sql NOT GLOB 'CREATE TABLE sqlite_*'") {
 		found++
 		allKnown = allKnown && strings.Contains(schema, "\n"+r.text(0)+";")
 	}
@@ -309,14 +309,14 @@ func (s *Store) create() error {
 	return s.connect()
 }
 
-func writeSchema(path string, sharedFolder bool) error {
+func writeSchema(path string, isSharedDir bool) error {
 	fresh, err := open(path, "&_pragma=synchronous(OFF)&_pragma=page_size("+pageBytes+")")
 	if err != nil {
 		return err
 	}
 
 	err = fresh.exec("BEGIN;" + schema + "COMMIT")
-	if err == nil && !sharedFolder {
+	if err == nil && !isSharedDir {
 		err = fresh.exec("PRAGMA journal_mode = WAL")
 	}
 	fresh.close()
@@ -335,8 +335,8 @@ func codeOf(err error) int {
 	return 0
 }
 
-// explain turns an error of SQLite into one that callers can test for. It notes if another program has locked the file.
-func (s *Store) explain(err error) error {
+// classifyError turns an error of SQLite into one that callers can test for. It notes if another program has locked the file.
+func (s *Store) classifyError(err error) error {
 	switch code := codeOf(err); {
 	case code == sqlite3.SQLITE_CORRUPT || code == sqlite3.SQLITE_NOTADB:
 		err = fmt.Errorf("%w (%w)", ErrDamaged, err)

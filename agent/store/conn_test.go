@@ -55,7 +55,7 @@ func TestStore_WaitsOnlyOnceForForeignLock(t *testing.T) {
 	wantWait := func(when, want string) {
 		t.Helper()
 		var got int64
-		check.NoError(t, s.View(func(tx *Tx) { got = tx.first("PRAGMA busy_timeout").number(0) }))
+		check.NoError(t, s.View(func(tx *Tx) { got = tx.queryRow("PRAGMA busy_timeout").number(0) }))
 		if fmt.Sprint(got) != want {
 			t.Errorf("%s, a statement waits for %d ms, want %s", when, got, want)
 		}

@@ -16,18 +16,18 @@ type EarlierCall struct {
 	Result string // "" while it runs
 }
 
-// countOf names the number of a conversation's calls in the table state. It shows that rows are missing.
-func countOf(session string) string { return "earlier " + session }
+// callCountKey names the number of a conversation's calls in the table state. It shows that rows are missing.
+func callCountKey(session string) string { return "earlier " + session }
 
 // AddEarlier adds a call to a conversation, unless that has it already.
 func (tx *Tx) AddEarlier(session string, call EarlierCall) {
-	if tx.first("SELECT 1 FROM earlier WHERE record = ? AND session = ?", call.Record, session) != nil {
+	if tx.queryRow("SELECT 1 FROM earlier WHERE record = ? AND session = ?", call.Record, session) != nil {
 		return
 	}
 
 	var count int
-	tx.state(countOf(session)).decode(0, &count)
-	tx.setState(countOf(session), count+1)
+	tx.readState(callCountKey(session)).decode(0, &count)
+	tx.setState(callCountKey(session), count+1)
 	if count >= EarlierMax {
 		return
 	}
@@ -45,13 +45,13 @@ func (tx *Tx) FinishEarlier(record, result string, inputChanged bool) {
 // Earlier returns the calls of a conversation, oldest first. complete is false if some are missing.
 func (tx *Tx) Earlier(session string) (calls []EarlierCall, complete bool) {
 	var count int
-	tx.state(countOf(session)).decode(0, &count)
+	tx.readState(callCountKey(session)).decode(0, &count)
 	if count > EarlierMax {
 		return nil, false
 	}
 
 	const query = "SELECT record, key, tool, millis, args, result FROM earlier WHERE session = ? ORDER BY rowid LIMIT ?"
-	for r := range tx.rows(query, session, int64(EarlierMax+1)) {
+	for r := range tx.queryRows(query, session, int64(EarlierMax+1)) {
 		calls = append(calls, EarlierCall{
 			Record: r.text(0),
 			Key:    r.text(1),

@@ -42,7 +42,7 @@ func (s *Store) Log(line *LogLine) {
 
 // LogIsComplete reports whether no line has been deleted because of its age.
 func (tx *Tx) LogIsComplete() bool {
-	return tx.first("SELECT max(position) FROM log").number(0) <= logBytesMax
+	return tx.queryRow("SELECT max(position) FROM log").number(0) <= logBytesMax
 }
 
 type storedLine struct {
@@ -50,8 +50,8 @@ type storedLine struct {
 	data     []byte
 }
 
-func (tx *Tx) lines(clauses string, args ...any) (lines []storedLine) {
-	for r := range tx.rows("SELECT position, line FROM log "+clauses, args...) {
+func (tx *Tx) queryLines(clauses string, args ...any) (lines []storedLine) {
+	for r := range tx.queryRows("SELECT position, line FROM log "+clauses, args...) {
 		lines = append(lines, storedLine{position: r.number(0), data: []byte(r.text(1))})
 	}
 	return lines
@@ -63,7 +63,7 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 	for {
 		var page []storedLine
 		err := s.View(func(tx *Tx) {
-			page = tx.lines("WHERE position < ? ORDER BY position DESC LIMIT ?", before, int64(linesAtATime))
+			page = tx.queryLines("WHERE position < ? ORDER BY position DESC LIMIT ?", before, int64(linesAtATime))
 		})
 		if err != nil {
 			yield(nil, fmt.Errorf("failed to read the log: %w", err))
@@ -115,11 +115,11 @@ func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (ne
 
 	var page []storedLine
 	err = s.View(func(tx *Tx) {
-		last := tx.lines("WHERE position = ?", after)
+		last := tx.queryLines("WHERE position = ?", after)
 		if len(last) == 0 || last[0].cursor() != cursor {
 			after = 0
 		}
-		page = tx.lines("WHERE position > ? ORDER BY position LIMIT ?", after, int64(limit))
+		page = tx.queryLines("WHERE position > ? ORDER BY position LIMIT ?", after, int64(limit))
 	})
 	if err != nil {
 		return cursor, fmt.Errorf("failed to read the log: %w", err)

@@ -19,13 +19,13 @@ func TestStore_DeletesOldestLinesAndResponses(t *testing.T) {
 	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
 		tx.exec("INSERT INTO log VALUES (1, ''), (?, '')", int64(logBytesMax))
 		tx.Log(&LogLine{ID: "new"})
-		if lines := tx.lines(""); len(lines) != 2 || tx.LogIsComplete() {
+		if lines := tx.queryLines(""); len(lines) != 2 || tx.LogIsComplete() {
 			t.Errorf("the log has %v, want all but the oldest line", lines)
 		}
 
 		tx.PutResponse("old", Response{Record: "r"})
 		tx.PutResponse("kept", Response{Record: "r"})
-		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(answersKept))
+		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(responsesKept))
 		tx.PutResponse("new", Response{Record: "r"})
 		if old, kept := tx.Response("old"), tx.Response("kept"); old.Record != "" || kept.Record == "" {
 			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)

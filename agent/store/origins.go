@@ -28,7 +28,7 @@ func (tx *Tx) Origins(conversation string) Origins { return Origins{tx, conversa
 // Get returns a part, or nil.
 func (o Origins) Get(part int) (data []byte) {
 	const query = "SELECT data FROM origins WHERE conversation = ? AND part = ?"
-	if found := o.tx.first(query, o.conversation, int64(part)); found != nil {
+	if found := o.tx.queryRow(query, o.conversation, int64(part)); found != nil {
 		data, _ = found[0].([]byte)
 	}
 	return data
@@ -48,26 +48,26 @@ func (o Origins) Used(now time.Time) {
 	const sum = "SELECT sum(length(data) + ?) FROM origins WHERE conversation = ?"
 
 	tx := o.tx
-	before := tx.first("SELECT bytes FROM conversations WHERE name = ?", o.conversation).number(0)
-	size := tx.first(sum, int64(originRowBytes), o.conversation).number(0)
+	before := tx.queryRow("SELECT bytes FROM conversations WHERE name = ?", o.conversation).number(0)
+	size := tx.queryRow(sum, int64(originRowBytes), o.conversation).number(0)
 	tx.exec("INSERT OR REPLACE INTO conversations VALUES (?, ?, ?)", o.conversation, now.UnixMilli(), size)
 	tx.setState(stateOriginsBytes, tx.originsBytes()+size-before)
 	tx.ForgetOrigins(now)
 }
 
 func (tx *Tx) originsBytes() (total int64) {
-	tx.state(stateOriginsBytes).decode(0, &total)
+	tx.readState(stateOriginsBytes).decode(0, &total)
 	return total
 }
 
 // nextToForget returns the name and the size of a conversation that is beyond the limits, or nil.
 func (tx *Tx) nextToForget(now time.Time) (oldest row, expired bool) {
-	oldest = tx.first("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
+	oldest = tx.queryRow("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
 	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsTTL {
 		return oldest, true
 	}
 	if tx.originsBytes() > originsBytesMax {
-		return tx.first("SELECT name, bytes FROM conversations WHERE bytes > 0 ORDER BY millis LIMIT 1"), false
+		return tx.queryRow("SELECT name, bytes FROM conversations WHERE bytes > 0 ORDER BY millis LIMIT 1"), false
 	}
 	return nil, false
 }

@@ -51,7 +51,7 @@ func (i *Item) withoutStep() string {
 // SpentOn returns what the items of a day have spent, also the submitted ones. Only the newest day is known.
 func (tx *Tx) SpentOn(day string) budget.Amount {
 	var sum daySum
-	if !tx.state(stateDay).decode(0, &sum) || sum.Day != day {
+	if !tx.readState(stateDay).decode(0, &sum) || sum.Day != day {
 		return budget.Amount{}
 	}
 	return sum.Spent
@@ -69,16 +69,16 @@ func (tx *Tx) DeleteItem(seq uint64) {
 }
 
 // CountItems returns the number of items in the outbox.
-func (tx *Tx) CountItems() int { return int(tx.first("SELECT count(*) FROM outbox").number(0)) }
+func (tx *Tx) CountItems() int { return int(tx.queryRow("SELECT count(*) FROM outbox").number(0)) }
 
 // HasItems reports whether items of an agent wait for a session of the ledger.
 func (tx *Tx) HasItems(agentID, session string) bool {
-	return tx.first("SELECT 1 FROM outbox WHERE agent = ? AND session = ?", agentID, session) != nil
+	return tx.queryRow("SELECT 1 FROM outbox WHERE agent = ? AND session = ?", agentID, session) != nil
 }
 
 // AgentsWithItems returns the agent_ids that have items.
 func (tx *Tx) AgentsWithItems() (agentIDs []string) {
-	for r := range tx.rows("SELECT DISTINCT agent FROM outbox") {
+	for r := range tx.queryRows("SELECT DISTINCT agent FROM outbox") {
 		agentIDs = append(agentIDs, r.text(0))
 	}
 	return agentIDs
@@ -90,7 +90,7 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 		WHERE agent NOT IN (SELECT value FROM json_each(?) WHERE value NOTNULL) ORDER BY seq`
 
 	return func(yield func(*Item) bool) {
-		for r := range tx.rows(query, asJSON(exceptAgents)) {
+		for r := range tx.queryRows(query, asJSON(exceptAgents)) {
 			// An item that somebody has damaged still has these columns, which are enough for a stand-in.
 			item := &Item{}
 			r.decode(3, item)
@@ -107,7 +107,7 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 // ReadStep adds its step to an item, and returns its size in bytes. If this program cannot use it, it sets
 // [Item.Unreadable] instead.
 func (tx *Tx) ReadStep(item *Item) (size int) {
-	found := tx.first("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq)) //nolint:gosec // a rowid
+	found := tx.queryRow("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq)) //nolint:gosec // a rowid
 	if item.Version != ItemVersion || !found.decode(0, &item.Step) {
 		item.Step = Step{}
 		item.Unreadable = found.text(0)
@@ -117,7 +117,7 @@ func (tx *Tx) ReadStep(item *Item) (size int) {
 
 // Chain returns what the submitter has stored about a session of the ledger: its tip and its signed envelopes.
 func (tx *Tx) Chain(session string) []byte {
-	return []byte(tx.first("SELECT chain FROM chains WHERE session = ?", session).text(0))
+	return []byte(tx.queryRow("SELECT chain FROM chains WHERE session = ?", session).text(0))
 }
 
 // PutChain replaces the result of [Tx.Chain].
@@ -130,7 +130,7 @@ func (tx *Tx) DeleteChain(session string) { tx.exec("DELETE FROM chains WHERE se
 
 // ChainSessions returns the sessions that have a chain.
 func (tx *Tx) ChainSessions() (sessions []string) {
-	for r := range tx.rows("SELECT session FROM chains") {
+	for r := range tx.queryRows("SELECT session FROM chains") {
 		sessions = append(sessions, r.text(0))
 	}
 	return sessions
@@ -139,7 +139,7 @@ func (tx *Tx) ChainSessions() (sessions []string) {
 // Pauses returns the pauses by agent_id. That of all agents has "".
 func (tx *Tx) Pauses() map[string]Pause {
 	pauses := map[string]Pause{}
-	for r := range tx.rows("SELECT pause FROM pauses") {
+	for r := range tx.queryRows("SELECT pause FROM pauses") {
 		var pause Pause
 		if r.decode(0, &pause) {
 			pauses[pause.Agent] = pause
@@ -175,7 +175,7 @@ DROP TABLE kept_chains;`
 // While other items wait, a stray copy can remain until a later Scrub.
 func (s *Store) Scrub(ctx context.Context) error {
 	needed := false
-	err := s.View(func(tx *Tx) { needed = tx.state(stateUnscrubbed) != nil })
+	err := s.View(func(tx *Tx) { needed = tx.readState(stateUnscrubbed) != nil })
 	if err != nil || !needed {
 		return err
 	}
@@ -202,7 +202,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 	// The write-ahead log has old versions of the pages. Calls wait meanwhile, so this must not wait for a reader.
 	tx := &Tx{conn: s.conn}
 	tx.exec("PRAGMA busy_timeout = 0")
-	blocked := tx.first("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
+	blocked := tx.queryRow("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
 	tx.exec("PRAGMA busy_timeout = " + busyMillis)
 
 	// The mark stays until no trace can be left, so that a later Scrub tries again.
@@ -212,7 +212,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 
 	if tx.err != nil {
 		s.disconnect()
-		return s.explain(tx.err)
+		return s.classifyError(tx.err)
 	}
 	if blocked {
 		return errors.New("another process is reading " + s.path())

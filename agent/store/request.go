@@ -21,7 +21,7 @@ func (tx *Tx) RequestNote(call string) (note RequestNote) {
 	_ = json.Unmarshal([]byte(tx.Response("request "+call).Summary), &note) // without a note, the call asks again
 
 	// Somebody may have deleted the item.
-	note.Queued = note.Queued && tx.first("SELECT 1 FROM outbox") != nil
+	note.Queued = note.Queued && tx.queryRow("SELECT 1 FROM outbox") != nil
 	return note
 }
 

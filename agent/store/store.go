@@ -86,7 +86,7 @@ func (s *Store) View(read func(*Tx)) error {
 		err = s.connectToRead(err)
 	}
 	if err != nil {
-		return s.explain(err)
+		return s.classifyError(err)
 	}
 
 	_, err = s.transact("BEGIN", func(tx *Tx) error {
@@ -170,7 +170,7 @@ func (s *Store) lock(ctx context.Context) (unlock func(), err error) {
 	}
 	if err != nil {
 		unlock()
-		return nil, s.explain(err)
+		return nil, s.classifyError(err)
 	}
 	return unlock, nil
 }
@@ -215,7 +215,7 @@ func (s *Store) transact(begin string, run func(*Tx) error) (*Tx, error) {
 		tx.exec("COMMIT")
 	}
 	if tx.err != nil {
-		return nil, s.explain(tx.err)
+		return nil, s.classifyError(tx.err)
 	}
 
 	committed = err == nil
@@ -237,7 +237,7 @@ func (s *Store) sync(number uint64) error {
 		// A failed sync may have left a hole in the write-ahead log, and SQLite recovers no commit behind a hole.
 		err := syncFile(s.path() + suffixWAL)
 		if err == nil && lastFailed {
-			err = s.emptyWAL()
+			err = s.checkpointWAL()
 		}
 		if err != nil {
 			s.failed = s.synced
@@ -253,8 +253,8 @@ func (s *Store) sync(number uint64) error {
 	return nil
 }
 
-// emptyWAL moves all commits from the write-ahead log into the database, and syncs that.
-func (s *Store) emptyWAL() error {
+// checkpointWAL moves all commits from the write-ahead log into the database, and syncs that.
+func (s *Store) checkpointWAL() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -263,7 +263,7 @@ func (s *Store) emptyWAL() error {
 	}
 
 	tx := &Tx{conn: s.conn}
-	blocked := tx.first("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
+	blocked := tx.queryRow("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
 	if blocked {
 		return errors.New("another process is using " + s.path())
 	}
@@ -288,7 +288,7 @@ func Repair(dir string) (loss string, err error) {
 	s := New(dir)
 	var verdict string
 	err = s.View(func(tx *Tx) {
-		verdict = tx.first("PRAGMA integrity_check(1)").text(0)
+		verdict = tx.queryRow("PRAGMA integrity_check(1)").text(0)
 		tx.checkTurns()
 	})
 	s.Close()

@@ -15,10 +15,10 @@ import (
 )
 
 func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
-	for _, sharedFolder := range []bool{false, true} {
+	for _, isSharedDir := range []bool{false, true} {
 		dir := filepath.Join(t.TempDir(), "a ?#%20 b")
 		first := openStore(t, dir)
-		if sharedFolder {
+		if isSharedDir {
 			mustUpdate(t, first, func(*Tx) {})
 			check.NoError(t, first.conn.configure(true))
 		}
@@ -38,7 +38,7 @@ func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
 		writers.Wait()
 
 		wantItems(t, first, processes*goroutines)
-		if hasWAL := !homefile.Missing(first.path() + suffixWAL); hasWAL && sharedFolder {
+		if hasWAL := !homefile.Missing(first.path() + suffixWAL); hasWAL && isSharedDir {
 			t.Error("a shared folder has a write-ahead log, want a rollback journal")
 		}
 	}

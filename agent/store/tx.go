@@ -35,8 +35,8 @@ func (tx *Tx) exec(query string, args ...any) {
 	}
 }
 
-// rows returns the result of a query. A row is valid until the next one is read.
-func (tx *Tx) rows(query string, args ...any) iter.Seq[row] {
+// queryRows returns the result of a query. A row is valid until the next one is read.
+func (tx *Tx) queryRows(query string, args ...any) iter.Seq[row] {
 	return func(yield func(row) bool) {
 		if tx.err != nil {
 			return
@@ -61,9 +61,9 @@ func (tx *Tx) rows(query string, args ...any) iter.Seq[row] {
 	}
 }
 
-// first returns the first row of a result, or nil.
-func (tx *Tx) first(query string, args ...any) row {
-	for found := range tx.rows(query, args...) {
+// queryRow returns the first row of a result, or nil.
+func (tx *Tx) queryRow(query string, args ...any) row {
+	for found := range tx.queryRows(query, args...) {
 		return found
 	}
 	return nil
@@ -93,11 +93,13 @@ func (r row) decode(column int, into any) bool {
 
 func asJSON(value any) string { return string(homefile.Encode(value)) }
 
-func (tx *Tx) state(name string) row { return tx.first("SELECT value FROM state WHERE name = ?", name) }
+func (tx *Tx) readState(name string) row {
+	return tx.queryRow("SELECT value FROM state WHERE name = ?", name)
+}
 
 func (tx *Tx) setState(name string, value any) {
 	tx.exec("INSERT INTO state VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = ?2", name, asJSON(value))
 }
 
 // Origin identifies the file. If the store is deleted, a new one has another origin, and uses the same numbers again.
-func (tx *Tx) Origin() string { return tx.state("origin").text(0) }
+func (tx *Tx) Origin() string { return tx.readState("origin").text(0) }

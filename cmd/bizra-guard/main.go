@@ -35,7 +35,7 @@ func run(args []string) int {
 	case len(args) == 1 && args[0] == "--connect":
 		return exitCode(sidecar.Relay(context.Background(), os.Stdin, os.Stdout))
 	case args[0] == "hook":
-		return judgeEvent(args[1:])
+		return evaluateEvent(args[1:])
 	default:
 		fmt.Fprintln(os.Stderr, usage)
 		return 2
@@ -50,8 +50,8 @@ func exitCode(err error) int {
 	return 0
 }
 
-func judgeEvent(args []string) int {
-	cli, home, err := relay.Flags("bizra-guard hook", args, os.Stderr)
+func evaluateEvent(args []string) int {
+	cli, home, err := relay.ParseFlags("bizra-guard hook", args, os.Stderr)
 	if err != nil {
 		return relay.ExitBlocked
 	}

@@ -21,21 +21,21 @@ import (
 func main() { os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
 
 func run(args []string, in io.Reader, out, errOut io.Writer) int {
-	cli, home, err := relay.Flags("bizra-hook", args, errOut)
+	cli, home, err := relay.ParseFlags("bizra-hook", args, errOut)
 	if err != nil {
 		return relay.ExitBlocked // a hook with wrong options must not let calls run
 	}
 
 	// If a hook does not answer in time, the CLI runs the call. So block it before that.
 	late := time.AfterFunc(relay.ResponseTimeout, func() {
-		os.Exit(block(errOut, fmt.Errorf("no response within %v", relay.ResponseTimeout)))
+		os.Exit(blockCall(errOut, fmt.Errorf("no response within %v", relay.ResponseTimeout)))
 	})
 	defer late.Stop()
 
 	// One more byte shows that the event is too long.
 	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1))
 	if err != nil {
-		return block(errOut, fmt.Errorf("failed to read the event: %w", err))
+		return blockCall(errOut, fmt.Errorf("failed to read the event: %w", err))
 	}
 	if home == "" {
 		home, err = userhome.ForHook(cli)
@@ -46,40 +46,40 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 		}
 	}
 
-	return judgeAlone(args, io.MultiReader(bytes.NewReader(event), in), out, errOut)
+	return evaluateWithoutService(args, io.MultiReader(bytes.NewReader(event), in), out, errOut)
 }
 
 func write(a *relay.Response, out, errOut io.Writer) int {
 	_, _ = errOut.Write(a.Err) // only the exit code matters
 	if _, err := out.Write(a.Out); err != nil {
-		return block(errOut, fmt.Errorf("failed to write the response: %w", err))
+		return blockCall(errOut, fmt.Errorf("failed to write the response: %w", err))
 	}
 	return a.Code
 }
 
-// judgeAlone runs `bizra-guard hook`, which contains all code that judges.
-func judgeAlone(args []string, event io.Reader, out, errOut io.Writer) int {
+// evaluateWithoutService runs `bizra-guard hook`, which contains all code that judges.
+func evaluateWithoutService(args []string, event io.Reader, out, errOut io.Writer) int {
 	self, err := os.Executable()
 	if err == nil {
 		self, err = filepath.EvalSymlinks(self)
 	}
 	if err != nil {
-		return block(errOut, fmt.Errorf("locate the bizra-hook executable: %w", err))
+		return blockCall(errOut, fmt.Errorf("locate the bizra-hook executable: %w", err))
 	}
 
 	program := filepath.Join(filepath.Dir(self), "bizra-guard")
-	judge := exec.Command(program, append([]string{"hook"}, args...)...) //nolint:gosec // the program beside this one
-	judge.Stdin = event
-	judge.Stdout = out
-	judge.Stderr = errOut
-	judge.WaitDelay = time.Second // an event that never ends must not block this process
-	if err := judge.Run(); judge.ProcessState == nil {
-		return block(errOut, fmt.Errorf("%w: reinstall bizra and run `bizra up`", err))
+	guard := exec.Command(program, append([]string{"hook"}, args...)...) //nolint:gosec // the program beside this one
+	guard.Stdin = event
+	guard.Stdout = out
+	guard.Stderr = errOut
+	guard.WaitDelay = time.Second // an event that never ends must not block this process
+	if err := guard.Run(); guard.ProcessState == nil {
+		return blockCall(errOut, fmt.Errorf("%w: reinstall bizra and run `bizra up`", err))
 	}
-	return judge.ProcessState.ExitCode()
+	return guard.ProcessState.ExitCode()
 }
 
-func block(errOut io.Writer, fault error) int {
+func blockCall(errOut io.Writer, fault error) int {
 	_, _ = fmt.Fprintf(errOut, "bizra-hook: %v\n", fault) // the exit code blocks, even without the reason
 	return relay.ExitBlocked
 }

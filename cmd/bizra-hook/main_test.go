@@ -99,7 +99,7 @@ func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 	// answer returns the decision about a call. A service that does not take it within a second counts as absent.
 	// Without bizra-guard the call is then blocked, so the test waits for a call that the service takes.
 	served := false
-	answer := func(event string, args ...string) (out string) {
+	decide := func(event string, args ...string) (out string) {
 		var errOut string
 		var code int
 		check.Eventually(t, check.Patience, "the service takes a call", func() bool {
@@ -113,7 +113,7 @@ func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 	}
 
 	harmless := func(when string) {
-		if out := answer(preToolUseEvent("t1", "ls"), "--data-dir", home); out != "{}\n" {
+		if out := decide(preToolUseEvent("t1", "ls"), "--data-dir", home); out != "{}\n" {
 			t.Errorf("%s, a harmless call: %s", when, out)
 		}
 	}
@@ -123,7 +123,7 @@ func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 	harmless("without a service")
 	t.Setenv("BIZRA_HOME", home)
 	harmful := func(when string) {
-		if out := answer(preToolUseEvent("t2", "rm -rf /"), "--cli", "claude"); !strings.Contains(out, `"permissionDecision":"deny"`) {
+		if out := decide(preToolUseEvent("t2", "rm -rf /"), "--cli", "claude"); !strings.Contains(out, `"permissionDecision":"deny"`) {
 			t.Errorf("%s, a harmful call: %s", when, out)
 		}
 	}

@@ -34,7 +34,7 @@ func (w *interrupter) Write(p []byte) (int, error) {
 
 // TestDoctor_AnnouncesCheckBeforeRunningIt: the line comes before the check, so the user can still interrupt it.
 func TestDoctor_AnnouncesCheckBeforeRunningIt(t *testing.T) {
-	folder := t.TempDir()
+	dir := t.TempDir()
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BIZRA_HOME", "")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -42,8 +42,8 @@ func TestDoctor_AnnouncesCheckBeforeRunningIt(t *testing.T) {
 
 	var out strings.Builder
 	errOut := &interrupter{cancel: cancel}
-	run(ctx, []string{"doctor", "--cli", "claude", folder}, strings.NewReader(""), &out, errOut)
-	want := "checking Claude Code in " + folder + "; this can take up to 90 s\nbizra: " + terminal.ErrInterrupted.Error() + "\n"
+	run(ctx, []string{"doctor", "--cli", "claude", dir}, strings.NewReader(""), &out, errOut)
+	want := "checking Claude Code in " + dir + "; this can take up to 90 s\nbizra: " + terminal.ErrInterrupted.Error() + "\n"
 	if errOut.String() != want || out.Len() > 0 {
 		t.Errorf("doctor printed %q and, on stderr, %q; want only %q on stderr", out.String(), errOut.String(), want)
 	}

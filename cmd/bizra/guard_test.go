@@ -111,9 +111,9 @@ func TestGuard_GivesSameVerdictInHookCheckAndReplay(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		var answer strings.Builder
-		if code := hook.Run(t.Context(), hook.Options{Home: g, Governor: govern.New(g), In: strings.NewReader(event(home)), Out: &answer, Err: &answer}); code != 0 && c.want == "allow" {
-			t.Fatalf("the hook ended with %d: %s", code, &answer)
+		var response strings.Builder
+		if code := hook.Run(t.Context(), hook.Options{Home: g, Governor: govern.New(g), In: strings.NewReader(event(home)), Out: &response, Err: &response}); code != 0 && c.want == "allow" {
+			t.Fatalf("the hook ended with %d: %s", code, &response)
 		}
 
 		log, err := readLogLines(g.Dir)

@@ -35,7 +35,7 @@ func TestInstallStatus_Delivery(t *testing.T) {
 		"for days":     {install.Status{PID: 1, Unsent: 2, OldestUnsent: oldest(48*time.Hour, "")}, wire.SeverityFault, "2 records are pending"},
 		"revoked":      {install.Status{PID: 1, Problem: "refused", Denied: map[string]string{"ada": "revoked"}}, wire.SeverityFault, "revoked"},
 	} {
-		if got := c.status.Delivery(now); got.Severity != c.severity || !strings.Contains(got.Text+got.Advice, c.says) {
+		if got := c.status.CheckDelivery(now); got.Severity != c.severity || !strings.Contains(got.Text+got.Advice, c.says) {
 			t.Errorf("%s: the finding is %+v, want %s and %q", name, got, c.severity, c.says)
 		}
 	}

@@ -24,7 +24,7 @@ func TestLog_FitsTerminalWidth(t *testing.T) {
 	deletes := &effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}
 	for _, c := range []struct {
 		width         int
-		folder        string // of the second call
+		dir           string // of the second call
 		same, omitted string
 	}{
 		{200, "/srv/shop", "", ""},
@@ -41,7 +41,7 @@ func TestLog_FitsTerminalWidth(t *testing.T) {
 			wire.Call{
 				ID:      "tf5e6nvb",
 				At:      now,
-				Dir:     c.folder,
+				Dir:     c.dir,
 				Agent:   "claude-code",
 				Command: "rm -rf ~/Documents",
 				Main:    deletes,

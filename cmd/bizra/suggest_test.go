@@ -12,7 +12,7 @@ import (
 
 func TestSuggest_AdvisesOnGuessesAndLookalikes(t *testing.T) {
 	tree := newRootCommand()
-	for names, advice := range suggest.Guesses() {
+	for names, advice := range suggest.HintsForMissingCommands() {
 		for name := range strings.SplitSeq(names, "|") {
 			var out strings.Builder
 			if code := run(t.Context(), strings.Fields(name), nil, &out, &out); code != root.ExitUsage || !strings.Contains(out.String(), advice) {
@@ -29,7 +29,7 @@ func TestSuggest_AdvisesOnGuessesAndLookalikes(t *testing.T) {
 }
 
 func TestSuggest_NamesSuccessorOfRenamedCommand(t *testing.T) {
-	for old, successor := range suggest.Renamed() {
+	for old, successor := range suggest.RenamedCommands() {
 		if err := checkMention(newRootCommand(), successor); err != nil {
 			t.Errorf("the successor of bizra %s: %v", old, err)
 		}

@@ -183,8 +183,8 @@ func TestApprovalPage_BindsApprovalToLocalCopy(t *testing.T) {
 	// The forged step has replaced the request, which therefore has another name.
 	replaced := id
 	id = regexp.MustCompile(callID + `-[0-9]+`).FindString(d.get("/approvals"))
-	if answer := approve(id); id == replaced || !strings.Contains(answer, "data.binding") {
-		t.Errorf("the region did not refuse the approval:\n%s", answer)
+	if response := approve(id); id == replaced || !strings.Contains(response, "data.binding") {
+		t.Errorf("the region did not refuse the approval:\n%s", response)
 	}
 }
 

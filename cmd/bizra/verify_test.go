@@ -100,7 +100,7 @@ func TestVerify_RejectsFormerQuorum(t *testing.T) {
 		"a key that was replaced": rekeyed,
 		"two of seven regions":    grown,
 	} {
-		first, newest := versions[0], versions[len(versions)-1].Document
+		first, latest := versions[0], versions[len(versions)-1].Document
 		forger := testregion.New(t, first, "a")
 		forger.Now += (30 * 24 * time.Hour).Milliseconds()
 		invented := forger.Accept(first.Agent("ada-workstation.claude-code", forger.Now).Sign("session.open", map[string]any{"region": "a", "session": "invented"}, ""))
@@ -109,7 +109,7 @@ func TestVerify_RejectsFormerQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		dir, files := t.TempDir(), map[string][]byte{"bundle.json": bundle, "federation.json": newest.Canonical()}
+		dir, files := t.TempDir(), map[string][]byte{"bundle.json": bundle, "federation.json": latest.Canonical()}
 		for _, f := range versions[:len(versions)-1] {
 			files[fmt.Sprintf("federation-%d.json", f.Document.Version)] = f.Document.Canonical()
 		}
@@ -123,11 +123,11 @@ func TestVerify_RejectsFormerQuorum(t *testing.T) {
 		var out strings.Builder
 		args := []string{
 			"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation",
-			filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", newest.Digest()),
+			filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", latest.Digest()),
 		}
 		if run(t.Context(), args, strings.NewReader(""), &out, &out) == root.ExitOK {
 			t.Errorf("%s forged a bundle, and a verifier with version %d gets %.66s",
-				name, newest.Version, out.String())
+				name, latest.Version, out.String())
 		}
 	}
 }

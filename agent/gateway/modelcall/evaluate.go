@@ -59,12 +59,12 @@ func evaluate(apply rules, request *Request) *policy.Ruling {
 // secretFinder returns a function that says where a secret is in the request. That is not in the ruling, because the
 // names of files must stay out of the ledger.
 func (r *Request) secretFinder() func(value string) string {
-	places := sync.OnceValue(r.placesOfSecrets)
+	places := sync.OnceValue(r.locateSecrets)
 	return func(value string) string { return cmp.Or(places()[value], "the request, outside its messages") }
 }
 
-// placesOfSecrets returns the first place of each secret in the conversation, by its value.
-func (r *Request) placesOfSecrets() map[string]string {
+// locateSecrets returns the first place of each secret in the conversation, by its value.
+func (r *Request) locateSecrets() map[string]string {
 	places := map[string]string{}
 	if r.Parts == nil {
 		return places

@@ -59,7 +59,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 
 	review, err := m.governor.Review(ctx, call)
 	if err != nil {
-		return nil, unrecorded(err)
+		return nil, denyUnrecorded(err)
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), record.Timeout)
@@ -68,7 +68,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 	active, limits := review.Settings()
 	enforcing := active.Config.Mode != settings.Observe
 	if err := m.home.With(active).Outbox().CheckRoomFor(request.Agent); err != nil && enforcing {
-		return nil, unrecorded(err)
+		return nil, denyUnrecorded(err)
 	}
 
 	ruled := evaluate(review.Evaluate, request)
@@ -80,12 +80,12 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 
 	ticket := newTicket(review, ruled, request)
 	if refused := review.Admit(ctx); refused != nil {
-		return nil, unrecorded(refused)
+		return nil, denyUnrecorded(refused)
 	}
 
 	// The limits come before an approval is used, which would otherwise be lost.
 	if enforcing && ruled.Verdict != effect.Deny {
-		err := m.learnSpending(ctx, active)
+		err := m.ensureRegionSums(ctx, active)
 		if err == nil {
 			err = m.reserve(ticket.ID, request, limits)
 		}
@@ -105,7 +105,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 	return ticket, decision
 }
 
-func unrecorded(fault error) govern.Decision {
+func denyUnrecorded(fault error) govern.Decision {
 	return govern.Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(fault)}
 }
 
@@ -129,7 +129,7 @@ func newTicket(review *govern.Review, ruled *policy.Ruling, request *Request) *T
 	pending.Key = record.ModelKey
 	pending.Model = model
 	pending.Data.Meta.Inference = &wire.ModelMeta{Inference: *model}
-	pending.Lost = request.count(&Response{
+	pending.Lost = request.countUsage(&Response{
 		InputTokens:  request.InputMax,
 		OutputTokens: request.OutputMax,
 		Extras:       request.ExtrasMax,

@@ -92,8 +92,8 @@ func (r *Request) asCall() (*policy.Call, error) {
 	}, err
 }
 
-// count returns the numbers and the flags of an answer.
-func (r *Request) count(a *Response) *wire.ModelResponse {
+// countUsage returns the numbers and the flags of an answer.
+func (r *Request) countUsage(a *Response) *wire.ModelResponse {
 	limited := func(n int64) int64 { return min(max(n, 0), countMax) }
 	facts := &wire.ModelResponse{
 		InputTokens:  limited(a.InputTokens),
@@ -119,15 +119,15 @@ func spentBy(a *wire.ModelResponse) *budget.Amount {
 	return &budget.Amount{Tokens: a.InputTokens + a.OutputTokens, Cost: *cmp.Or(a.Cost, new(int64))}
 }
 
-// most returns what a call can use. Its input may be plain, cached or special, and any price may be the highest one.
-func (r *Request) most() (amount budget.Amount) {
-	for _, answer := range []*Response{
+// maxUsage returns what a call can use. Its input may be plain, cached or special, and any price may be the highest one.
+func (r *Request) maxUsage() (amount budget.Amount) {
+	for _, response := range []*Response{
 		{InputTokens: r.InputMax},
 		{InputTokens: r.InputMax, Extras: r.ExtrasMax},
 		{CachedTokens: r.InputMax, Extras: r.ExtrasMax},
 	} {
-		answer.OutputTokens = r.OutputMax
-		amount = higher(amount, *spentBy(r.count(answer)))
+		response.OutputTokens = r.OutputMax
+		amount = maxAmount(amount, *spentBy(r.countUsage(response)))
 	}
 	return amount
 }

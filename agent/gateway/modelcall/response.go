@@ -24,7 +24,7 @@ import (
 // After records the outcome of a request durably. It does so even if the context has ended, as it has if the client
 // went away. It writes its error to the log.
 func (m *Meter) After(ctx context.Context, ticket *Ticket, response Response) error {
-	facts := ticket.request.count(&response)
+	facts := ticket.request.countUsage(&response)
 	facts.TookMillis = time.Since(ticket.began).Milliseconds()
 	if !response.FirstToken.IsZero() {
 		facts.FirstTokenMillis = new(response.FirstToken.Sub(ticket.began).Milliseconds())
@@ -43,7 +43,7 @@ func (m *Meter) After(ctx context.Context, ticket *Ticket, response Response) er
 		err := current.Store.Update(ctx, func(tx *store.Tx) error {
 			// The reservation ends at the moment when the sums have the response, so no request counts both or neither.
 			tx.AfterCommit(func() { m.reservations.release(ticket.ID) })
-			return result.complete(tx, recorder, ticket.pending)
+			return result.recordCall(tx, recorder, ticket.pending)
 		})
 		if err != nil {
 			return err
@@ -140,8 +140,8 @@ func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
 	return data
 }
 
-// complete records a model call. The monitor does not see it, because it looks for loops of tools.
-func (o *outcome) complete(tx *store.Tx, recorder *record.Recorder, pending *record.Pending) error {
+// recordCall records a model call. The monitor does not see it, because it looks for loops of tools.
+func (o *outcome) recordCall(tx *store.Tx, recorder *record.Recorder, pending *record.Pending) error {
 	data := o.stepData(pending)
 	line := &store.LogLine{Result: data.Meta.Result, Millis: o.facts.TookMillis, Response: o.facts, Failure: o.failure}
 	return recorder.Complete(tx, pending, line, data.Step())
@@ -158,7 +158,7 @@ func Recover(ctx context.Context, home *homedir.Home) error {
 			}
 
 			lost := &outcome{facts: pending.Lost, failure: "the service stopped before the response was complete"}
-			if err := lost.complete(tx, recorder, pending); err != nil {
+			if err := lost.recordCall(tx, recorder, pending); err != nil {
 				return err
 			}
 		}

@@ -86,7 +86,7 @@ func (m *Meter) reserve(id string, request *Request, limits budget.Limits) error
 	err := m.home.Store.View(func(tx *store.Tx) {
 		now := time.Now()
 		today := store.DayOf(store.FormatTime(now))
-		used := budget.Limits{Session: tx.Turn(request.Session).Spent, Day: region.with(tx.SpentOn(today), today)}
+		used := budget.Limits{Session: tx.Turn(request.Session).Spent, Day: region.ownerTotal(tx.SpentOn(today), today)}
 		overLimit = m.reservations.add(id, request, limits, used, now)
 	})
 	if err != nil {
@@ -101,17 +101,17 @@ func (rs *reservations) add(id string, request *Request, limits, used budget.Lim
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 
-	needs := request.most()
-	held := rs.held(request.Session, store.DayOf(store.FormatTime(now)))
-	if err := request.refusal(limits, used, held, needs, now); err != nil {
+	needs := request.maxUsage()
+	held := rs.sumReserved(request.Session, store.DayOf(store.FormatTime(now)))
+	if err := request.checkLimits(limits, used, held, needs, now); err != nil {
 		return err
 	}
 	rs.open[id] = reservation{session: request.Session, amount: needs}
 	return nil
 }
 
-// held returns the sums of the reservations, in a session and in all. It forgets the lost answers of earlier days.
-func (rs *reservations) held(session, today string) (sums budget.Limits) {
+// sumReserved returns the sums of the reservations, in a session and in all. It forgets the lost answers of earlier days.
+func (rs *reservations) sumReserved(session, today string) (sums budget.Limits) {
 	for id, reserved := range rs.open {
 		if reserved.lostOn != "" && reserved.lostOn != today {
 			delete(rs.open, id)
@@ -126,8 +126,8 @@ func (rs *reservations) held(session, today string) (sums budget.Limits) {
 	return sums
 }
 
-// refusal returns a [*limitError] for the first limit that does not cover what a call needs, or nil.
-func (r *Request) refusal(limits, used, held budget.Limits, needs budget.Amount, now time.Time) error {
+// checkLimits returns a [*limitError] for the first limit that does not cover what a call needs, or nil.
+func (r *Request) checkLimits(limits, used, held budget.Limits, needs budget.Amount, now time.Time) error {
 	for _, limit := range settings.AllLimits() {
 		most := limit.In(limits)
 		if most == 0 { // it is not set
@@ -173,22 +173,22 @@ type regionSums struct {
 	Others budget.Amount `json:"others"` // of the owner's other agents
 }
 
-// with returns the owner's sum of today, given this home's own. The region's count of this home matters only if it is
+// ownerTotal returns the owner's sum of today, given this home's own. The region's count of this home matters only if it is
 // higher, for example because the outbox was deleted.
-func (r *regionSums) with(own budget.Amount, today string) budget.Amount {
+func (r *regionSums) ownerTotal(own budget.Amount, today string) budget.Amount {
 	if r.Day != today {
 		return own
 	}
-	return r.Others.Plus(higher(own, r.Own))
+	return r.Others.Plus(maxAmount(own, r.Own))
 }
 
-func higher(a, b budget.Amount) budget.Amount {
+func maxAmount(a, b budget.Amount) budget.Amount {
 	return budget.Amount{Tokens: max(a.Tokens, b.Tokens), Cost: max(a.Cost, b.Cost)}
 }
 
-// learnSpending reads the region's sums before a request, unless today's sums are known. Without a response, older
+// ensureRegionSums reads the region's sums before a request, unless today's sums are known. Without a response, older
 // ones will do, because a workstation works offline. But one that has just joined has no idea of its owner's spending.
-func (m *Meter) learnSpending(ctx context.Context, active *settings.Settings) error {
+func (m *Meter) ensureRegionSums(ctx context.Context, active *settings.Settings) error {
 	rules, _ := active.PolicyOrDefault() // the review has reported an error
 	if rules.Limits().Day == (budget.Amount{}) {
 		return nil
@@ -273,21 +273,21 @@ func readSpending(ctx context.Context, active *settings.Settings, region *client
 		}
 
 		// A later day counts as today, because the region's time can be ahead.
-		newest := owner.Days[0]
-		if store.DayOf(store.FormatTime(newest.Day.Time())) < sums.Day {
+		latest := owner.Days[0]
+		if store.DayOf(store.FormatTime(latest.Day.Time())) < sums.Day {
 			continue
 		}
 
 		// An agent is of this home if its key is here.
-		others := newest.Spent
+		others := latest.Spent
 		for _, agent := range owner.Agents {
-			if agent.Last.Day == newest.Day && !homefile.Missing(active.KeyPath(agent.AgentID)) {
+			if agent.Last.Day == latest.Day && !homefile.Missing(active.KeyPath(agent.AgentID)) {
 				sums.Own = sums.Own.Plus(agent.Last.Spent)
 				others.Tokens = max(others.Tokens-agent.Last.Spent.Tokens, 0)
 				others.Cost = max(others.Cost-agent.Last.Spent.Cost, 0)
 			}
 		}
-		sums.Others = higher(sums.Others, others)
+		sums.Others = maxAmount(sums.Others, others)
 	}
 	return homefile.WriteJSON(active.Path(fileSpending), sums, false)
 }

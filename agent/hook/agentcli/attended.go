@@ -23,13 +23,13 @@ func (e *Event) CanAsk() bool {
 
 const ancestorsMax = 7 // between the CLI and this process there may be a shell, wrappers of the CLI and bizra-hook
 
-// attended reports whether the CLI that started the hook runs on a terminal. The CLI does not tell its hooks,
+// isAttended reports whether the CLI that started the hook runs on a terminal. The CLI does not tell its hooks,
 // so attended reads its command line and standard input from /proc. Without /proc, it returns false.
-func attended(e *Event) bool {
+func isAttended(e *Event) bool {
 	const leadingWords = 4 // an interpreter and its options may come before the program
 	isCLI := func(arg string) bool { return strings.TrimSuffix(filepath.Base(arg), ".js") == e.CLI }
 
-	for pid, args := range ancestors(e.Caller.Parent) {
+	for pid, args := range listAncestors(e.Caller.Parent) {
 		if !slices.ContainsFunc(args[:min(len(args), leadingWords)], isCLI) {
 			continue
 		}
@@ -41,11 +41,11 @@ func attended(e *Event) bool {
 	return false
 }
 
-// ancestors returns a process, its parent and so on, each with its command line.
-func ancestors(pid int) iter.Seq2[int, []string] {
+// listAncestors returns a process, its parent and so on, each with its command line.
+func listAncestors(pid int) iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
 		for range ancestorsMax {
-			if pid <= 1 || !yield(pid, commandLine(pid)) {
+			if pid <= 1 || !yield(pid, readCommandLine(pid)) {
 				return
 			}
 			pid = parentOf(pid)
@@ -53,7 +53,7 @@ func ancestors(pid int) iter.Seq2[int, []string] {
 	}
 }
 
-func commandLine(pid int) []string {
+func readCommandLine(pid int) []string {
 	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // fails if the process has ended
 	return strings.Split(string(line), "\x00")
 }

@@ -40,11 +40,11 @@ func TestCanAsk(t *testing.T) {
 	program.Watch(t)
 
 	tty := openTerminal(t)
-	nobody, answers, err := os.Pipe() // a pipe without input until the test ends
+	nobody, replies, err := os.Pipe() // a pipe without input until the test ends
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _, _ = nobody.Close(), answers.Close() }()
+	defer func() { _, _ = nobody.Close(), replies.Close() }()
 
 	for _, c := range []struct {
 		what, cli string

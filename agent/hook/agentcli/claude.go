@@ -49,19 +49,19 @@ func claudeCanAsk(e *Event) bool {
 
 func claudeServer(c *CLI, env Env, program, args string) serverEntry {
 	server := standardServer(c, env, program, args)
-	server.path = filepath.Join(env.dir(c.DirVariable), c.SecretSettings)
+	server.path = filepath.Join(env.dirFromVariable(c.DirVariable), c.SecretSettings)
 	return server
 }
 
-func claudeSandbox(c *CLI, env Env, folder string) Sandbox {
-	project := filepath.Join(folder, c.ProjectHook)
+func claudeSandbox(c *CLI, env Env, dir string) Sandbox {
+	project := filepath.Join(dir, c.ProjectHook)
 	local := filepath.Join(filepath.Dir(project), "settings.local.json")
-	managed := c.managedSettings()
+	managed := c.managedSettingsPath()
 	pattern := filepath.Join(filepath.Dir(managed), "managed-settings.d", "*.json")
 	moreManaged, _ := filepath.Glob(pattern) // the pattern is valid
 
 	s := settings{}
-	s.read(c.userSettings(env), project, local, managed)
+	s.read(c.userSettingsPath(env), project, local, managed)
 	s.read(moreManaged...)
 	return s.sandbox("run /sandbox in Claude Code, or set sandbox.enabled to true", "sandbox.enabled")
 }
@@ -125,7 +125,7 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, program, "doctor") //nolint:gosec // the user's own Claude Code
-	cmd.Dir = p.folder()
+	cmd.Dir = p.projectDir()
 	cmd.Env = append(os.Environ(),
 		"HOME="+p.hook.Env.Home,
 		"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC=1",

@@ -12,7 +12,7 @@ import (
 // settings.
 func TestClaude_InstallRejectsInvalidSettings(t *testing.T) {
 	h, c := newTestHook(t), Lookup(Claude)
-	path, bin := filepath.Join(c.folder(h.Env), "settings.json"), t.TempDir()
+	path, bin := filepath.Join(c.settingsDir(h.Env), "settings.json"), t.TempDir()
 	t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("{}"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestClaude_CachesSettingsCheck(t *testing.T) {
 	c := Lookup(Claude)
 	bin := t.TempDir()
 	h.Home = t.TempDir()
-	path, asked := filepath.Join(c.folder(h.Env), "settings.json"), filepath.Join(bin, "asked")
+	path, asked := filepath.Join(c.settingsDir(h.Env), "settings.json"), filepath.Join(bin, "asked")
 	t.Setenv("PATH", bin)
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(filepath.Join(bin, "claude"), []byte("#!/bin/sh\necho fine; printf x >>"+asked), 0o700)); err != nil {
 		t.Fatal(err)

@@ -52,10 +52,10 @@ type CLI struct {
 	sandbox        func(c *CLI, env Env, folder string) Sandbox
 
 	// Events and answers.
-	sent         func(eventSigns) bool // recognizes an event of this CLI
-	canAsk       func(*Event) bool
-	adjustAnswer func(*output) // changes an answer from the format of Claude Code
-	replayable   bool          // package hook can read its transcripts
+	sent           func(eventSigns) bool // recognizes an event of this CLI
+	canAsk         func(*Event) bool
+	adjustResponse func(*output) // changes an answer from the format of Claude Code
+	replayable     bool          // package hook can read its transcripts
 
 	// transcriptOf returns the path of a session's transcript, if the events of tool calls lack it.
 	transcriptOf func(c *CLI, env Env, session string) string
@@ -87,10 +87,10 @@ func UserEnv() (Env, error) {
 	return Env{Home: home, Getenv: os.Getenv}, err
 }
 
-// dir returns the folder in a variable, otherwise a folder in the user's home.
-func (e Env) dir(variable string, otherwise ...string) string {
-	if folder := e.get(variable); folder != "" {
-		return folder
+// dirFromVariable returns the folder in a variable, otherwise a folder in the user's home.
+func (e Env) dirFromVariable(variable string, otherwise ...string) string {
+	if dir := e.get(variable); dir != "" {
+		return dir
 	}
 	return filepath.Join(e.Home, filepath.Join(otherwise...))
 }
@@ -131,32 +131,34 @@ func Names() string {
 func Find(env Env) []*CLI {
 	return slices.DeleteFunc(All(), func(c *CLI) bool {
 		_, err := c.Program()
-		return err != nil && !isFolder(c.folder(env))
+		return err != nil && !isDir(c.settingsDir(env))
 	})
 }
 
 // TranscriptDirs returns the directories with transcripts that can be replayed.
 func TranscriptDirs(env Env) []string {
-	var folders []string
+	var dirs []string
 	for _, c := range All() {
 		if !c.replayable {
 			continue
 		}
 		for _, usual := range c.Transcripts {
-			folders = append(folders, filepath.Join(c.folder(env), strings.TrimPrefix(usual, c.Dir)))
+			dirs = append(dirs, filepath.Join(c.settingsDir(env), strings.TrimPrefix(usual, c.Dir)))
 		}
 	}
-	return folders
+	return dirs
 }
 
-// folder returns the folder with the user's settings.
-func (c *CLI) folder(env Env) string { return c.DirIn(env.Home, env.get) }
+// settingsDir returns the folder with the user's settings.
+func (c *CLI) settingsDir(env Env) string { return c.DirIn(env.Home, env.get) }
 
-// userSettings returns the file in which most CLIs have the user's settings.
-func (c *CLI) userSettings(env Env) string { return filepath.Join(c.folder(env), "settings.json") }
+// userSettingsPath returns the file in which most CLIs have the user's settings.
+func (c *CLI) userSettingsPath(env Env) string {
+	return filepath.Join(c.settingsDir(env), "settings.json")
+}
 
-// managedSettings returns the file with the settings for all users of this machine.
-func (c *CLI) managedSettings() string {
+// managedSettingsPath returns the file with the settings for all users of this machine.
+func (c *CLI) managedSettingsPath() string {
 	if runtime.GOOS == "darwin" && c.MacDir != "" {
 		return filepath.Join(c.MacDir, filepath.Base(c.ManagedHook))
 	}
@@ -166,32 +168,32 @@ func (c *CLI) managedSettings() string {
 // Program returns the path of the CLI's program.
 func (c *CLI) Program() (string, error) { return exec.LookPath(c.Name) }
 
-func isFolder(path string) bool {
+func isDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir()
 }
 
 // SettingsFiles returns the paths of the settings that apply in a folder: those of the user, of the machine, of the
 // folder and of each folder above it. Most of them do not exist, and some are folders.
-func (c *CLI) SettingsFiles(env Env, folder string) []string {
-	files := []string{filepath.Join(c.folder(env), c.UserHook)}
+func (c *CLI) SettingsFiles(env Env, dir string) []string {
+	files := []string{filepath.Join(c.settingsDir(env), c.UserHook)}
 	for _, name := range c.UserSettings {
-		files = append(files, filepath.Join(c.folder(env), name))
+		files = append(files, filepath.Join(c.settingsDir(env), name))
 	}
 	if c.ManagedHook != "" {
 		files = append(files, c.ManagedHook, filepath.Join(filepath.Dir(c.ManagedHook), "requirements.toml"))
 	}
 
 	for {
-		files = append(files, filepath.Join(folder, c.ProjectHook))
+		files = append(files, filepath.Join(dir, c.ProjectHook))
 		for _, name := range c.ProjectSettings {
-			files = append(files, filepath.Join(folder, name))
+			files = append(files, filepath.Join(dir, name))
 		}
 
-		above := filepath.Dir(folder)
-		if above == folder {
+		above := filepath.Dir(dir)
+		if above == dir {
 			return files
 		}
-		folder = above
+		dir = above
 	}
 }

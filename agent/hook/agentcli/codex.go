@@ -35,7 +35,7 @@ func codex() *CLI {
 		memoryServer:   codexMemoryServer,
 		sandbox:        codexSandbox,
 		sent:           func(e eventSigns) bool { return e.has("turn_id") },
-		adjustAnswer:   omitAllow,
+		adjustResponse: omitAllow,
 		replayable:     true,
 	}
 }
@@ -50,20 +50,20 @@ func omitAllow(o *output) {
 
 func codexMemoryServer(c *CLI, env Env, program, args string) serverEntry {
 	return serverEntry{
-		path:  filepath.Join(c.folder(env), "config.toml"),
+		path:  filepath.Join(c.settingsDir(env), "config.toml"),
 		field: "mcp_servers",
 		text:  "\n[mcp_servers." + guard.MemoryServer + "]\ncommand = " + program + "\nargs = [" + args + "]\n",
 	}
 }
 
-func codexSandbox(c *CLI, env Env, folder string) Sandbox {
-	machine := filepath.Dir(c.managedSettings())
+func codexSandbox(c *CLI, env Env, dir string) Sandbox {
+	machine := filepath.Dir(c.managedSettingsPath())
 	s := settings{}
-	s.read(filepath.Join(machine, "config.toml"), filepath.Join(c.folder(env), "config.toml"))
+	s.read(filepath.Join(machine, "config.toml"), filepath.Join(c.settingsDir(env), "config.toml"))
 
 	// Codex reads the settings of a project only if the user trusts it. The nearest folder with a level decides.
 	var projectFiles []string
-	for at := folder; at != filepath.Dir(at); at = filepath.Dir(at) {
+	for at := dir; at != filepath.Dir(at); at = filepath.Dir(at) {
 		projectFiles = slices.Insert(projectFiles, 0, filepath.Join(at, ".codex", "config.toml"))
 		if trust, ok := s["projects."+at+".trust_level"]; ok {
 			if trust.value == "trusted" {
@@ -134,8 +134,8 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
-	cmd.Dir = p.folder()
-	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.DirVariable+"="+p.CLI.folder(p.hook.Env))
+	cmd.Dir = p.projectDir()
+	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.DirVariable+"="+p.CLI.settingsDir(p.hook.Env))
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	cmd.WaitDelay = time.Second
@@ -158,7 +158,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	}
 
 	_, _ = io.WriteString(in, `{"method":"initialized"}`+"\n") // after an error, the next call fails too
-	hooks, err := s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
+	hooks, err := s.hooksIn(p.Changes[0].Path, p.projectDir(), p.hookCommands())
 	if err != nil {
 		return err
 	}
@@ -198,14 +198,14 @@ func (s *codexServer) call(method string, params, result any) error {
 }
 
 // hooksIn returns the hooks in a settings file that have one of the given commands.
-func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHook, error) {
+func (s *codexServer) hooksIn(path, dir string, commands []string) ([]codexHook, error) {
 	var r struct {
 		Data []struct {
 			Hooks []codexHook `json:"hooks"`
 		} `json:"data"`
 	}
 
-	if err := s.call("hooks/list", map[string]any{"cwds": []string{folder}}, &r); err != nil {
+	if err := s.call("hooks/list", map[string]any{"cwds": []string{dir}}, &r); err != nil {
 		return nil, err
 	}
 
@@ -221,19 +221,19 @@ func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHo
 	return found, nil
 }
 
-func (p *Plan) commands() (all []string) {
+func (p *Plan) hookCommands() (all []string) {
 	for _, event := range p.CLI.events {
 		all = append(all, p.hook.command(p.CLI, event))
 	}
 	return all
 }
 
-// folder returns a folder where the planned settings apply.
-func (p *Plan) folder() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) }
+// projectDir returns a folder where the planned settings apply.
+func (p *Plan) projectDir() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) }
 
-// trusted reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true, because it
+// isTrustedByCodex reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true, because it
 // could not change anything then.
-func (p *Plan) trusted(ctx context.Context) bool {
+func (p *Plan) isTrustedByCodex(ctx context.Context) bool {
 	runs := true
 	_ = p.withCodex(ctx, func(_ *codexServer, hooks []codexHook) error {
 		isOff := func(h codexHook) bool { return !h.runs() }
@@ -243,8 +243,8 @@ func (p *Plan) trusted(ctx context.Context) bool {
 	return runs
 }
 
-// trust tells Codex that the user trusts the entries of this plan, and no others.
-func (p *Plan) trust(ctx context.Context) error {
+// markTrusted tells Codex that the user trusts the entries of this plan, and no others.
+func (p *Plan) markTrusted(ctx context.Context) error {
 	err := p.withCodex(ctx, func(s *codexServer, hooks []codexHook) error {
 		if len(hooks) != len(p.CLI.events) {
 			return fmt.Errorf("only %d of %d hook entries are listed", len(hooks), len(p.CLI.events))
@@ -256,7 +256,7 @@ func (p *Plan) trust(ctx context.Context) error {
 		upsert := map[string]any{"keyPath": "hooks.state", "mergeStrategy": "upsert", "value": state}
 		return s.call("config/batchWrite", map[string]any{"edits": []any{upsert}}, nil)
 	})
-	if err == nil && !p.trusted(ctx) {
+	if err == nil && !p.isTrustedByCodex(ctx) {
 		err = errors.New("the hook still requires review")
 	}
 	if err != nil && !errors.Is(err, errNoCodex) {
@@ -269,7 +269,7 @@ func (p *Plan) trust(ctx context.Context) error {
 // planTrust plans to tell Codex that the user trusts the hook. A managed hook needs no trust.
 func (p *Plan) planTrust(ctx context.Context) error {
 	if !p.hook.Managed {
-		p.Trust = !p.Changes[0].empty() || !p.trusted(ctx)
+		p.Trust = !p.Changes[0].isEmpty() || !p.isTrustedByCodex(ctx)
 	}
 	return nil
 }
@@ -277,7 +277,7 @@ func (p *Plan) planTrust(ctx context.Context) error {
 // planDistrust plans to remove Codex's records of trust from config.toml. It does not ask Codex, which may be
 // uninstalled by now. It keeps a record that has more than Codex writes.
 func (p *Plan) planDistrust() error {
-	path := filepath.Join(p.CLI.folder(p.hook.Env), "config.toml")
+	path := filepath.Join(p.CLI.settingsDir(p.hook.Env), "config.toml")
 	before, err := readSettingsFile(path)
 	if err != nil {
 		return fmt.Errorf("failed to read Codex settings: %w", err)
@@ -307,7 +307,7 @@ func trustKeys(settings *Change) []string {
 
 	var keys []string
 	hooks := root.field("hooks")
-	for i, j := range ourEntries(settings.Before, hooks) {
+	for i, j := range findOwnEntries(settings.Before, hooks) {
 		event := strings.ToLower(capital.ReplaceAllString(hooks.names[i], "${1}_$2"))
 		keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, event, j))
 	}

@@ -68,7 +68,7 @@ func TestCodex_InstallRequiresRecordedTrust(t *testing.T) {
 				hooks := []codexHook{
 					{Key: "theirs", Command: "./check.sh", Path: p.Changes[0].Path, Trust: "untrusted", Enabled: true},
 				}
-				for _, command := range p.commands()[c.listed:] {
+				for _, command := range p.hookCommands()[c.listed:] {
 					hooks = append(hooks, codexHook{
 						Key:     "ours",
 						Command: command,
@@ -109,9 +109,9 @@ func TestCodex_InstallRequiresRecordedTrust(t *testing.T) {
 func TestCodex_UninstallRemovesOnlyOwnTrust(t *testing.T) {
 	t.Setenv("PATH", "") // Codex is not run
 	h, c := newTestHook(t), Lookup(Codex)
-	folder := c.folder(h.Env)
-	hooks, config := filepath.Join(folder, "hooks.json"), filepath.Join(folder, "config.toml")
-	if err := os.Mkdir(folder, 0o700); err != nil {
+	dir := c.settingsDir(h.Env)
+	hooks, config := filepath.Join(dir, "hooks.json"), filepath.Join(dir, "config.toml")
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 

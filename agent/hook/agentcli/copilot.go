@@ -17,13 +17,13 @@ func copilotCLI() *CLI {
 		memoryServer: copilotServer,
 		sandbox:      copilotSandbox,
 		sent:         func(e eventSigns) bool { return e.has("timestamp") && e.transcript == "" },
-		canAsk:       attended,
+		canAsk:       isAttended,
 		transcriptOf: copilotTranscript,
 	}
 }
 
 func copilotTranscript(c *CLI, env Env, session string) string {
-	return filepath.Join(c.folder(env), "session-state", filepath.Base(session), "events.jsonl")
+	return filepath.Join(c.settingsDir(env), "session-state", filepath.Base(session), "events.jsonl")
 }
 
 func copilotHooks(c *CLI, h Hook, path string) ([]Change, error) {
@@ -38,7 +38,7 @@ func copilotHooks(c *CLI, h Hook, path string) ([]Change, error) {
 
 func copilotServer(c *CLI, env Env, program, args string) serverEntry {
 	return serverEntry{
-		path:  filepath.Join(c.folder(env), "mcp-config.json"),
+		path:  filepath.Join(c.settingsDir(env), "mcp-config.json"),
 		field: "mcpServers",
 		text:  `{"type": "local", "tools": ["*"], "command": ` + program + `, "args": [` + args + `]}`,
 	}
@@ -46,7 +46,7 @@ func copilotServer(c *CLI, env Env, program, args string) serverEntry {
 
 func copilotSandbox(c *CLI, env Env, _ string) Sandbox {
 	s := settings{}
-	s.read(c.userSettings(env))
+	s.read(c.userSettingsPath(env))
 	return s.sandbox("run /sandbox enable in Copilot CLI (you may need to run /experimental on first)",
 		"sandbox.enabled")
 }

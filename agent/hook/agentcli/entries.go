@@ -92,8 +92,8 @@ func (c *CLI) withHook(text string, h Hook) (string, error) {
 // hook.
 func (c *CLI) readSettings(text string) (*node, error) {
 	root, err := readJSON(text)
-	plain, comment := blank(text, jsonComments)
-	_, comma := blank(plain, jsonTrailingCommas)
+	plain, comment := blankMatches(text, jsonComments)
+	_, comma := blankMatches(plain, jsonTrailingCommas)
 	switch {
 	case err != nil:
 	case comment >= 0 && !c.comments:
@@ -150,10 +150,10 @@ func addEntry(text, event, item string) (string, error) {
 func (c *CLI) hasHook(root *node, text string, h Hook) bool {
 	hooks := root.field("hooks")
 	found := 0
-	for i, j := range ourEntries(text, hooks) {
+	for i, j := range findOwnEntries(text, hooks) {
 		have := hooks.values[i].values[j]
 		want := encode(c.entryFor(h, hooks.names[i]))
-		if !sameJSON(want, text[have.from:have.to]) {
+		if !isSameJSON(want, text[have.from:have.to]) {
 			return false
 		}
 		found++
@@ -181,7 +181,7 @@ func withoutHook(text string) (string, error) {
 // Without such an entry, it returns the text unchanged.
 func removeEntry(text string, root *node) string {
 	hooks := root.field("hooks")
-	for i, j := range ourEntries(text, hooks) {
+	for i, j := range findOwnEntries(text, hooks) {
 		switch list := &hooks.values[i]; {
 		case len(list.values) > 1:
 			return remove(text, list, j)
@@ -198,13 +198,13 @@ func removeEntry(text string, root *node) string {
 // isOurs reports whether an entry runs only bizra-hook.
 func isOurs(text string) bool {
 	var e entry
-	err := json.Unmarshal([]byte(plainJSON(text)), &e)
+	err := json.Unmarshal([]byte(toStrictJSON(text)), &e)
 	return err == nil && len(e.Hooks) == 1 && strings.Contains(e.Hooks[0].Command, programMark)
 }
 
-// ourEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the
+// findOwnEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the
 // entry in the event's list.
-func ourEntries(text string, hooks *node) iter.Seq2[int, int] {
+func findOwnEntries(text string, hooks *node) iter.Seq2[int, int] {
 	return func(yield func(event, entry int) bool) {
 		for i := 0; hooks != nil && i < len(hooks.names); i++ {
 			for j, v := range hooks.values[i].values {

@@ -150,7 +150,7 @@ func (e *Event) read(object fields) error {
 		return err
 	}
 	if e.CLI == "" {
-		e.CLI = recognize(object)
+		e.CLI = detectCLI(object)
 	}
 	if e.Kind == Prompt {
 		e.readPrompt(object)
@@ -215,8 +215,8 @@ func (e *Event) readNames(m fields) error {
 	return errors.Join(errs...)
 }
 
-// recognize returns the CLI that sent an event, or "" if the event does not show it.
-func recognize(m fields) string {
+// detectCLI returns the CLI that sent an event, or "" if the event does not show it.
+func detectCLI(m fields) string {
 	name, _ := m.text("hook_event_name")
 	transcript, _ := m.text("transcript_path")
 	signs := eventSigns{name: name, transcript: transcript, has: func(field string) bool { return m[field] != nil }}
@@ -224,8 +224,8 @@ func recognize(m fields) string {
 	// The other CLIs copy the fields of the first one, Claude Code, so it is tried last.
 	all := All()
 	for _, c := range slices.Concat(all[1:], all[:1]) {
-		inFolder := strings.Contains(transcript, "/"+c.Dir+"/")
-		if inFolder || (c.sent != nil && c.sent(signs)) {
+		inDir := strings.Contains(transcript, "/"+c.Dir+"/")
+		if inDir || (c.sent != nil && c.sent(signs)) {
 			return c.Name
 		}
 	}

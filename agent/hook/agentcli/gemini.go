@@ -12,18 +12,18 @@ import (
 
 func geminiCLI() *CLI {
 	return &CLI{
-		CLI:          *agents.Lookup(Gemini),
-		Shell:        Shell{Tool: "run_shell_command", Command: "command"},
-		Launch:       launchGemini,
-		events:       []string{"BeforeTool", "AfterTool", "SessionStart", "BeforeAgent", "AfterAgent", "SessionEnd"},
-		millis:       true,
-		comments:     true,
-		ownFiles:     geminiExtension,
-		memoryServer: standardServer,
-		sandbox:      geminiSandbox,
-		sent:         geminiSent,
-		canAsk:       attended,
-		adjustAnswer: moveVerdictOut,
+		CLI:            *agents.Lookup(Gemini),
+		Shell:          Shell{Tool: "run_shell_command", Command: "command"},
+		Launch:         launchGemini,
+		events:         []string{"BeforeTool", "AfterTool", "SessionStart", "BeforeAgent", "AfterAgent", "SessionEnd"},
+		millis:         true,
+		comments:       true,
+		ownFiles:       geminiExtension,
+		memoryServer:   standardServer,
+		sandbox:        geminiSandbox,
+		sent:           isFromGemini,
+		canAsk:         isAttended,
+		adjustResponse: moveVerdictOut,
 	}
 }
 
@@ -46,7 +46,7 @@ func geminiExtension(c *CLI, h Hook, path string) ([]Change, error) {
 	return []Change{{Path: path, After: hooks}, {Path: manifest, After: geminiManifest}}, err
 }
 
-func geminiSent(e eventSigns) bool {
+func isFromGemini(e eventSigns) bool {
 	return slices.Contains([]string{"BeforeTool", "AfterTool", "BeforeAgent", "AfterAgent"}, e.name)
 }
 
@@ -63,23 +63,23 @@ func moveVerdictOut(o *output) {
 	}
 }
 
-func geminiSandbox(c *CLI, env Env, folder string) Sandbox {
-	s := geminiSettings(c, env, folder, "GEMINI_SANDBOX")
+func geminiSandbox(c *CLI, env Env, dir string) Sandbox {
+	s := readGeminiSettings(c, env, dir, "GEMINI_SANDBOX")
 	if whole := s.sandbox("", "tools.sandbox", "tools.sandbox.enabled"); whole.On {
 		return whole
 	}
 
-	advice := "set security.toolSandboxing to true in " + format.Tilde(c.userSettings(env))
+	advice := "set security.toolSandboxing to true in " + format.Tilde(c.userSettingsPath(env))
 	return s.sandbox(advice, "security.toolSandboxing", "tools.sandbox")
 }
 
-// geminiSettings reads the settings of Gemini CLI, or of a CLI that is derived from it.
-func geminiSettings(c *CLI, env Env, folder, sandboxVariable string) settings {
-	managed := c.managedSettings()
+// readGeminiSettings reads the settings of Gemini CLI, or of a CLI that is derived from it.
+func readGeminiSettings(c *CLI, env Env, dir, sandboxVariable string) settings {
+	managed := c.managedSettingsPath()
 	defaults := filepath.Join(filepath.Dir(managed), "system-defaults.json")
 
 	s := settings{}
-	s.read(defaults, c.userSettings(env), filepath.Join(folder, c.ProjectHook), managed)
+	s.read(defaults, c.userSettingsPath(env), filepath.Join(dir, c.ProjectHook), managed)
 	if value := env.get(sandboxVariable); value != "" {
 		s["tools.sandbox"] = setting{value: strings.ToLower(value), source: "$" + sandboxVariable}
 	}

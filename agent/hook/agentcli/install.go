@@ -32,8 +32,8 @@ const missingText = "bizra-hook failed to run, so all tool calls are blocked. " 
 	"Tell the user to reinstall bizra and run `bizra up`. To work without bizra, " +
 	"they can delete the bizra-hook entries from the agent CLI settings."
 
-// where returns the settings file for the hook, with an absolute path.
-func (c *CLI) where(h Hook) (string, error) {
+// hookSettingsPath returns the settings file for the hook, with an absolute path.
+func (c *CLI) hookSettingsPath(h Hook) (string, error) {
 	switch {
 	case h.Managed && c.ManagedHook == "":
 		return "", fmt.Errorf("%s does not support machine-wide settings: install the hook for each user", c.Title)
@@ -42,13 +42,13 @@ func (c *CLI) where(h Hook) (string, error) {
 	case h.Project != "":
 		return filepath.Join(h.Project, c.ProjectHook), nil
 	}
-	return filepath.Join(c.folder(h.Env), c.UserHook), nil
+	return filepath.Join(c.settingsDir(h.Env), c.UserHook), nil
 }
 
 // hookFiles returns the files of an installation. The first one has the hook. Either it is shared with the user's
 // other settings, or all files belong to bizra and come with their texts.
 func (c *CLI) hookFiles(h Hook) ([]Change, error) {
-	path, err := c.where(h)
+	path, err := c.hookSettingsPath(h)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (c *CLI) hookFiles(h Hook) ([]Change, error) {
 // PlanInstall plans to add the hook to the settings, and changes nothing yet. The plan is empty if the settings have
 // this version of the hook already. If they have the hook of another home, the error is an [OtherHomeError].
 func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
-	plan, err := c.plan(h)
+	plan, err := c.newPlan(h)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 // PlanUninstall plans to remove the hook from the settings. If nothing else has changed since the installation, the
 // file becomes what it was before, byte for byte. For the hook of another home, the error is an [OtherHomeError].
 func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
-	plan, err := c.plan(h)
+	plan, err := c.newPlan(h)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s was not changed: %w", main.Path, err)
 	}
-	if main.empty() {
+	if main.isEmpty() {
 		return plan, nil
 	}
 
@@ -112,9 +112,9 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	main.dropBackup = true
 	backup, err := os.ReadFile(main.Path + backupSuffix)
 	switch {
-	case err == nil && sameJSON(string(backup), main.After):
+	case err == nil && isSameJSON(string(backup), main.After):
 		main.After = string(backup)
-	case err != nil && sameJSON(main.After, "{}"):
+	case err != nil && isSameJSON(main.After, "{}"):
 		main.After = ""
 	}
 
@@ -125,8 +125,8 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 	return plan, err
 }
 
-// plan reads the files that will change. The first one has the hook.
-func (c *CLI) plan(h Hook) (*Plan, error) {
+// newPlan reads the files that will change. The first one has the hook.
+func (c *CLI) newPlan(h Hook) (*Plan, error) {
 	changes, err := c.hookFiles(h)
 	if err != nil {
 		return nil, err

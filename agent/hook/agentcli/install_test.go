@@ -58,7 +58,7 @@ func TestInstall_UninstallRestoresSettings(t *testing.T) {
 		installed := 0
 		for name, before := range userSettings {
 			h := newTestHook(t)
-			at, err := c.where(h)
+			at, err := c.hookSettingsPath(h)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -82,7 +82,7 @@ func TestInstall_UninstallRestoresSettings(t *testing.T) {
 
 			installed++
 			p, err := c.PlanInstall(t.Context(), h)
-			if err != nil || p.Empty() || !strings.Contains(p.Diff(), "+++ "+path) {
+			if err != nil || p.IsEmpty() || !strings.Contains(p.Diff(), "+++ "+path) {
 				t.Fatalf("%s, %s: the first plan is %+v, %v", c.Name, name, p, err)
 			}
 
@@ -98,10 +98,10 @@ func TestInstall_UninstallRestoresSettings(t *testing.T) {
 				}
 			}
 
-			if filepath.Ext(at) == ".json" && plainJSON(string(after)) == "" {
+			if filepath.Ext(at) == ".json" && toStrictJSON(string(after)) == "" {
 				t.Errorf("%s, %s: the CLI cannot read\n%s", c.Name, name, after)
 			}
-			if again, err := c.PlanInstall(t.Context(), h); err != nil || !again.Empty() {
+			if again, err := c.PlanInstall(t.Context(), h); err != nil || !again.IsEmpty() {
 				t.Errorf("%s, %s: installed twice: %v\n%s", c.Name, name, err, again.Diff())
 			}
 
@@ -216,7 +216,7 @@ func TestInstall_KeepsHookOfAnotherHome(t *testing.T) {
 
 		p, err = c.PlanInstall(t.Context(), trial)
 		mustApply(t, p, err)
-		if p, err := c.PlanInstall(t.Context(), trial); err != nil || !p.Empty() {
+		if p, err := c.PlanInstall(t.Context(), trial); err != nil || !p.IsEmpty() {
 			t.Errorf("%s: the hook did not replace one without its program: %v", c.Title, err)
 		}
 	}
@@ -274,14 +274,14 @@ func FuzzSettings(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if plainJSON(with) == "" {
+		if toStrictJSON(with) == "" {
 			t.Fatalf("%q became %q, which is not valid", text, with)
 		}
 
 		without, err := withoutHook(with)
-		plain := strings.Join(strings.Fields(plainJSON(text)), "")
+		plain := strings.Join(strings.Fields(toStrictJSON(text)), "")
 		empties := strings.Contains(plain, "{}") || strings.Contains(plain, "[]") // these may disappear with the hook
-		if err != nil || plain != "" && !empties && !sameJSON(without, text) {
+		if err != nil || plain != "" && !empties && !isSameJSON(without, text) {
 			t.Fatalf("%q became %q: %v", text, without, err)
 		}
 	})
@@ -294,7 +294,7 @@ func TestInstall_RejectsSettingsOfWrongShape(t *testing.T) {
 		`{"hooks":{"Stop":{}}}`: "hooks.Stop is not an array",
 	} {
 		h, c := newTestHook(t), Lookup(Claude)
-		writeSettings(t, check.Must(c.where(h)), text)
+		writeSettings(t, check.Must(c.hookSettingsPath(h)), text)
 		_, err := c.PlanInstall(t.Context(), h)
 		wantError(t, err, want+": fix the file")
 	}
@@ -310,7 +310,7 @@ func TestInstall_RejectsManagedHookIfUnsupported(t *testing.T) {
 func TestInstall_ReportsUnreadableSettings(t *testing.T) {
 	h, c := newTestHook(t), Lookup(Qwen) // it has hooks and MCP servers in one file
 	plan, err := c.PlanInstall(t.Context(), h)
-	check.NoError(t, err, os.MkdirAll(check.Must(c.where(h)), 0o700))
+	check.NoError(t, err, os.MkdirAll(check.Must(c.hookSettingsPath(h)), 0o700))
 
 	check.ErrorIs(t, plan.Apply(t.Context()), syscall.EISDIR)
 	_, err = c.PlanInstall(t.Context(), h)
@@ -321,7 +321,7 @@ func TestInstall_ReportsUnreadableSettings(t *testing.T) {
 func TestInstall_KeepsSettingsAfterConflictOrFailedBackup(t *testing.T) {
 	const planned, edited = `{"model":"opus"}`, `{"model":"haiku"}`
 	h, c := newTestHook(t), Lookup(Claude)
-	path := check.Must(c.where(h))
+	path := check.Must(c.hookSettingsPath(h))
 	writeSettings(t, path, planned)
 	plan, err := c.PlanInstall(t.Context(), h)
 	check.NoError(t, err, os.Mkdir(path+backupSuffix, 0o700))

@@ -29,9 +29,9 @@ var (
 	jsonTrailingCommas = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|[{\[]\s*,|(,)\s*[}\]]`)
 )
 
-// blank replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the
+// blankMatches replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the
 // position of the first match, or -1.
-func blank(text string, pattern *regexp.Regexp) (blanked string, first int) {
+func blankMatches(text string, pattern *regexp.Regexp) (blanked string, first int) {
 	b := []byte(text)
 	first = -1
 	for _, m := range pattern.FindAllStringSubmatchIndex(text, -1) {
@@ -57,8 +57,8 @@ func readJSON(text string) (*node, error) {
 		text = strings.Repeat(" ", len(byteOrderMark)) + rest
 	}
 
-	withCommas, _ := blank(text, jsonComments)
-	plain, _ := blank(withCommas, jsonTrailingCommas)
+	withCommas, _ := blankMatches(text, jsonComments)
+	plain, _ := blankMatches(withCommas, jsonTrailingCommas)
 	if err := json.Unmarshal([]byte(plain), new(any)); err != nil {
 		at := len(text)
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
@@ -68,7 +68,7 @@ func readJSON(text string) (*node, error) {
 	}
 
 	r := jsonReader{json.NewDecoder(strings.NewReader(plain)), withCommas}
-	n := r.value()
+	n := r.readValue()
 	return &n, nil
 }
 
@@ -80,24 +80,24 @@ type jsonReader struct {
 	text string // with trailing commas
 }
 
-// next returns the position of the next token.
-func (r *jsonReader) next() int {
+// nextOffset returns the position of the next token.
+func (r *jsonReader) nextOffset() int {
 	return len(r.text) - len(strings.TrimLeft(r.text[r.InputOffset():], " \t\r\n,:"))
 }
 
-// value reads the next value, with all values in it.
-func (r *jsonReader) value() node {
-	n := node{from: r.next()}
+// readValue reads the next value, with all values in it.
+func (r *jsonReader) readValue() node {
+	n := node{from: r.nextOffset()}
 	n.kind = r.text[n.from]
 	_, _ = r.Token() // the text is valid
 	for (n.kind == '{' || n.kind == '[') && r.More() {
-		n.starts = append(n.starts, r.next())
+		n.starts = append(n.starts, r.nextOffset())
 		if n.kind == '{' {
 			name, _ := r.Token()
 			n.names = append(n.names, fmt.Sprint(name))
 		}
 
-		v := r.value()
+		v := r.readValue()
 		comma := 0
 		if rest := strings.TrimLeft(r.text[v.to:], " \t\r\n"); rest[0] == ',' {
 			comma = len(r.text) - len(rest)
@@ -135,8 +135,8 @@ func indentOf(text string, at int) string { return indentation(lineBefore(text, 
 
 func indentation(line string) string { return line[:len(line)-len(strings.TrimLeft(line, " \t"))] }
 
-// unitOf returns one level of indentation, from the first indented line of a file.
-func unitOf(text string) string {
+// indentUnitOf returns one level of indentation, from the first indented line of a file.
+func indentUnitOf(text string) string {
 	for line := range strings.Lines(text) {
 		if indent := indentation(line); indent != "" && strings.TrimSpace(line) != "" {
 			return indent
@@ -149,7 +149,7 @@ func unitOf(text string) string {
 // indented with tabs.
 func appendTo(text string, n *node, item string) string {
 	// Put the item on a new line, one level deeper than its container, in the file's own style.
-	unit := unitOf(text)
+	unit := indentUnitOf(text)
 	indent := indentOf(text, n.from)
 	item = strings.ReplaceAll("\n\t"+strings.ReplaceAll(item, "\n", "\n\t"), "\t", unit)
 	item = strings.ReplaceAll(item, "\n", "\n"+indent)
@@ -160,12 +160,12 @@ func appendTo(text string, n *node, item string) string {
 	// The comma follows the last value at once, and a comment stays on that line.
 	at := n.values[len(n.values)-1].to
 	text = text[:at] + "," + text[at:]
-	at = afterComment(text, at+1)
+	at = skipTrailingComment(text, at+1)
 	return text[:at] + item + text[at:]
 }
 
-// afterComment returns the end of the line if only a comment follows the position.
-func afterComment(text string, at int) int {
+// skipTrailingComment returns the end of the line if only a comment follows the position.
+func skipTrailingComment(text string, at int) int {
 	line, _, more := strings.Cut(text[at:], "\n")
 	if more && strings.HasPrefix(strings.TrimLeft(line, " \t"), "//") {
 		return at + len(line)
@@ -203,20 +203,20 @@ func remove(text string, n *node, i int) string {
 	return text
 }
 
-// plainJSON returns JSON without comments and trailing commas, or "" if the text is not valid.
-func plainJSON(text string) string {
-	plain, _ := blank(text, jsonComments)
-	plain, _ = blank(plain, jsonTrailingCommas)
+// toStrictJSON returns JSON without comments and trailing commas, or "" if the text is not valid.
+func toStrictJSON(text string) string {
+	plain, _ := blankMatches(text, jsonComments)
+	plain, _ = blankMatches(plain, jsonTrailingCommas)
 	if !json.Valid([]byte(plain)) {
 		return ""
 	}
 	return plain
 }
 
-// sameJSON reports whether two texts have equal values. It ignores comments, spaces and the order of fields.
-func sameJSON(a, b string) bool {
+// isSameJSON reports whether two texts have equal values. It ignores comments, spaces and the order of fields.
+func isSameJSON(a, b string) bool {
 	var x, y any
-	errA := json.Unmarshal([]byte(plainJSON(a)), &x)
-	errB := json.Unmarshal([]byte(plainJSON(b)), &y)
+	errA := json.Unmarshal([]byte(toStrictJSON(a)), &x)
+	errB := json.Unmarshal([]byte(toStrictJSON(b)), &y)
 	return errA == nil && errB == nil && reflect.DeepEqual(x, y)
 }

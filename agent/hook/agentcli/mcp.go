@@ -35,7 +35,7 @@ type edit struct {
 // FindMCPClients reads the settings of the clients that have any. program is the absolute path of bizra, and home is
 // its folder.
 func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
-	config := env.dir("XDG_CONFIG_HOME", ".config")
+	config := env.dirFromVariable("XDG_CONFIG_HOME", ".config")
 	if runtime.GOOS == "darwin" {
 		config = filepath.Join(env.Home, "Library", "Application Support")
 	}
@@ -69,7 +69,7 @@ func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
 }
 
 // Wrap puts `bizra mcp` before the commands of the servers in Unwrapped.
-func (c *MCPClient) Wrap() error { return c.apply(c.wrap) }
+func (c *MCPClient) Wrap() error { return c.writeEdits(c.wrap) }
 
 // Unwrap gives the servers that run the program their own commands again. It keeps all other changes of the file.
 func (c *MCPClient) Unwrap(program string) error {
@@ -77,19 +77,19 @@ func (c *MCPClient) Unwrap(program string) error {
 		return fmt.Errorf("%s still runs `bizra mcp`, but can't be updated (%s): fix the file, then try again",
 			c.File, c.Fault)
 	}
-	return c.apply(c.unwrap)
+	return c.writeEdits(c.unwrap)
 }
 
-func (c *MCPClient) apply(edits []edit) error {
-	change := Change{Path: c.File, Before: c.text, After: edited(c.text, edits)}
+func (c *MCPClient) writeEdits(edits []edit) error {
+	change := Change{Path: c.File, Before: c.text, After: applyEdits(c.text, edits)}
 	if err := change.apply(""); err != nil {
 		return fmt.Errorf("failed to update %s settings: %w", c.Title, err)
 	}
 	return nil
 }
 
-// edited applies edits that do not overlap.
-func edited(text string, edits []edit) string {
+// applyEdits applies edits that do not overlap.
+func applyEdits(text string, edits []edit) string {
 	slices.SortFunc(edits, func(a, b edit) int { return b.from - a.from })
 	for _, e := range edits {
 		text = text[:e.from] + e.text + text[e.to:]

@@ -59,7 +59,7 @@ func TestMCPClient_WrapAndUnwrap(t *testing.T) {
 			} `json:"mcpServers"`
 		}
 
-		err := json.Unmarshal([]byte(plainJSON(c.text)), &got)
+		err := json.Unmarshal([]byte(toStrictJSON(c.text)), &got)
 		want := append([]string{"mcp", "--name", "db", "--data-dir", mcpHome, "--", "npx"}, args...)
 		if db := got.Servers["db"]; err != nil || db.Command != mcpProgram || !slices.Equal(db.Args, want) {
 			t.Errorf("%s became %s (%v), want the arguments %q", before, c.text, err, want)
@@ -87,7 +87,7 @@ func TestMCPClient_UnwrapKeepsLaterChanges(t *testing.T) {
 	}
 
 	const want = `{"mcpServers": {"a": {"command": "npx", "args": ["pg@2"]}, "c": {"command": "new"}, "d": {"command": "uvx", "args": []}}}`
-	if err := findCursorClient(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !sameJSON(findCursorClient(t, home, "").text, want) {
+	if err := findCursorClient(t, home, encode(parsed)).Unwrap(mcpProgram); err != nil || !isSameJSON(findCursorClient(t, home, "").text, want) {
 		t.Errorf("got %s (%v), want %s", findCursorClient(t, home, "").text, err, want)
 	}
 	if err := findCursorClient(t, home, changed+"}").Unwrap(mcpProgram); err == nil || !strings.Contains(err.Error(), "fix the file") {
@@ -121,11 +121,11 @@ func FuzzMCPSettings(f *testing.F) {
 			return
 		}
 
-		after := MCPClient{field: "servers", text: edited(text, before.wrap)}
+		after := MCPClient{field: "servers", text: applyEdits(text, before.wrap)}
 		if err := after.readServers(mcpProgram, mcpHome); err != nil || len(after.wrap) > 0 {
 			t.Fatalf("%s became %s: %v", text, after.text, err)
 		}
-		if got, want := edited(after.text, after.unwrap), edited(text, before.unwrap); got != want {
+		if got, want := applyEdits(after.text, after.unwrap), applyEdits(text, before.unwrap); got != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 func (c *CLI) SetMemory(env Env, program, home string, on bool) error {
 	args := `"memory", "serve", "--agent", ` + encode(c.Agent) + `, "--data-dir", ` + encode(home)
 	server := c.memoryServer(c, env, encode(program), args)
-	if err := server.set(encode(program), on); err != nil {
+	if err := server.addOrRemove(encode(program), on); err != nil {
 		return fmt.Errorf("failed to update the MCP servers for %s in %s: %w", c.Title, server.path, err)
 	}
 	return nil
@@ -32,14 +32,14 @@ type serverEntry struct {
 // with commas.
 func standardServer(c *CLI, env Env, program, args string) serverEntry {
 	return serverEntry{
-		path:  c.userSettings(env),
+		path:  c.userSettingsPath(env),
 		field: "mcpServers",
 		text:  `{"command": ` + program + `, "args": [` + args + `]}`,
 	}
 }
 
-// set adds the entry to its file, or removes it. A server is ours if its text has the mark.
-func (e serverEntry) set(mark string, on bool) error {
+// addOrRemove adds the entry to its file, or removes it. A server is ours if its text has the mark.
+func (e serverEntry) addOrRemove(mark string, on bool) error {
 	before, err := readSettingsFile(e.path)
 
 	// A broken file must not stop a removal that has nothing to remove.
@@ -52,7 +52,7 @@ func (e serverEntry) set(mark string, on bool) error {
 
 	change := Change{Path: e.path, Before: before}
 	if filepath.Ext(e.path) == ".toml" {
-		change.After, err = e.inTOML(before, mark, on)
+		change.After, err = e.editTOML(before, mark, on)
 	} else {
 		change.After, err = withServer(before, e.field, e.text, mark, on)
 	}
@@ -62,8 +62,8 @@ func (e serverEntry) set(mark string, on bool) error {
 	return change.apply(filepath.Dir(e.path))
 }
 
-// inTOML returns TOML settings with or without the entry.
-func (e serverEntry) inTOML(text, mark string, on bool) (string, error) {
+// editTOML returns TOML settings with or without the entry.
+func (e serverEntry) editTOML(text, mark string, on bool) (string, error) {
 	switch {
 	case !on:
 		return strings.Replace(text, e.text, "", 1), nil

@@ -35,7 +35,7 @@ func TestSetMemory(t *testing.T) {
 		}
 
 		added := set("/h/bizra", true)
-		if !strings.Contains(added, `"serve"`) || c.cli != Codex && plainJSON(added) == "" || set("/h/bizra", true) != added || set("/other/bizra", false) != added {
+		if !strings.Contains(added, `"serve"`) || c.cli != Codex && toStrictJSON(added) == "" || set("/h/bizra", true) != added || set("/other/bizra", false) != added {
 			t.Errorf("%s: the settings are wrong, or a second run or another home changes them:\n%s", c.cli, added)
 		}
 		if err := Lookup(c.cli).SetMemory(env, "/other/bizra", "/other", true); err == nil {

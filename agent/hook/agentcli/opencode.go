@@ -41,7 +41,7 @@ func openCodePlugin(_ *CLI, h Hook, path string) ([]Change, error) {
 
 func openCodeServer(c *CLI, env Env, program, args string) serverEntry {
 	return serverEntry{
-		path:  filepath.Join(c.folder(env), "opencode.json"),
+		path:  filepath.Join(c.settingsDir(env), "opencode.json"),
 		field: "mcp",
 		text:  `{"type": "local", "command": [` + program + ", " + args + `]}`,
 	}

@@ -35,11 +35,11 @@ type Change struct {
 	dropBackup    bool
 }
 
-func (c *Change) empty() bool { return c.Before == c.After }
+func (c *Change) isEmpty() bool { return c.Before == c.After }
 
-// Empty reports whether there is nothing to do.
-func (p *Plan) Empty() bool {
-	return !p.Trust && !slices.ContainsFunc(p.Changes, func(c Change) bool { return !c.empty() })
+// IsEmpty reports whether there is nothing to do.
+func (p *Plan) IsEmpty() bool {
+	return !p.Trust && !slices.ContainsFunc(p.Changes, func(c Change) bool { return !c.isEmpty() })
 }
 
 // Files returns the paths of the settings files, including those that stay unchanged.
@@ -77,19 +77,19 @@ func (p *Plan) Diff() string {
 // Apply makes the planned change. It returns an error if a file has changed since the plan was made.
 func (p *Plan) Apply(ctx context.Context) error {
 	for _, c := range p.Changes {
-		if err := c.apply(cmp.Or(p.hook.Project, p.CLI.folder(p.hook.Env))); err != nil {
+		if err := c.apply(cmp.Or(p.hook.Project, p.CLI.settingsDir(p.hook.Env))); err != nil {
 			return fmt.Errorf("failed to update %s settings: %w", p.CLI.Title, err)
 		}
 	}
 	if p.Trust {
-		return p.trust(ctx)
+		return p.markTrusted(ctx)
 	}
 	return nil
 }
 
 // apply writes or deletes the file. It also deletes the folders below root that become empty.
 func (c *Change) apply(root string) error {
-	if c.empty() {
+	if c.isEmpty() {
 		return nil
 	}
 
@@ -105,7 +105,7 @@ func (c *Change) apply(root string) error {
 	if c.After == "" {
 		err = removeFile(c.Path, root)
 	} else {
-		err = c.replace(backup)
+		err = c.replaceFile(backup)
 	}
 
 	if err == nil && c.dropBackup {
@@ -114,8 +114,8 @@ func (c *Change) apply(root string) error {
 	return err
 }
 
-// replace writes the file with the permissions that it had, and a backup if it has settings of the user.
-func (c *Change) replace(backup string) error {
+// replaceFile writes the file with the permissions that it had, and a backup if it has settings of the user.
+func (c *Change) replaceFile(backup string) error {
 	if err := os.MkdirAll(filepath.Dir(c.Path), 0o755); err != nil { //nolint:gosec // the CLI would create it with the same mode
 		return err
 	}

@@ -17,15 +17,15 @@ const (
 
 var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)
 
-// ProbeCommand returns the shell command that [Event.Probe] recognizes. The nonce must have 26 digits and capital
+// ProbeCommand returns the shell command that [Event.ProbeResponse] recognizes. The nonce must have 26 digits and capital
 // letters.
 func ProbeCommand(nonce string) string { return probeCommand + nonce }
 
 // ProbeResponded reports whether a tool's result contains the hook's response to a probe.
 func ProbeResponded(result, nonce string) bool { return strings.Contains(result, probeReason+nonce) }
 
-// Probe returns the answer to a probe, or nil for any other event. Probes are neither evaluated nor recorded.
-func (e *Event) Probe() *Response {
+// ProbeResponse returns the answer to a probe, or nil for any other event. Probes are neither evaluated nor recorded.
+func (e *Event) ProbeResponse() *Response {
 	if e.Kind != BeforeTool {
 		return nil
 	}

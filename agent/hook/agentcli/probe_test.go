@@ -17,7 +17,7 @@ func TestProbe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := e.Probe(); (a != nil) != probed || a != nil && !ProbeResponded(a.Reason, nonce) {
+		if a := e.ProbeResponse(); (a != nil) != probed || a != nil && !ProbeResponded(a.Reason, nonce) {
 			t.Errorf("Probe of %q = %+v, want an answer with the nonce: %t", command, a, probed)
 		}
 	}

@@ -15,10 +15,10 @@ func qwenCode() *CLI {
 	}
 }
 
-func qwenSandbox(c *CLI, env Env, folder string) Sandbox {
+func qwenSandbox(c *CLI, env Env, dir string) Sandbox {
 	const advice = "set tools.sandbox to true, then check again, " +
 		"because the hook must be able to run inside the sandbox"
-	return geminiSettings(c, env, folder, "QWEN_SANDBOX").sandbox(advice, "tools.sandbox")
+	return readGeminiSettings(c, env, dir, "QWEN_SANDBOX").sandbox(advice, "tools.sandbox")
 }
 
 func launchQwen(t Trial) (args, env []string) {

@@ -50,7 +50,7 @@ type specific struct {
 // Write writes the answer in the format of the event's CLI and returns the exit code. If a denial cannot be written,
 // the exit code blocks the call.
 func (a *Response) Write(e *Event, out, errOut io.Writer) int {
-	o := a.output(e)
+	o := a.toOutput(e)
 	text, err := json.Marshal(o)
 	if err == nil {
 		_, err = fmt.Fprintf(out, "%s\n", text)
@@ -66,7 +66,7 @@ func (a *Response) Write(e *Event, out, errOut io.Writer) int {
 	}
 }
 
-func (a *Response) output(e *Event) output {
+func (a *Response) toOutput(e *Event) output {
 	inner := specific{Event: e.Name, Context: a.Context}
 	if e.Kind == BeforeTool && a.Verdict != "" {
 		inner.Decision = a.Verdict
@@ -79,8 +79,8 @@ func (a *Response) output(e *Event) output {
 	}
 
 	o := output{Message: a.Warning, Specific: &inner}
-	if c := Lookup(e.CLI); c != nil && c.adjustAnswer != nil {
-		c.adjustAnswer(&o)
+	if c := Lookup(e.CLI); c != nil && c.adjustResponse != nil {
+		c.adjustResponse(&o)
 	}
 	if inner.Decision == "" && inner.Context == "" {
 		o.Specific = nil

@@ -16,7 +16,7 @@ func TestResponse_MatchesFormatOfEachCLI(t *testing.T) {
 	denied := `{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No \u003crm\u003e."}}`
 	for _, c := range []struct {
 		name, cli, event string
-		answer           Response
+		response         Response
 		want             string
 	}{
 		{"denial", Claude, "PreToolUse", deny, denied},
@@ -50,7 +50,7 @@ func TestResponse_MatchesFormatOfEachCLI(t *testing.T) {
 		{"a decision about what is over", Claude, "PostToolUse", deny, `{}`},
 	} {
 		var out, errOut bytes.Buffer
-		code := c.answer.Write(&Event{CLI: c.cli, Name: c.event, Kind: kindOf(c.event)}, &out, &errOut)
+		code := c.response.Write(&Event{CLI: c.cli, Name: c.event, Kind: kindOf(c.event)}, &out, &errOut)
 		if got := strings.TrimSpace(out.String()); code != ExitDone || got != c.want || errOut.Len() > 0 {
 			t.Errorf("%s, %s: exit code %d, answer\n%s\nwant\n%s", c.cli, c.name, code, got, c.want)
 		}

@@ -21,11 +21,11 @@ type Sandbox struct {
 }
 
 // Sandbox reads whether the CLI's own sandbox is on in a folder.
-func (c *CLI) Sandbox(env Env, folder string) Sandbox {
+func (c *CLI) Sandbox(env Env, dir string) Sandbox {
 	if c.sandbox == nil {
 		return Sandbox{Text: "not supported", Advice: "run it in a container or as a different user"}
 	}
-	return c.sandbox(c, env, folder)
+	return c.sandbox(c, env, dir)
 }
 
 // settings has values by their full names, such as "sandbox.enabled".
@@ -58,7 +58,7 @@ func (s settings) read(paths ...string) {
 		text, _ := os.ReadFile(path) //nolint:gosec // settings of the user's CLI
 		var object map[string]any
 		if filepath.Ext(path) == ".json" {
-			_ = json.Unmarshal([]byte(plainJSON(strings.TrimPrefix(string(text), byteOrderMark))), &object)
+			_ = json.Unmarshal([]byte(toStrictJSON(strings.TrimPrefix(string(text), byteOrderMark))), &object)
 			s.add("", object, path)
 			continue
 		}

@@ -41,7 +41,7 @@ func TestTampering_DeniesChangesToInstalledFiles(t *testing.T) {
 
 		// Deleting a directory above the hook removes it too.
 		for at := c.UserHook; at != "."; at = filepath.Dir(at) {
-			expectVerdict(t, effect.Deny, "rm -r "+filepath.Join(c.folder(env), filepath.Dir(at)))
+			expectVerdict(t, effect.Deny, "rm -r "+filepath.Join(c.settingsDir(env), filepath.Dir(at)))
 		}
 
 		hooks := []Hook{{Env: env}, {Env: env, Project: guardedProject}, {Env: env, Managed: c.ManagedHook != ""}}
@@ -69,7 +69,7 @@ func TestTampering_DeniesRunningCLIWithoutHook(t *testing.T) {
 	for _, c := range All() {
 		// Each variable that the installer asks for can lead the CLI away from the hook.
 		variables := append([]string{"HOME"}, c.OtherVariables...)
-		c.folder(Env{Getenv: func(name string) string {
+		c.settingsDir(Env{Getenv: func(name string) string {
 			variables = append(variables, name)
 			return ""
 		}})

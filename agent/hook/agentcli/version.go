@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	foldersAbove    = 5       // most folders between a program and its package.json
+	parentDirsMax   = 5       // most folders between a program and its package.json
 	packageBytesMax = 1 << 20 // of a package.json
 
 	versionsKeptFor = 10 * time.Second // short, because the system reuses process ids
@@ -58,7 +58,7 @@ func (v *Versions) find(p process, left int) string {
 	}
 
 	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.pid)) // fails if the process has ended
-	args := commandLine(p.pid)
+	args := readCommandLine(p.pid)
 	for _, path := range append([]string{program}, args[:min(len(args), 3)]...) { // some CLIs run in node
 		version = versionOf(p.cli, path)
 		if version != "" {
@@ -88,7 +88,7 @@ func versionOf(cli, path string) string {
 		return v
 	}
 
-	for range foldersAbove {
+	for range parentDirsMax {
 		path = filepath.Dir(path)
 		f, err := os.Open(filepath.Join(path, "package.json")) //nolint:gosec // beside the program that started the hook
 		if err != nil {

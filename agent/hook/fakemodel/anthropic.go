@@ -39,12 +39,12 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		blocks = nil
 		stop = "tool_use"
 		for _, c := range calls {
-			blocks = append(blocks, object{"type": "tool_use", "id": s.id("toolu_"), "name": c.Tool, "input": c.Input})
+			blocks = append(blocks, object{"type": "tool_use", "id": s.newID("toolu_"), "name": c.Tool, "input": c.Input})
 		}
 	}
 
 	m := object{
-		"id":            s.id("msg_"),
+		"id":            s.newID("msg_"),
 		"type":          "message",
 		"role":          "assistant",
 		"model":         a.model,

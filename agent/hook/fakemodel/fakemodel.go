@@ -59,9 +59,9 @@ type message struct {
 	text  string
 }
 
-// next returns the calls of the current turn. The number of the turn is the number of the model's messages since the
+// nextCalls returns the calls of the current turn. The number of the turn is the number of the model's messages since the
 // last prompt with a plan.
-func next(conversation []message) []Call {
+func nextCalls(conversation []message) []Call {
 	var plan Plan
 	turn := 0
 	for _, m := range conversation {
@@ -118,7 +118,7 @@ func (s *Server) Results() []string {
 	return slices.Clone(s.results)
 }
 
-func (s *Server) id(prefix string) string {
+func (s *Server) newID(prefix string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ids++
@@ -167,20 +167,20 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case is("ount_tokens"), is(":countTokens"):
 		writeJSON(w, object{"input_tokens": 100, "totalTokens": 100})
 	case is("/messages"):
-		s.answer(w, r, readAnthropic, writeAnthropic)
+		s.respond(w, r, readAnthropic, writeAnthropic)
 	case is("/responses"):
-		s.answer(w, r, readResponses, writeResponses)
+		s.respond(w, r, readResponses, writeResponses)
 	case is("/chat/completions"):
-		s.answer(w, r, readChat, writeChat)
+		s.respond(w, r, readChat, writeChat)
 	case is(":generateContent"), is(":streamGenerateContent"):
-		s.answer(w, r, readGemini, writeGemini)
+		s.respond(w, r, readGemini, writeGemini)
 	default:
 		http.NotFound(w, r)
 	}
 }
 
-// answer answers a request in the format of one API.
-func (s *Server) answer(
+// respond answers a request in the format of one API.
+func (s *Server) respond(
 	w http.ResponseWriter,
 	r *http.Request,
 	read func(*request) asked,
@@ -198,7 +198,7 @@ func (s *Server) answer(
 	a.stream = body.Stream || strings.HasSuffix(r.URL.Path, ":streamGenerateContent")
 	var calls []Call
 	if a.hasTools {
-		calls = next(a.conversation)
+		calls = nextCalls(a.conversation)
 		s.mu.Lock()
 		s.results = append(s.results, a.results...)
 		s.mu.Unlock()

@@ -46,16 +46,16 @@ func TestServer_FollowsPlanInEveryAPI(t *testing.T) {
 		for i, body := range []string{c.first, c.second} {
 			for _, stream := range []string{"false", "true"} {
 				text := strings.ReplaceAll(`{"model":"m","stream":`+stream+`,`+c.tools+`,`+body+`}`, "PROMPT", prompt)
-				answer := post(t, s.URL+c.path, text)
-				if tool := []string{`"sh"`, `"write"`}[i]; !strings.Contains(answer, tool) || !strings.Contains(answer, c.called) {
+				response := post(t, s.URL+c.path, text)
+				if tool := []string{`"sh"`, `"write"`}[i]; !strings.Contains(response, tool) || !strings.Contains(response, c.called) {
 					t.Errorf("%s, turn %d, stream %s: the answer has no call of %s: %s",
-						c.path, i+1, stream, tool, answer)
+						c.path, i+1, stream, tool, response)
 				}
 			}
 		}
 
-		if answer := post(t, s.URL+c.path, `{`+c.tools+`}`); !strings.Contains(answer, done) {
-			t.Errorf("%s without a plan: %s", c.path, answer)
+		if response := post(t, s.URL+c.path, `{`+c.tools+`}`); !strings.Contains(response, done) {
+			t.Errorf("%s without a plan: %s", c.path, response)
 		}
 		if all := s.Results(); len(all) != 2 || slices.ContainsFunc(all, func(r string) bool { return !strings.Contains(r, "RESULT") }) {
 			t.Errorf("%s: the results are %q, want RESULT from each of the two second turns", c.path, all)

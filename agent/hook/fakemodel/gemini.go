@@ -38,7 +38,7 @@ func writeGemini(s *Server, w http.ResponseWriter, req asked, calls []Call) {
 		parts = nil
 		for _, c := range calls {
 			parts = append(parts, object{
-				"functionCall":     object{"name": c.Tool, "args": c.Input, "id": s.id("fc")},
+				"functionCall":     object{"name": c.Tool, "args": c.Input, "id": s.newID("fc")},
 				"thoughtSignature": "c2ln",
 			})
 		}
@@ -50,7 +50,7 @@ func writeGemini(s *Server, w http.ResponseWriter, req asked, calls []Call) {
 		},
 		"usageMetadata": object{"promptTokenCount": 10, "candidatesTokenCount": 5, "totalTokenCount": 15},
 		"modelVersion":  "stand-in",
-		"responseId":    s.id("r"),
+		"responseId":    s.newID("r"),
 	}
 	if req.stream {
 		writeEvents(w, []event{{"", o}})

@@ -48,8 +48,8 @@ func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Ca
 		if text, isText := c.Input.(string); isText {
 			out = append(out, object{
 				"type":    "custom_tool_call",
-				"id":      server.id("ctc_"),
-				"call_id": server.id("call_"),
+				"id":      server.newID("ctc_"),
+				"call_id": server.newID("call_"),
 				"name":    c.Tool,
 				"input":   text,
 				"status":  "completed",
@@ -59,8 +59,8 @@ func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Ca
 
 		o := object{
 			"type":      "function_call",
-			"id":        server.id("fc_"),
-			"call_id":   server.id("call_"),
+			"id":        server.newID("fc_"),
+			"call_id":   server.newID("call_"),
 			"name":      c.Tool,
 			"arguments": mustJSON(c.Input),
 			"status":    "completed",
@@ -74,7 +74,7 @@ func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Ca
 
 	if len(out) == 0 {
 		out = []object{{
-			"type": "message", "id": server.id("msg_"), "role": "assistant", "status": "completed",
+			"type": "message", "id": server.newID("msg_"), "role": "assistant", "status": "completed",
 			"content": []object{{"type": "output_text", "text": done, "annotations": []any{}}},
 		}}
 	}
@@ -137,7 +137,7 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		for i, c := range calls {
 			made = append(made, object{
 				"index":    i,
-				"id":       s.id("call_"),
+				"id":       s.newID("call_"),
 				"type":     "function",
 				"function": object{"name": c.Tool, "arguments": mustJSON(c.Input)},
 			})
@@ -147,7 +147,7 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		finish = "tool_calls"
 	}
 
-	id := s.id("chatcmpl-")
+	id := s.newID("chatcmpl-")
 	usage := object{"prompt_tokens": 10, "completion_tokens": 5, "total_tokens": 15}
 	reply := func(kind string, choices []object) object {
 		return object{"id": id, "object": kind, "created": time.Now().Unix(), "model": a.model, "choices": choices}

@@ -35,7 +35,7 @@ const SessionTimeout = 90 * time.Second
 
 // Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI
 // cannot run, Check reads its settings instead.
-func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder string) Result {
+func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, dir string) Result {
 	result := Result{How: Ran}
 	plan, err := cli.PlanInstall(ctx, hook)
 	if err != nil {
@@ -46,27 +46,27 @@ func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder st
 
 	program, err := cli.Program()
 	if err == nil {
-		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Dir: folder, Once: true})
+		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Dir: dir, Once: true})
 	}
 
 	switch {
 	case err != nil:
 		result.How = Read
-		result.Guarded = plan.Empty()
+		result.Guarded = plan.IsEmpty()
 		result.Fault = err.Error()
 		result.Advice = "run it manually in this directory, then check again"
 		if !result.Guarded {
 			result.Advice = "run `bizra up`"
 		}
-	case result.Guarded && !plan.Empty():
+	case result.Guarded && !plan.IsEmpty():
 		result.Advice = "run `bizra up` to update the settings"
 	case result.Guarded:
-	case !plan.Empty():
+	case !plan.IsEmpty():
 		result.Fault = "the hook is missing from its settings or is out of date"
 		result.Advice = "run `bizra up`"
 	default:
 		result.Fault = "the hook is in its settings but was ignored"
-		result.Advice = advise(cli, hook, folder)
+		result.Advice = debuggingAdvice(cli, hook, dir)
 	}
 
 	return result
@@ -111,9 +111,9 @@ var hooksOff = regexp.MustCompile(`"disableAllHooks"\s*:\s*true|"allowManagedHoo
 	`\ballow_managed_hooks_only\s*=\s*true|` +
 	`\b(codex_)?hooks\s*=\s*false|"hooksConfig"\s*:\s*\{[^}]*"(enabled"\s*:\s*false|disabled")[^}]*\}`)
 
-// Switch looks for a setting that can turn hooks off in a folder. It returns the file and the setting, or "".
-func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
-	for _, path := range c.SettingsFiles(env, folder) {
+// FindDisablingSetting looks for a setting that can turn hooks off in a folder. It returns the file and the setting, or "".
+func FindDisablingSetting(c *agentcli.CLI, env agentcli.Env, dir string) string {
+	for _, path := range c.SettingsFiles(env, dir) {
 		text, err := os.ReadFile(path) //nolint:gosec // settings of the user's CLI
 		if err != nil {
 			continue
@@ -126,9 +126,9 @@ func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
 	return ""
 }
 
-// advise says how to find out why a CLI ignores the hook.
-func advise(c *agentcli.CLI, h agentcli.Hook, folder string) string {
-	if found := Switch(c, h.Env, folder); found != "" {
+// debuggingAdvice says how to find out why a CLI ignores the hook.
+func debuggingAdvice(c *agentcli.CLI, h agentcli.Hook, dir string) string {
+	if found := FindDisablingSetting(c, h.Env, dir); found != "" {
 		return found + ", which can disable hooks: remove it, or contact the file's administrator"
 	}
 	if c.IgnoredAdvice != "" {

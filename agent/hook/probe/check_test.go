@@ -38,8 +38,8 @@ func actAsHook() {
 	text, _ := io.ReadAll(os.Stdin)
 	a := &agentcli.Response{}
 	e, err := agentcli.ParseEvent(agentcli.Claude, text)
-	if err == nil && e.Probe() != nil {
-		a = e.Probe()
+	if err == nil && e.ProbeResponse() != nil {
+		a = e.ProbeResponse()
 	}
 	a.Write(e, os.Stdout, os.Stderr)
 }

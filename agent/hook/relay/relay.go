@@ -41,8 +41,8 @@ func ThisProcess(cli string) Caller {
 	return Caller{CLI: cli, Parent: os.Getppid(), Attended: os.Getenv("CLAUDE_CODE_SESSION_ATTENDED") == "1"}
 }
 
-// Flags parses the command line of a hook.
-func Flags(program string, args []string, errOut io.Writer) (cli, home string, err error) {
+// ParseFlags parses the command line of a hook.
+func ParseFlags(program string, args []string, errOut io.Writer) (cli, home string, err error) {
 	f := flag.NewFlagSet(program, flag.ContinueOnError)
 	f.SetOutput(errOut)
 	f.StringVar(&cli, "cli", "", "agent CLI that runs the hook, such as claude")
@@ -79,7 +79,7 @@ func Forward(dir string, c Caller, event []byte) (*Response, error) {
 	defer conn.Close()
 
 	_ = conn.SetDeadline(time.Now().Add(acceptTimeout)) // fails only on a closed connection, as the next write does
-	r := request{Caller: c, surroundings: surroundings(), event: event}
+	r := request{Caller: c, surroundings: filesystemIdentity(), event: event}
 	if err := r.write(conn); err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func Forward(dir string, c Caller, event []byte) (*Response, error) {
 	}
 
 	_ = conn.SetDeadline(time.Time{}) // the hook's process has its own time limit
-	f, err := readFields(conn, 3, answerBytesMax)
+	f, err := readFields(conn, 3, responseBytesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -97,9 +97,9 @@ func Forward(dir string, c Caller, event []byte) (*Response, error) {
 	return &Response{Code: code, Out: f[1], Err: f[2]}, err
 }
 
-// surroundings returns a text that differs between processes that see different files: those of other users or in
+// filesystemIdentity returns a text that differs between processes that see different files: those of other users or in
 // containers.
-func surroundings() string {
+func filesystemIdentity() string {
 	home, _ := os.UserHomeDir()                   // without a home folder, both sides have ""
 	mounts, _ := os.Readlink("/proc/self/ns/mnt") // only on Linux; elsewhere all processes see the same files
 	return protocol + "\n" + filepath.Clean(home) + "\n" + mounts

@@ -81,7 +81,7 @@ func TestForward_RelaysEventAndResponse(t *testing.T) {
 	t.Setenv("HOME", "/elsewhere")            // now both see the same home again, but not the one of the request below
 	r := request{
 		Caller:       caller,
-		surroundings: strings.Replace(surroundings(), "/elsewhere", "/home/ada", 1),
+		surroundings: strings.Replace(filesystemIdentity(), "/elsewhere", "/home/ada", 1),
 		event:        []byte("x"),
 	}
 

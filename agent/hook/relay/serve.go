@@ -46,14 +46,14 @@ func Serve(ctx context.Context, l net.Listener, handle Handler) {
 		calls.Go(func() {
 			defer func() { <-free }()
 			defer conn.Close()
-			_ = answer(context.WithoutCancel(ctx), conn, handle) // the hook notices an error, and judges by itself
+			_ = handleConnection(context.WithoutCancel(ctx), conn, handle) // the hook notices an error, and judges by itself
 		})
 	}
 }
 
-// answer answers one event. A panic ends only the connection, because the same process may be the region's voter.
+// handleConnection answers one event. A panic ends only the connection, because the same process may be the region's voter.
 // The hook then evaluates by itself, where the same panic blocks the call.
-func answer(ctx context.Context, conn net.Conn, handle Handler) (err error) {
+func handleConnection(ctx context.Context, conn net.Conn, handle Handler) (err error) {
 	defer func() {
 		if recover() != nil {
 			err = errors.New("failed to evaluate the event")
@@ -65,7 +65,7 @@ func answer(ctx context.Context, conn net.Conn, handle Handler) (err error) {
 	if err != nil {
 		return err
 	}
-	if r.surroundings != surroundings() {
+	if r.surroundings != filesystemIdentity() {
 		return errOther
 	}
 	if _, err := io.WriteString(conn, taken); err != nil {

@@ -16,9 +16,9 @@ const (
 	taken    = "!"
 
 	// EventBytesMax is the largest event for the service. Larger ones are rare and would need much memory.
-	EventBytesMax  = 1 << 20
-	fieldBytesMax  = 8 << 10 // for fields other than the event
-	answerBytesMax = 1 << 20
+	EventBytesMax    = 1 << 20
+	fieldBytesMax    = 8 << 10 // for fields other than the event
+	responseBytesMax = 1 << 20
 )
 
 type request struct {

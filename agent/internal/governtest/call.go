@@ -95,7 +95,7 @@ func MakeTwoProjects(t *testing.T) (shop, other string) {
 }
 
 // CommandIn returns a shell command that runs in a folder, from an integration that can ask a person.
-func CommandIn(t *testing.T, agent, folder, command string) *policy.Call {
+func CommandIn(t *testing.T, agent, dir, command string) *policy.Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})
 	noError(t, err)
@@ -105,7 +105,7 @@ func CommandIn(t *testing.T, agent, folder, command string) *policy.Call {
 		ID:      store.NewID(),
 		Tool:    "Bash",
 		Input:   input,
-		Dir:     folder,
+		Dir:     dir,
 		CanAsk:  true,
 	}
 }

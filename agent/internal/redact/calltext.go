@@ -27,7 +27,7 @@ const (
 
 // Command describes a tool call in one line for people, without secrets. For a shell command this is the command, and
 // for other tools their name and what they work on.
-func Command(tool, folder string, input map[string]any) string {
+func Command(tool, dir string, input map[string]any) string {
 	subject, isCommand := guard.Subject(tool, input)
 	if isCommand {
 		return OneLine(subject, CommandMax)
@@ -35,11 +35,11 @@ func Command(tool, folder string, input map[string]any) string {
 
 	// An unknown tool shows all its arguments. Each gets its share of the line, so a long one hides no other.
 	if subject == "" && len(input) > 0 {
-		masked := secret.MaskValue(shortened(input, maskedBeyond*CommandMax))
+		masked := secret.MaskValue(truncateStrings(input, maskedBeyond*CommandMax))
 		share := CommandMax/len(input) + CommandMax/8
 		return OneLine(action.FormatCall(tool, string(homefile.Encode(masked)), share), CommandMax)
 	}
-	return OneLine(tool+" "+strings.TrimPrefix(subject, folder+"/"), CommandMax)
+	return OneLine(tool+" "+strings.TrimPrefix(subject, dir+"/"), CommandMax)
 }
 
 // WithHiddenParts appends the parts of a call that act outside the project, if cutting or masking has removed them from
@@ -76,13 +76,13 @@ func isBlank(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 // OneLine masks secrets, and replaces line breaks and other unprintable characters by spaces, so that a terminal shows
 // the text and does not interpret it.
 func OneLine(text string, limit int) string {
-	masked := secret.Mask(excerpt(text, maskedBeyond*limit))
+	masked := secret.Mask(shortenText(text, maskedBeyond*limit))
 	words := strings.FieldsFunc(masked, isBlank)
-	return excerpt(strings.Join(words, " "), limit)
+	return shortenText(strings.Join(words, " "), limit)
 }
 
-// excerpt shortens a text to about limit bytes. It removes long runs of blanks first, and then the middle.
-func excerpt(text string, limit int) string {
+// shortenText shortens a text to about limit bytes. It removes long runs of blanks first, and then the middle.
+func shortenText(text string, limit int) string {
 	if len(text) > limit {
 		blanks := 0
 		text = strings.Map(func(r rune) rune {

@@ -35,30 +35,30 @@ func Fields(object pci.Value) map[string]any {
 
 // MaskedInput returns an input for the log, without secrets and with long texts cut.
 func MaskedInput(input any) json.RawMessage {
-	safe := secret.MaskValue(shortened(input, maskedBeyond*logTextMax)) // cut first, because masking is slower
+	safe := secret.MaskValue(truncateStrings(input, maskedBeyond*logTextMax)) // cut first, because masking is slower
 	for _, limit := range []int{2 * logTextMax, logTextMax, logTextMax / 16} {
-		if text := homefile.Encode(shortened(safe, limit)); len(text) <= logInputMax {
+		if text := homefile.Encode(truncateStrings(safe, limit)); len(text) <= logInputMax {
 			return text
 		}
 	}
 	return nil
 }
 
-// shortened returns a copy of a JSON value in which strings have at most about limit bytes.
-func shortened(v any, limit int) any {
+// truncateStrings returns a copy of a JSON value in which strings have at most about limit bytes.
+func truncateStrings(v any, limit int) any {
 	switch v := v.(type) {
 	case string:
-		return excerpt(v, limit)
+		return shortenText(v, limit)
 	case []any:
 		list := make([]any, len(v))
 		for i := range v {
-			list[i] = shortened(v[i], limit)
+			list[i] = truncateStrings(v[i], limit)
 		}
 		return list
 	case map[string]any:
 		object := make(map[string]any, len(v))
 		for name, value := range v {
-			object[name] = shortened(value, limit)
+			object[name] = truncateStrings(value, limit)
 		}
 		return object
 	default:
@@ -91,13 +91,13 @@ func maskInFull(text json.RawMessage, keepsIDs bool) json.RawMessage {
 	}
 
 	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes nil, and is restored like the others
-	return homefile.Encode(forApprover(secret.MaskValue(rounded), exact, false, keepsIDs))
+	return homefile.Encode(restoreNumbers(secret.MaskValue(rounded), exact, false, keepsIDs))
 }
 
-// forApprover gives a masked value the exact numbers of its original. A model can make any value look like a secret,
+// restoreNumbers gives a masked value the exact numbers of its original. A model can make any value look like a secret,
 // as in {"name": "pin", "value": 9000}. So unless a field's own name says that it is secret, a number stays visible,
 // and a masked text gets a notice.
-func forApprover(masked, exact any, namedSecret, keepsIDs bool) any {
+func restoreNumbers(masked, exact any, namedSecret, keepsIDs bool) any {
 	switch exact := exact.(type) {
 	case json.Number:
 		if _, isHidden := masked.(string); !isHidden || !namedSecret {
@@ -115,13 +115,13 @@ func forApprover(masked, exact any, namedSecret, keepsIDs bool) any {
 		for i := range min(len(list), len(exact)) {
 			// An element may follow an option such as --password.
 			_, isText := exact[i].(string)
-			list[i] = forApprover(list[i], exact[i], namedSecret, keepsIDs && !isText)
+			list[i] = restoreNumbers(list[i], exact[i], namedSecret, keepsIDs && !isText)
 		}
 	case map[string]any:
 		object, _ := masked.(map[string]any)
 		for name, value := range object {
 			isSecret := namedSecret || secret.IsCredentialName(name)
-			object[name] = forApprover(value, exact[name], isSecret, keepsIDs && !mayNameSecret.MatchString(name))
+			object[name] = restoreNumbers(value, exact[name], isSecret, keepsIDs && !mayNameSecret.MatchString(name))
 		}
 	}
 	return masked

@@ -32,16 +32,16 @@ type Denial struct {
 
 // CanHideDenials reports whether [Request.HideDenials] may be set.
 func (r *Request) CanHideDenials() bool {
-	return (r.API == Chat || r.API == Responses) && r.Choices == 1 && r.conversation().is('[')
+	return (r.API == Chat || r.API == Responses) && r.Choices == 1 && r.conversation().startsWith('[')
 }
 
-// Stored reports whether the backend has the earlier turns, so that the request has only the newest.
-func (r *Request) Stored() bool {
-	return r.doc.get("previous_response_id").present() || r.doc.get("conversation").present()
+// HasStoredHistory reports whether the backend has the earlier turns, so that the request has only the newest.
+func (r *Request) HasStoredHistory() bool {
+	return r.doc.get("previous_response_id").isPresent() || r.doc.get("conversation").isPresent()
 }
 
-// Topic returns a digest of the user's first message. It tells conversations apart if their calls have the same ids.
-func (r *Request) Topic() (digest [sha256.Size]byte) {
+// FirstMessageDigest returns a digest of the user's first message. It tells conversations apart if their calls have the same ids.
+func (r *Request) FirstMessageDigest() (digest [sha256.Size]byte) {
 	for message := range r.conversation().items() {
 		if message.get("role").text() == "user" {
 			return sha256.Sum256(message.get("content").raw)
@@ -52,7 +52,7 @@ func (r *Request) Topic() (digest [sha256.Size]byte) {
 
 // denialMessages returns a denied call and its result, as messages of the conversation.
 func (r *Request) denialMessages(d Denial) (made, result []byte) {
-	function := (&call{denial: d.Reason, deniedTool: DeniedTool}).function()
+	function := (&call{denial: d.Reason, deniedTool: DeniedTool}).denialFunction()
 	if r.API == Chat {
 		calls := []object{{"id": d.ID, "type": "function", "function": function}}
 		made = marshal(object{"role": "assistant", "tool_calls": calls})
@@ -67,7 +67,7 @@ func (r *Request) denialMessages(d Denial) (made, result []byte) {
 // WithDenials returns the request that follows a withheld answer: the conversation goes on with the denied calls.
 func (r *Request) WithDenials(denials []Denial) *Request {
 	// A backend has added the input and the calls to a named conversation already.
-	onlyResults := r.doc.get("conversation").present()
+	onlyResults := r.doc.get("conversation").isPresent()
 
 	var messages [][]byte
 	if !onlyResults {
@@ -113,7 +113,7 @@ func (r *Request) WithEarlierDenials(hiddenWith func(id string) []Denial) *Reque
 		for _, denial := range hiddenWith(id) {
 			restored[id] = true
 			made, result := r.denialMessages(denial)
-			if !r.Stored() {
+			if !r.HasStoredHistory() {
 				messages = slices.Insert(messages, turnStart, made, result)
 				turnStart += 2
 			} else if !denial.Withheld { // the backend has the call, and waits for its result
@@ -154,34 +154,34 @@ func (r *Request) withoutCall(before, after []byte) (kept, rest []byte) {
 
 // WriteText answers a request that [Request.CanHideDenials] with a text, or ends the stream that has begun with it.
 func WriteText(w http.ResponseWriter, req *Request, text string) {
-	answer := object{"id": DeniedTool, "model": req.Model}
+	response := object{"id": DeniedTool, "model": req.Model}
 	var events []byte
 
 	if req.API == Chat {
 		message := object{"role": "assistant", "content": text}
-		answer["created"] = 0
-		answer["object"] = "chat.completion.chunk"
-		answer["choices"] = []object{{"index": 0, "delta": message, "finish_reason": "stop"}}
-		events = fmt.Appendf(nil, "data: %s\n\ndata: [DONE]\n\n", marshal(answer))
+		response["created"] = 0
+		response["object"] = "chat.completion.chunk"
+		response["choices"] = []object{{"index": 0, "delta": message, "finish_reason": "stop"}}
+		events = fmt.Appendf(nil, "data: %s\n\ndata: [DONE]\n\n", marshal(response))
 
-		answer["object"] = "chat.completion"
-		answer["choices"] = []object{{"index": 0, "message": message, "finish_reason": "stop"}}
+		response["object"] = "chat.completion"
+		response["choices"] = []object{{"index": 0, "message": message, "finish_reason": "stop"}}
 	} else {
 		const id = "msg_" + DeniedTool
 		content := []object{{"type": "output_text", "text": text, "annotations": []object{}}}
-		answer["object"] = "response"
-		answer["status"] = "completed"
-		answer["output"] = []object{
+		response["object"] = "response"
+		response["status"] = "completed"
+		response["output"] = []object{
 			{"type": "message", "id": id, "role": "assistant", "status": "completed", "content": content},
 		}
 
 		delta := object{"item_id": id, "output_index": 0, "content_index": 0, "delta": text}
 		events = namedEvent("response.output_text.delta", delta)
-		events = append(events, namedEvent("response.completed", object{"response": answer})...)
+		events = append(events, namedEvent("response.completed", object{"response": response})...)
 	}
 
 	kind := "application/json"
-	body := marshal(answer)
+	body := marshal(response)
 	if req.Stream {
 		kind = eventStream
 		body = events

@@ -107,11 +107,11 @@ type relayResult struct {
 
 func relayTo(w http.ResponseWriter, r *Request, stream bool, from io.Reader) (got relayResult) {
 	kind := map[bool]string{true: "text/event-stream; charset=utf-8", false: "application/json"}[stream]
-	answer := &http.Response{
+	response := &http.Response{
 		Header: http.Header{"Content-Type": {kind}, "Content-Length": {"1"}, "X-Request-Id": {"7"}},
 		Body:   io.NopCloser(from),
 	}
-	got.Response, got.err = Relay(w, answer, r, func(calls []ToolCall) []string {
+	got.Response, got.err = Relay(w, response, r, func(calls []ToolCall) []string {
 		denials := make([]string, len(calls))
 		for i, c := range calls {
 			got.evaluated = append(got.evaluated, fmt.Sprintf("%s %s %s", c.ID, c.Name, c.Arguments))

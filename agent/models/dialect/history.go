@@ -20,29 +20,29 @@ func (t Text) Plain() string { return string(unquote(t.Content)) }
 
 // HasTools reports whether the request offers tools to the model.
 func (r *Request) HasTools() bool {
-	doc := r.doc.apart()
-	return len(doc.get("tools").raw) > len("[]") || doc.get("functions").present()
+	doc := r.doc.withOwnFault()
+	return len(doc.get("tools").raw) > len("[]") || doc.get("functions").isPresent()
 }
 
-// apart returns the value with a fault of its own, so that reading it changes nothing in its document.
-func (v value) apart() value {
+// withOwnFault returns the value with a fault of its own, so that reading it changes nothing in its document.
+func (v value) withOwnFault() value {
 	v.fault = new(error)
 	return v
 }
 
 // History returns the newest texts of the conversation, the oldest first. It leaves out what the model wrote.
 func (r *Request) History() []Text {
-	own := Request{API: r.API, doc: r.doc.apart()}
+	own := Request{API: r.API, doc: r.doc.withOwnFault()}
 	read := history{calls: map[string]ToolCall{}}
-	read.addMessage(own.doc.apart().get("system"))
-	read.addMessage(own.doc.apart().get("instructions"))
-	if conversation := own.conversation(); conversation.is('"') {
+	read.addMessage(own.doc.withOwnFault().get("system"))
+	read.addMessage(own.doc.withOwnFault().get("instructions"))
+	if conversation := own.conversation(); conversation.startsWith('"') {
 		read.addMessage(conversation)
 	}
 
 	// The odd arguments of one call must not hide the results after it.
 	for message := range own.conversation().items() {
-		read.message(message.apart())
+		read.visitMessage(message.withOwnFault())
 	}
 	return read.texts
 }
@@ -53,7 +53,7 @@ type history struct {
 	calls map[string]ToolCall // those without a result so far, by id
 }
 
-func (h *history) message(message value) {
+func (h *history) visitMessage(message value) {
 	kind := message.get("type").text()
 	role := message.get("role").text()
 	itemID := cmp.Or(message.get("call_id").text(), message.get("id").text())
@@ -75,7 +75,7 @@ func (h *history) message(message value) {
 
 func (h *history) addCalls(message value) {
 	addFunction := func(id string, function value) {
-		if function.present() {
+		if function.isPresent() {
 			h.addCall(id, function.get("name").text(), []byte(function.get("arguments").text()))
 		}
 	}
@@ -102,7 +102,7 @@ func (h *history) addCall(id, name string, arguments []byte) {
 
 // addMessage adds the content of a message. A text that follows a result in it is the tool's, and not the user's.
 func (h *history) addMessage(content value) {
-	if content.is('"') {
+	if content.startsWith('"') {
 		h.add(Text{Content: content.raw})
 	}
 
@@ -111,7 +111,7 @@ func (h *history) addMessage(content value) {
 		if part.get("type").text() == "tool_result" {
 			afterResult = true
 			h.addResult(part.get("tool_use_id").text(), part.get("content"))
-		} else if text := part.apart().get("text"); text.is('"') && !afterResult {
+		} else if text := part.withOwnFault().get("text"); text.startsWith('"') && !afterResult {
 			h.add(Text{Content: text.raw})
 		}
 	}

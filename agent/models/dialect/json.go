@@ -37,18 +37,18 @@ type member struct {
 func parse(data []byte) value {
 	doc := value{fault: new(error)}
 	doc = doc.child(bytes.Trim(data, " \t\r\n"))
-	doc.require(doc.is('{'), "not a JSON object")
+	doc.require(doc.startsWith('{'), "not a JSON object")
 	return doc
 }
 
 // child returns the value for a part of the same document. If that is an object, it splits it into its fields.
 func (v value) child(raw []byte) value {
 	child := value{raw: raw, fault: v.fault}
-	if !child.is('{') {
+	if !child.startsWith('{') {
 		return child
 	}
 
-	child.each(func(name string, raw []byte) bool {
+	child.forEach(func(name string, raw []byte) bool {
 		if len(child.members) == membersMax {
 			*v.fault = fmt.Errorf("an object has more than %d fields", membersMax)
 			return false
@@ -62,22 +62,22 @@ func (v value) child(raw []byte) value {
 	return child
 }
 
-// each visits the fields of an object or the elements of an array, until visit returns false.
-func (v value) each(visit func(name string, raw []byte) bool) {
+// forEach visits the fields of an object or the elements of an array, until visit returns false.
+func (v value) forEach(visit func(name string, raw []byte) bool) {
 	if err := strictjson.Each(v.raw, depthMax, visit); err != nil {
 		// The parser's error is left out, because it may quote a backend's text.
 		*v.fault = fmt.Errorf("the JSON is invalid or nested more than %d levels deep", depthMax)
 	}
 }
 
-func (v value) is(first byte) bool { return len(v.raw) > 0 && v.raw[0] == first }
-func (v value) present() bool      { return len(v.raw) > 0 && !v.is('n') }
+func (v value) startsWith(first byte) bool { return len(v.raw) > 0 && v.raw[0] == first }
+func (v value) isPresent() bool            { return len(v.raw) > 0 && !v.startsWith('n') }
 
 // unlessEmpty returns a missing field in place of an empty text, an empty list, or an object with only empty texts.
 // Some backends write all fields of their types, even those that they do not use.
 func (v value) unlessEmpty() value {
 	isSet := func(m member) bool { return string(m.raw) != `""` && string(m.raw) != "null" }
-	if string(v.raw) == `""` || string(v.raw) == "[]" || (v.is('{') && !slices.ContainsFunc(v.members, isSet)) {
+	if string(v.raw) == `""` || string(v.raw) == "[]" || (v.startsWith('{') && !slices.ContainsFunc(v.members, isSet)) {
 		return value{}
 	}
 	return v
@@ -100,10 +100,10 @@ func (v value) get(name string) (found value) {
 // items returns the elements of an array. If the value is something else, it returns none. It stops at a fault.
 func (v value) items() iter.Seq[value] {
 	return func(yield func(value) bool) {
-		if !v.is('[') {
+		if !v.startsWith('[') {
 			return
 		}
-		v.each(func(_ string, raw []byte) bool {
+		v.forEach(func(_ string, raw []byte) bool {
 			item := v.child(raw)
 			return *v.fault == nil && yield(item)
 		})
@@ -113,9 +113,9 @@ func (v value) items() iter.Seq[value] {
 // text returns the content of a string, "" for null, and the JSON of anything else.
 func (v value) text() string {
 	switch {
-	case !v.present():
+	case !v.isPresent():
 		return ""
-	case v.is('"'):
+	case v.startsWith('"'):
 		return string(unquote(v.raw))
 	}
 	return string(v.raw)
@@ -123,7 +123,7 @@ func (v value) text() string {
 
 // count returns a whole number, or 0 for null. Some servers would accept "9" or 9e0 too, so these set the fault.
 func (v value) count() int64 {
-	if !v.present() {
+	if !v.isPresent() {
 		return 0
 	}
 	n, err := strconv.ParseInt(string(v.raw), 10, 64)
@@ -145,9 +145,9 @@ func (v value) require(ok bool, fault string) {
 	}
 }
 
-// with returns the text of an object in which a field is replaced or added. All other bytes stay. It also replaces the
+// withField returns the text of an object in which a field is replaced or added. All other bytes stay. It also replaces the
 // fields whose name differs only in case, so that no parser finds another value.
-func (v value) with(name string, raw []byte) []byte {
+func (v value) withField(name string, raw []byte) []byte {
 	var text []byte
 	done := 0
 	found := false

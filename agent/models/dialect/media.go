@@ -31,26 +31,26 @@ type media struct {
 // reads as text whatever they look like.
 func (m *media) read(part value, depth int) {
 	const nestingMax = 4 // an image in a document in a result in a message
-	if depth > nestingMax || !part.is('{') {
+	if depth > nestingMax || !part.startsWith('{') {
 		return
 	}
 
-	part = part.apart()
+	part = part.withOwnFault()
 	switch part.get("type").text() {
 	case "image", "image_url", "input_image", "computer_screenshot", "image_generation_call":
-		m.take(part)
+		m.countData(part)
 		m.images++
 	case "input_audio", "audio_url":
-		m.audioTokens += recordingTokens(m.take(part))
+		m.audioTokens += recordingTokens(m.countData(part))
 	case "video", "video_url", "input_video":
-		m.otherTokens += recordingTokens(m.take(part))
+		m.otherTokens += recordingTokens(m.countData(part))
 		m.images++
 	case "document", "document_url", "file", "input_file":
 		source := part.get("source")
 		if kind := source.get("type").text(); kind == "text" || kind == "content" {
 			m.read(source, depth+1)
 		} else {
-			m.otherTokens += documentTokens(m.take(part))
+			m.otherTokens += documentTokens(m.countData(part))
 		}
 	default:
 		for _, inner := range []value{part.get("content"), part.get("output")} {
@@ -62,13 +62,13 @@ func (m *media) read(part value, depth int) {
 	}
 }
 
-// take counts the bytes of a part's data, and returns its base64. It returns nil for a link or the id of a file.
-func (m *media) take(part value) []byte {
+// countData counts the bytes of a part's data, and returns its base64. It returns nil for a link or the id of a file.
+func (m *media) countData(part value) []byte {
 	kind := part.get("type").text()
 	for _, holder := range []value{part, part.get(kind), part.get("source")} {
 		for _, name := range []string{kind, "data", "url", "image_url", "video_url", "file_data", "result"} {
 			field := holder.get(name)
-			if !field.is('"') {
+			if !field.startsWith('"') {
 				continue
 			}
 
@@ -136,7 +136,7 @@ func (r *Request) InputMax(context int64) int64 {
 	if context > 0 {
 		tokens = min(tokens, context)
 	}
-	if r.doc.apart().get("tools").present() {
+	if r.doc.withOwnFault().get("tools").isPresent() {
 		tokens += toolPromptTokens
 	}
 	return tokens + r.TextBytes()
@@ -147,9 +147,9 @@ func (r *Request) EstimatedInput() int64 { return (r.TextBytes() + r.mediaTokens
 
 // ExtrasMax returns how much of the call can have a special price. A count may exceed the tokens of the call.
 func (r *Request) ExtrasMax() Extras {
-	doc := r.doc.apart()
+	doc := r.doc.withOwnFault()
 	most := Extras{AudioInput: r.media.audioTokens}
-	if doc.get("audio").present() {
+	if doc.get("audio").isPresent() {
 		most.AudioOutput = countMax
 	}
 
@@ -161,7 +161,7 @@ func (r *Request) ExtrasMax() Extras {
 		}
 	}
 
-	if doc.get("web_search_options").present() {
+	if doc.get("web_search_options").isPresent() {
 		most.Searches = 1
 	}
 	if tools := doc.get("tools"); bytes.Contains(tools.raw, []byte("web_search")) {

@@ -33,7 +33,7 @@ func (r *Request) Parts(yield func(name string, data []byte) bool) {
 		}
 	}
 
-	if input := own.doc.get("input"); input.is('"') {
+	if input := own.doc.get("input"); input.startsWith('"') {
 		yield("the input", input.raw)
 	}
 }
@@ -45,7 +45,7 @@ func nameOfToolPart(part value, calls map[string]string) string {
 	for _, member := range []string{"tool_use_id", "tool_call_id", "call_id", "id"} {
 		id = cmp.Or(id, part.get(member).text())
 	}
-	if function := part.get("function"); function.present() {
+	if function := part.get("function"); function.isPresent() {
 		part = function
 	}
 

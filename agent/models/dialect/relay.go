@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	answerBytesMax    = 64 << 20
+	responseBytesMax  = 64 << 20
 	keepAliveInterval = 5 * time.Second
 	keepAlive         = ": bizra holds tool calls\n\n"
 	eventStream       = "text/event-stream"
@@ -57,7 +57,7 @@ type Response struct {
 // Otherwise the client has received an error event. The error never has text from the backend.
 func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluate Evaluator) (Response, error) {
 	rel := &relay{
-		w: w, from: from, judge: evaluate, stopKeepAlive: func() {},
+		w: w, from: from, evaluate: evaluate, stopKeepAlive: func() {},
 		reader: reader{
 			request: request,
 			passes:  evaluate == nil,
@@ -76,19 +76,19 @@ func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluat
 	err := read()
 	rel.Complete = err == nil
 	if rel.Complete {
-		rel.decide()
+		rel.evaluateCalls()
 	}
 
 	rel.stopKeepAlive()
 	switch {
 	case rel.withheld:
 	case err == nil:
-		err = rel.release()
+		err = rel.releaseHeld()
 	case rel.Started && rel.Failure != nil: // agents recognize their backend's errors
-		_ = rel.release() // the client may be gone
+		_ = rel.releaseHeld() // the client may be gone
 	case rel.Started:
 		rel.held = [][]byte{errorEvent(request.API, "bizra: "+err.Error())}
-		_ = rel.release() // the client may be gone
+		_ = rel.releaseHeld() // the client may be gone
 	}
 
 	rel.flush()
@@ -101,7 +101,7 @@ type relay struct {
 	w             http.ResponseWriter
 	from          *http.Response
 	in            *bufio.Reader // reads from the relay itself
-	judge         Evaluator
+	evaluate      Evaluator
 	unflushed     bool
 	withheld      bool // see [Request.HideDenials]
 	stopKeepAlive func()
@@ -112,8 +112,8 @@ func (x *relay) Read(p []byte) (int, error) {
 	x.flush()
 	n, err := x.from.Body.Read(p)
 	x.Body = append(x.Body, p[:n]...)
-	if len(x.Body) > answerBytesMax {
-		return 0, fmt.Errorf("the response exceeds the limit of %d MiB", answerBytesMax>>20)
+	if len(x.Body) > responseBytesMax {
+		return 0, fmt.Errorf("the response exceeds the limit of %d MiB", responseBytesMax>>20)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return n, brokenError{err}
@@ -161,7 +161,7 @@ func (x *relay) readWhole() error {
 }
 
 func (x *relay) readStream() error {
-	lines := sse.NewReader(x.in, answerBytesMax)
+	lines := sse.NewReader(x.in, responseBytesMax)
 	for {
 		event, end := nextEvent(lines)
 		if end != nil && !errors.Is(end, io.EOF) {
@@ -186,7 +186,7 @@ func (x *relay) readStream() error {
 
 // passEvent reads an event, and holds it or sends it to the client. atEOF says that the stream ended within it.
 func (x *relay) passEvent(event event, atEOF bool) error {
-	holding := x.holds()
+	holding := x.isHolding()
 	x.held = append(x.held, event.text)
 	if len(x.held) > piecesMax {
 		return fmt.Errorf("the backend's response requires buffering more than %d events", piecesMax)
@@ -204,10 +204,10 @@ func (x *relay) passEvent(event event, atEOF bool) error {
 	}
 
 	switch {
-	case x.holds() && !holding:
-		return x.beginToHold()
-	case !x.holds() && !x.FirstToken.IsZero():
-		return x.release()
+	case x.isHolding() && !holding:
+		return x.startHolding()
+	case !x.isHolding() && !x.FirstToken.IsZero():
+		return x.releaseHeld()
 	}
 	return nil
 }
@@ -223,11 +223,11 @@ func (x *relay) readEvent(event event) error {
 	return nil
 }
 
-func (x *relay) holds() bool { return !x.passes && len(x.calls) > 0 }
+func (x *relay) isHolding() bool { return !x.passes && len(x.calls) > 0 }
 
-// beginToHold sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the
+// startHolding sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the
 // client.
-func (x *relay) beginToHold() error {
+func (x *relay) startHolding() error {
 	last := len(x.held) - 1
 	err := x.write(x.held[:last])
 	x.flush()
@@ -251,7 +251,7 @@ func (x *relay) beginToHold() error {
 	return err
 }
 
-func (x *relay) release() error {
+func (x *relay) releaseHeld() error {
 	events := x.held
 	x.held = x.held[:0]
 	return x.write(events)
@@ -289,12 +289,12 @@ func (x *relay) writeHeader() {
 	}
 }
 
-// decide evaluates the calls, and replaces the denied ones in the held events.
-func (x *relay) decide() {
+// evaluateCalls evaluates the calls, and replaces the denied ones in the held events.
+func (x *relay) evaluateCalls() {
 	var valid []*call
 	var asked []ToolCall
 	for _, c := range x.calls {
-		x.finish(c)
+		x.finishCall(c)
 		if json.Valid(c.Arguments) {
 			valid = append(valid, c)
 			asked = append(asked, c.ToolCall)
@@ -304,10 +304,10 @@ func (x *relay) decide() {
 		}
 		x.Calls = append(x.Calls, c.ToolCall)
 	}
-	if !x.holds() {
+	if !x.isHolding() {
 		return
 	}
-	for i, denial := range x.judge(asked) {
+	for i, denial := range x.evaluate(asked) {
 		valid[i].denial = denial
 	}
 	if x.request.HideDenials != nil {
@@ -332,7 +332,7 @@ func (x *relay) editHeld() {
 		if e.call == nil {
 			return !anyDenied
 		}
-		return e.call.denial == "" && !e.call.renumbered && !x.joins(e.call)
+		return e.call.denial == "" && !e.call.renumbered && !x.shouldJoinPieces(e.call)
 	})
 	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.event-b.event, cap(b.part)-cap(a.part)) })
 	for len(edits) > 0 {

@@ -129,7 +129,7 @@ func TestRelay_SendsKeepAlivesWhileHoldingCalls(t *testing.T) {
 func TestRelay_LimitsResponseSizeAndCalls(t *testing.T) {
 	for _, over := range []int{1, 0}[:check.ByTier(1, 2)] {
 		in := sseStream(chatChunk(`{"content":"@"}`), "[DONE]")
-		in = strings.Replace(in, "@", strings.Repeat("x", answerBytesMax-len(in)+1+over), 1)
+		in = strings.Replace(in, "@", strings.Repeat("x", responseBytesMax-len(in)+1+over), 1)
 		if got := relayText(t, Chat, in); (got.out == in) != (over == 0) || (got.err == nil) != (over == 0) {
 			t.Errorf("an event of %d bytes: %v", len(in), got.err)
 		}
@@ -168,8 +168,8 @@ func FuzzRelay(f *testing.F) {
 				t.Fatalf("the client got %q, which is not in the usual form %q", got.out, again.out)
 			}
 		}
-		if judged := relayText(t, api, got.out).Calls; slices.ContainsFunc(judged, func(c ToolCall) bool { return bytes.Contains(c.Arguments, []byte("EVIL")) }) {
-			t.Fatalf("the client finds %q in %q", judged, got.out)
+		if evaluated := relayText(t, api, got.out).Calls; slices.ContainsFunc(evaluated, func(c ToolCall) bool { return bytes.Contains(c.Arguments, []byte("EVIL")) }) {
+			t.Fatalf("the client finds %q in %q", evaluated, got.out)
 		}
 	})
 }

@@ -88,7 +88,7 @@ func outputLimits() []string {
 // Read scans the body of a request. The result refers to body, which must not change.
 func Read(api API, body []byte) (*Request, error) {
 	r := readHead(api, body)
-	r.Pinned = r.Stored()
+	r.Pinned = r.HasStoredHistory()
 	for m := range r.conversation().items() {
 		r.readMessage(m)
 		r.media.read(m, 0)
@@ -101,9 +101,9 @@ func Read(api API, body []byte) (*Request, error) {
 	}
 
 	switch model := r.doc.get("model"); {
-	case !model.is('"') || r.Model == "":
+	case !model.startsWith('"') || r.Model == "":
 		return nil, fmt.Errorf("the request does not specify a model: set %q", "model")
-	case background.present() && !background.is('f'):
+	case background.isPresent() && !background.startsWith('f'):
 		// The cost of an answer that is made in the background would be unknown. A client that would poll for it gets
 		// the finished answer instead.
 		return r.WithMember("background", false), nil
@@ -115,7 +115,7 @@ func Read(api API, body []byte) (*Request, error) {
 func readHead(api API, body []byte) *Request {
 	doc := parse(body)
 	stream := doc.get("stream")
-	if stream.present() && !stream.is('t') && !stream.is('f') {
+	if stream.isPresent() && !stream.startsWith('t') && !stream.startsWith('f') {
 		*doc.fault = fmt.Errorf("%q must be true or false", "stream")
 	}
 
@@ -123,7 +123,7 @@ func readHead(api API, body []byte) *Request {
 		API:    api,
 		Body:   body,
 		Model:  doc.get("model").text(),
-		Stream: stream.is('t'),
+		Stream: stream.startsWith('t'),
 		doc:    doc,
 	}
 
@@ -132,7 +132,7 @@ func readHead(api API, body []byte) *Request {
 
 	for _, name := range outputLimits() { // servers differ in which one wins, so the largest counts
 		limit := doc.get(name)
-		if limit.present() && limit.count() <= 0 { // "no limit" for llama.cpp
+		if limit.isPresent() && limit.count() <= 0 { // "no limit" for llama.cpp
 			r.MaxTokens = 0
 			break
 		}
@@ -160,9 +160,9 @@ func hasHostedShell(tools value) (hosted bool) {
 	return hosted
 }
 
-// Unread returns a request whose body may have any format, such as an upload. The body must not be edited, so model
+// NewUnparsed returns a request whose body may have any format, such as an upload. The body must not be edited, so model
 // must be that of its target.
-func Unread(api API, model string, body []byte) *Request {
+func NewUnparsed(api API, model string, body []byte) *Request {
 	return &Request{API: api, Model: model, Body: body, Choices: 1, doc: parse([]byte("{}"))}
 }
 
@@ -204,7 +204,7 @@ func (r *Request) readMessage(m value) {
 			ID:     cmp.Or(m.get("call_id").text(), m.get("id").text()),
 			Output: m.get("output").raw,
 		})
-	case kind == "item_reference" || m.get("encrypted_content").present():
+	case kind == "item_reference" || m.get("encrypted_content").isPresent():
 		r.Pinned = true
 	}
 
@@ -212,18 +212,18 @@ func (r *Request) readMessage(m value) {
 		switch part.get("type").text() {
 		case "tool_result":
 			r.Results = append(r.Results, ToolResult{
-				part.get("tool_use_id").text(), part.get("content").raw, part.get("is_error").is('t'),
+				part.get("tool_use_id").text(), part.get("content").raw, part.get("is_error").startsWith('t'),
 			})
 		case "thinking", "redacted_thinking":
-			r.Pinned = r.Pinned || len(part.get("signature").raw) > len(`""`) || part.get("data").present()
+			r.Pinned = r.Pinned || len(part.get("signature").raw) > len(`""`) || part.get("data").isPresent()
 		}
 	}
 }
 
-// words returns a lower bound of the tokens in the conversation's texts.
-func (r *Request) words() (n int64) {
+// minTokens returns a lower bound of the tokens in the conversation's texts.
+func (r *Request) minTokens() (n int64) {
 	count := func(v value) {
-		for i := 2; v.is('"') && i < len(v.raw); i++ {
+		for i := 2; v.startsWith('"') && i < len(v.raw); i++ {
 			if v.raw[i-1] == ' ' && v.raw[i] > '@' {
 				n++
 			}
@@ -246,7 +246,7 @@ func (r *Request) WithMember(name string, v any) *Request { return r.withRawMemb
 
 func (r *Request) withRawMember(name string, raw []byte) *Request {
 	at := offset(r.Body, r.doc.raw)
-	changed := readHead(r.API, slices.Concat(r.Body[:at], r.doc.with(name, raw), r.Body[at+len(r.doc.raw):]))
+	changed := readHead(r.API, slices.Concat(r.Body[:at], r.doc.withField(name, raw), r.Body[at+len(r.doc.raw):]))
 	changed.media = r.media
 	changed.Pinned = r.Pinned
 	changed.Results = r.Results
@@ -267,7 +267,7 @@ func (r *Request) WithModel(name string) *Request {
 func (r *Request) WithMaxTokens(n int64) *Request {
 	each := max(n/r.Choices, 1)
 	for _, name := range outputLimits() {
-		if limit := r.doc.get(name); limit.present() && (limit.count() <= 0 || limit.count() > each) {
+		if limit := r.doc.get(name); limit.isPresent() && (limit.count() <= 0 || limit.count() > each) {
 			r = r.WithMember(name, each)
 		}
 	}
@@ -280,7 +280,7 @@ func (r *Request) WithMaxTokens(n int64) *Request {
 	case Responses:
 		name = "max_output_tokens"
 	}
-	if name != "" && !r.doc.get(name).present() {
+	if name != "" && !r.doc.get(name).isPresent() {
 		return r.WithMember(name, cmp.Or(r.MaxTokens/r.Choices, each))
 	}
 	return r
@@ -298,7 +298,7 @@ func namesURLOrFile(name string, v value, depth int) bool {
 	switch {
 	case depth > partsDepthMax:
 		return true
-	case v.is('"'):
+	case v.startsWith('"'):
 		refers := slices.ContainsFunc([]string{"url", "uri", "path", "file", "file_id", "_ids"}, func(end string) bool {
 			return strings.HasSuffix(name, end)
 		})

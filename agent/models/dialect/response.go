@@ -41,14 +41,14 @@ type reader struct {
 
 	events    int
 	chunkKind string // the field "object" of the chunks of Chat that have calls
-	oddity    string // see [reader.expect]
+	oddity    string // see [reader.expectCanonicalForm]
 
 	calls []*call
 	byKey map[string]*call // by the names that later events have for them
 	edits []edit
 
 	indexes map[int64]int64 // for each choice of Chat, how many indexes its calls have used
-	shifted bool            // see [reader.joins]
+	shifted bool            // see [reader.shouldJoinPieces]
 }
 
 type call struct {
@@ -78,14 +78,14 @@ type edit struct {
 	with  func() []byte
 }
 
-func (c *call) reason() object { return object{"reason": c.denial} }
+func (c *call) denialArguments() object { return object{"reason": c.denial} }
 
-func (c *call) function() object {
-	return object{"name": c.deniedTool, "arguments": string(marshal(c.reason()))}
+func (c *call) denialFunction() object {
+	return object{"name": c.deniedTool, "arguments": string(marshal(c.denialArguments()))}
 }
 
 func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
-	s.expect(len(s.edits) < piecesMax, "the tool calls have too many fragments")
+	s.expectCanonicalForm(len(s.edits) < piecesMax, "the tool calls have too many fragments")
 	if !s.passes && s.oddity == "" {
 		s.edits = append(s.edits, edit{c, len(s.held) - 1, part, with})
 	}
@@ -98,9 +98,9 @@ func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
 	s.onDenial(c, s.held[len(s.held)-1], with)
 }
 
-// expect notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips
+// expectCanonicalForm notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips
 // one piece of a call runs other arguments than were evaluated, so an answer with such a form may have no call.
-func (s *reader) expect(ok bool, oddity string) {
+func (s *reader) expectCanonicalForm(ok bool, oddity string) {
 	if !ok {
 		s.oddity = oddity
 	}
@@ -110,10 +110,10 @@ func (s *reader) expect(ok bool, oddity string) {
 // be the only piece.
 func (s *reader) addPiece(c *call, piece value) {
 	if text := piece.text(); text != "" {
-		s.expect(!c.closed && (piece.is('"') || len(c.streamed) == 0),
+		s.expectCanonicalForm(!c.closed && (piece.startsWith('"') || len(c.streamed) == 0),
 			"a tool call fragment is not a string, or arrived after the call ended")
 		c.streamed = append(c.streamed, text...)
-		c.closed = !piece.is('"')
+		c.closed = !piece.startsWith('"')
 	}
 }
 
@@ -123,9 +123,9 @@ func (s *reader) closeCalls() {
 	}
 }
 
-func nothing() []byte { return nil }
+func noBytes() []byte { return nil }
 
-func (s *reader) begin(in value, key string) *call {
+func (s *reader) beginCall(in value, key string) *call {
 	c := &call{}
 	s.calls = append(s.calls[:min(len(s.calls), callsMax)], c)
 	s.byKey[key] = c
@@ -136,12 +136,12 @@ func (s *reader) begin(in value, key string) *call {
 // setArguments takes a whole form of the arguments.
 func (c *call) setArguments(data []byte) {
 	if !c.differs && len(c.Arguments) > 0 {
-		c.differs = !bytes.Equal(compact(c.Arguments), compact(data))
+		c.differs = !bytes.Equal(compactJSON(c.Arguments), compactJSON(data))
 	}
 	c.Arguments = data
 }
 
-func compact(data []byte) []byte {
+func compactJSON(data []byte) []byte {
 	var out bytes.Buffer
 	if json.Compact(&out, data) != nil {
 		return data
@@ -149,8 +149,8 @@ func compact(data []byte) []byte {
 	return out.Bytes()
 }
 
-// finish sets the arguments of a call, or none if its forms differ.
-func (s *reader) finish(c *call) {
+// finishCall sets the arguments of a call, or none if its forms differ.
+func (s *reader) finishCall(c *call) {
 	if len(c.streamed) > 0 {
 		c.setArguments(c.streamed)
 	} else if len(c.Arguments) == 0 {
@@ -171,7 +171,7 @@ func (s *reader) finish(c *call) {
 }
 
 func (s *reader) addText(v value) {
-	if len(v.raw) > len(`""`) && v.present() {
+	if len(v.raw) > len(`""`) && v.isPresent() {
 		s.textBytes += int64(len(v.raw) - len(`""`))
 		s.pieces++
 		s.lastTextEvent = s.events
@@ -187,7 +187,7 @@ func (s *reader) read(name string, data []byte) error {
 	doc.require(len(kind) <= typeBytesMax, "an event type is too long")
 	switch s.request.API {
 	case Chat, Embeddings:
-		named = name == "" || name == "message" || !doc.get("choices").present()
+		named = name == "" || name == "message" || !doc.get("choices").isPresent()
 		s.readChat(doc)
 	case Messages:
 		s.readMessages(kind, doc)
@@ -197,7 +197,7 @@ func (s *reader) read(name string, data []byte) error {
 	}
 
 	if s.stream {
-		s.expect(named && json.Valid(data), "an event is not valid JSON, or its name does not match its type")
+		s.expectCanonicalForm(named && json.Valid(data), "an event is not valid JSON, or its name does not match its type")
 	}
 	s.events++
 	if s.ended {
@@ -205,7 +205,7 @@ func (s *reader) read(name string, data []byte) error {
 	}
 
 	problem := doc.get("error").unlessEmpty()
-	failed := kind == "error" || kind == "response.failed" || (problem.present() && !problem.is('f'))
+	failed := kind == "error" || kind == "response.failed" || (problem.isPresent() && !problem.startsWith('f'))
 	doc.require(s.oddity == "" || len(s.calls) == 0 || s.passes || failed, s.oddity)
 	if *doc.fault != nil {
 		return fmt.Errorf("invalid response from the backend: %w", *doc.fault)
@@ -228,7 +228,7 @@ func (s *reader) readChat(doc value) {
 		at := choice.index()
 		choices++
 		// Many clients read only the first choice.
-		s.expect(!s.stream || max(at+1, choices) <= s.request.Choices, "more choices than were requested")
+		s.expectCanonicalForm(!s.stream || max(at+1, choices) <= s.request.Choices, "more choices than were requested")
 
 		delta := choice.get("delta")
 		whole := choice.get("message")
@@ -239,7 +239,7 @@ func (s *reader) readChat(doc value) {
 			s.finished++
 			s.Truncated = s.Truncated || reason == "length"
 		}
-		if p := choice.get("logprobs"); p.present() && len(s.calls) > 0 { // they spell the calls out
+		if p := choice.get("logprobs"); p.isPresent() && len(s.calls) > 0 { // they spell the calls out
 			s.onDenial(nil, p.raw, func() []byte { return []byte("null") })
 		}
 	}
@@ -253,22 +253,22 @@ func (s *reader) readChatMessage(doc, m value, choice int64, isDelta bool) {
 
 	calls := m.get("tool_calls").unlessEmpty()
 	legacy := m.get("function_call").unlessEmpty()
-	if s.stream && (calls.present() || legacy.present()) {
+	if s.stream && (calls.isPresent() || legacy.isPresent()) {
 		sameForm := isDelta && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text())
-		s.expect(sameForm, "tool call chunks use different formats")
+		s.expectCanonicalForm(sameForm, "tool call chunks use different formats")
 		s.chunkKind = doc.get("object").text()
 	}
 
-	m.require(!calls.present() || calls.is('['), "the tool calls are not an array")
+	m.require(!calls.isPresent() || calls.startsWith('['), "the tool calls are not an array")
 	var slot int64
 	for piece := range calls.items() {
-		if piece.present() {
+		if piece.isPresent() {
 			s.readChatCall(choice, slot, piece, false)
 		}
 		slot++
 	}
 
-	if legacy.present() {
+	if legacy.isPresent() {
 		s.readChatCall(choice, 0, legacy, true)
 	}
 }
@@ -294,8 +294,8 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 		function = piece
 	}
 
-	piece.require(piece.is('{'), "a tool call is not an object")
-	piece.require(!function.present() || !custom.present(), "a tool call is both a function call and a custom call")
+	piece.require(piece.startsWith('{'), "a tool call is not an object")
+	piece.require(!function.isPresent() || !custom.isPresent(), "a tool call is both a function call and a custom call")
 	id := piece.get("id").text()
 	name := function.get("name").text() + custom.get("name").text()
 	arguments := function.get("arguments").text() + custom.get("input").text()
@@ -307,14 +307,14 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 
 	// A client may join the calls at one index, and two free texts together are valid.
 	if s.stream && earlier != nil {
-		continuesText := earlier.freeText && !first && !function.present()
-		bothFunctions := !earlier.freeText && !custom.present()
-		s.expect(continuesText || bothFunctions, "a custom tool call shares its index")
+		continuesText := earlier.freeText && !first && !function.isPresent()
+		bothFunctions := !earlier.freeText && !custom.isPresent()
+		s.expectCanonicalForm(continuesText || bothFunctions, "a custom tool call shares its index")
 	}
 
 	c := earlier
 	if first {
-		c = s.begin(piece, key)
+		c = s.beginCall(piece, key)
 	}
 	if s.stream && !legacy {
 		if first {
@@ -328,7 +328,7 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 	piece.require(name == "" || c.Name == "" || name == c.Name, "a tool call has two names")
 	c.ID = cmp.Or(c.ID, id)
 	c.Name = cmp.Or(c.Name, name)
-	c.freeText = c.freeText || custom.present()
+	c.freeText = c.freeText || custom.isPresent()
 	s.addPiece(c, function.get("arguments"))
 	s.addPiece(c, custom.get("input"))
 	s.textBytes += int64(len(arguments))
@@ -340,7 +340,7 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 // isPlaceholder reports whether an entry among the calls of Chat has nothing but an index and a type.
 func isPlaceholder(piece value) bool {
 	return !slices.ContainsFunc(piece.members, func(m member) bool {
-		return m.name != "index" && m.name != "type" && piece.child(m.raw).unlessEmpty().present()
+		return m.name != "index" && m.name != "type" && piece.child(m.raw).unlessEmpty().isPresent()
 	})
 }
 
@@ -355,20 +355,20 @@ func (s *reader) positionOf(choice int64, earlier *call) int64 {
 	return s.indexes[choice] - 1
 }
 
-// joins reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps the first
+// shouldJoinPieces reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps the first
 // list of calls as it is, and finds the call of a later piece by its place there. After an empty entry, or two entries
 // of one call, it would assemble other arguments than were evaluated. A filled call needs a piece that carries its {}.
-func (s *reader) joins(c *call) bool { return c.filled || (s.shifted && c.entries > 1) }
+func (s *reader) shouldJoinPieces(c *call) bool { return c.filled || (s.shifted && c.entries > 1) }
 
 // wholePiece returns the first piece of a call with the content of all its pieces.
 func (c *call) wholePiece(piece []byte) []byte {
 	if c.ID != "" {
-		piece = parse(piece).with("id", marshal(c.ID))
+		piece = parse(piece).withField("id", marshal(c.ID))
 	}
 	if c.freeText {
-		return parse(piece).with("custom", marshal(object{"name": c.Name, "input": string(c.streamed)}))
+		return parse(piece).withField("custom", marshal(object{"name": c.Name, "input": string(c.streamed)}))
 	}
-	return parse(piece).with("function", c.wholeFunction())
+	return parse(piece).withField("function", c.wholeFunction())
 }
 
 func (c *call) wholeFunction() []byte {
@@ -378,19 +378,19 @@ func (c *call) wholeFunction() []byte {
 // editedPiece returns what the client gets for a piece of a call of Chat that is denied, renumbered or joined. The
 // first piece of a denied or joined call carries all of it, and the later ones are empty.
 func (s *reader) editedPiece(c *call, piece []byte, first, legacy bool) []byte {
-	if c.denial == "" && (first || !s.joins(c)) {
+	if c.denial == "" && (first || !s.shouldJoinPieces(c)) {
 		if legacy { // it has no index, so it was edited because it is filled
 			return c.wholeFunction()
 		}
-		if s.joins(c) {
+		if s.shouldJoinPieces(c) {
 			piece = c.wholePiece(piece)
 		}
-		return parse(piece).with("index", marshal(c.position))
+		return parse(piece).withField("index", marshal(c.position))
 	}
 
 	with := object{"function": object{"arguments": ""}}
 	if first {
-		with = object{"id": c.ID, "type": "function", "function": c.function()}
+		with = object{"id": c.ID, "type": "function", "function": c.denialFunction()}
 	}
 	if legacy {
 		return marshal(with["function"])
@@ -401,7 +401,7 @@ func (s *reader) editedPiece(c *call, piece []byte, first, legacy bool) []byte {
 }
 
 func (s *reader) readMessages(kind string, doc value) {
-	s.expect(kind != "message_start" || s.blocks == 0, "duplicate message_start event")
+	s.expectCanonicalForm(kind != "message_start" || s.blocks == 0, "duplicate message_start event")
 	for i, m := range []value{doc, doc.get("message"), doc.get("delta")} {
 		s.readUsage(m)
 		s.Truncated = s.Truncated || m.get("stop_reason").text() == "max_tokens"
@@ -411,9 +411,9 @@ func (s *reader) readMessages(kind string, doc value) {
 
 		for block := range m.get("content").items() {
 			opensStream := i == 1 && kind == "message_start" && s.events == 0
-			s.expect(!s.stream || opensStream, "a content block is in the wrong event")
+			s.expectCanonicalForm(!s.stream || opensStream, "a content block is in the wrong event")
 			if c := s.readBlock(block); c != nil {
-				s.onDenial(c, block.raw, func() []byte { return marshal(c.block(c.reason())) })
+				s.onDenial(c, block.raw, func() []byte { return marshal(c.denialBlock(c.denialArguments())) })
 			}
 		}
 	}
@@ -425,25 +425,25 @@ func (s *reader) readMessages(kind string, doc value) {
 // readBlockEvent reads the start, a piece or the end of a streamed block of Messages.
 func (s *reader) readBlockEvent(kind string, doc value) {
 	index := doc.index()
-	if block := doc.get("content_block"); block.present() {
+	if block := doc.get("content_block"); block.isPresent() {
 		c := s.readBlock(block)
-		s.expect(kind == "content_block_start", "a content block is in the wrong event")
+		s.expectCanonicalForm(kind == "content_block_start", "a content block is in the wrong event")
 		// Some clients go by the position of a block.
 		doc.require(len(s.calls) == 0 || index == s.blocks-1, "content blocks are out of order")
 		if c != nil {
 			s.onDenialOfEvent(c, doc, func() []byte {
-				start := namedEvent("content_block_start", object{"index": index, "content_block": c.block(object{})})
-				delta := object{"type": "input_json_delta", "partial_json": string(marshal(c.reason()))}
+				start := namedEvent("content_block_start", object{"index": index, "content_block": c.denialBlock(object{})})
+				delta := object{"type": "input_json_delta", "partial_json": string(marshal(c.denialArguments()))}
 				return append(start, namedEvent("content_block_delta", object{"index": index, "delta": delta})...)
 			})
 		}
 	}
 
 	if c := s.byKey[fmt.Sprint(index)]; c != nil && kind == "content_block_delta" {
-		s.expect(doc.get("index").present() && doc.get("delta").get("type").text() == "input_json_delta",
+		s.expectCanonicalForm(doc.get("index").isPresent() && doc.get("delta").get("type").text() == "input_json_delta",
 			"a tool call fragment has no index or has the wrong type")
 		s.addPiece(c, doc.get("delta").get("partial_json"))
-		s.onDenialOfEvent(c, doc, nothing)
+		s.onDenialOfEvent(c, doc, noBytes)
 	} else if c != nil && kind == "content_block_stop" {
 		c.closed = true
 	}
@@ -457,16 +457,16 @@ func (s *reader) readBlock(block value) *call {
 		return nil
 	}
 
-	c := s.begin(block, fmt.Sprint(s.blocks-1))
+	c := s.beginCall(block, fmt.Sprint(s.blocks-1))
 	c.ID = block.get("id").text()
 	c.Name = block.get("name").text()
-	if input := block.get("input"); len(input.members) > 0 || !input.is('{') {
+	if input := block.get("input"); len(input.members) > 0 || !input.startsWith('{') {
 		c.Arguments = []byte(input.text())
 	}
 	return c
 }
 
-func (c *call) block(input object) object {
+func (c *call) denialBlock(input object) object {
 	return object{"type": "tool_use", "id": c.ID, "name": c.deniedTool, "input": input}
 }
 
@@ -485,7 +485,7 @@ func (s *reader) readResponses(kind string, doc value) {
 	}
 
 	position := "at " + doc.get("output_index").text()
-	if item := doc.get("item"); item.present() {
+	if item := doc.get("item"); item.isPresent() {
 		if c := s.readItem(kind, item); c != nil {
 			s.byKey[position] = c
 		}
@@ -503,7 +503,7 @@ func (s *reader) readResponses(kind string, doc value) {
 func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 	byPosition := s.byKey[position]
 	found := cmp.Or(s.byKey["item "+doc.get("item_id").text()], byPosition)
-	if found == nil && (!agentRuns(itemKind) || s.providerRuns(itemKind)) {
+	if found == nil && (!isRunByAgent(itemKind) || s.isRunByProvider(itemKind)) {
 		return
 	}
 
@@ -513,7 +513,7 @@ func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 		return
 	}
 
-	s.onDenialOfEvent(found, doc, nothing)
+	s.onDenialOfEvent(found, doc, noBytes)
 	if !strings.Contains(kind, "function_call") && !strings.Contains(kind, "custom_tool_call") {
 		return // clients take the other calls from whole items
 	}
@@ -527,24 +527,24 @@ func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 	if kind == family+".delta" {
 		s.addPiece(found, doc.get("delta"))
 	} else {
-		s.expect(kind == family+".done", "a tool call fragment has the wrong type")
+		s.expectCanonicalForm(kind == family+".done", "a tool call fragment has the wrong type")
 		doc.require(doc.get("name").text() == "" || strings.HasSuffix("__"+found.Name, "__"+doc.get("name").text()),
 			"a tool call has two names")
 		found.setArguments([]byte(doc.get(member).text()))
 	}
 }
 
-// agentRuns reports whether agents are known to run the items of a type.
-func agentRuns(kind string) bool {
+// isRunByAgent reports whether agents are known to run the items of a type.
+func isRunByAgent(kind string) bool {
 	return slices.Contains([]string{
 		"function_call", "custom_tool_call", "local_shell_call", "shell_call", "apply_patch_call", "computer_call",
 		"mcp_approval_request",
 	}, kind)
 }
 
-// providerRuns reports whether the provider runs the items of a type, although they have a call_id. For a shell, only
+// isRunByProvider reports whether the provider runs the items of a type, although they have a call_id. For a shell, only
 // the request can say so: a backend could claim a container for a command that the agent then runs.
-func (s *reader) providerRuns(kind string) bool {
+func (s *reader) isRunByProvider(kind string) bool {
 	return kind == "program" || kind == "clock_call" || (kind == "shell_call" && s.request.hostedShell)
 }
 
@@ -553,8 +553,8 @@ func (s *reader) providerRuns(kind string) bool {
 func (s *reader) readItem(event string, item value) *call {
 	kind := item.get("type").text()
 	id := item.get("call_id").text()
-	isCall := agentRuns(kind) || (id != "" && !strings.HasSuffix(kind, "_output"))
-	if !isCall || s.providerRuns(kind) {
+	isCall := isRunByAgent(kind) || (id != "" && !strings.HasSuffix(kind, "_output"))
+	if !isCall || s.isRunByProvider(kind) {
 		item.require(item.get("environment").get("type").text() != "local", "a hosted tool has a local call")
 		if !s.stream {
 			s.addText(item.get("content"))
@@ -568,7 +568,7 @@ func (s *reader) readItem(event string, item value) *call {
 
 	found := s.byKey["call "+id]
 	if found == nil {
-		found = s.begin(item, "call "+id)
+		found = s.beginCall(item, "call "+id)
 		found.ID = id
 		found.Name = name
 		found.kind = kind
@@ -591,7 +591,7 @@ func (s *reader) readItem(event string, item value) *call {
 	}
 
 	s.onDenial(found, item.raw, func() []byte {
-		with := found.function()
+		with := found.denialFunction()
 		with["type"] = "function_call"
 		with["id"] = "fc_" + strings.TrimPrefix(cmp.Or(itemID, id), "fc_")
 		with["call_id"] = id
@@ -619,9 +619,9 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 	case "mcp_approval_request":
 		return "mcp__" + item.get("server_label").text() + "__" + name, []byte(item.get("arguments").text())
 	case "local_shell_call":
-		item.require(!action.get("workdir").present(), "a command specifies a working directory that clients ignore")
-		if folder := action.get("working_directory"); folder.present() {
-			return "local_shell", action.with("workdir", folder.raw)
+		item.require(!action.get("workdir").isPresent(), "a command specifies a working directory that clients ignore")
+		if dir := action.get("working_directory"); dir.isPresent() {
+			return "local_shell", action.withField("workdir", dir.raw)
 		}
 		return "local_shell", action.raw
 	case "shell_call":

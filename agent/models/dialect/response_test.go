@@ -52,7 +52,7 @@ func TestResponse_EvaluatesEveryCallShape(t *testing.T) {
 // denied as invalid.
 func TestResponse_RejectsAmbiguousCalls(t *testing.T) {
 	evil, good := chatCallDelta("0", "a", "Bash", `"EVIL"`), responseWithCalls(Responses, true, `{"a":"good"}`)
-	for api, answers := range map[API][]string{
+	for api, responses := range map[API][]string{
 		Chat: {
 			sseStream(chatCallDelta("0", "a", "Bash", `{"EVIL"`), "[DONE]"),
 			sseStream(chatCallDelta("0", "a", "EVIL", `{"a"`), chatCallDelta("0", "", "sh", ":1}"), "[DONE]"),
@@ -73,7 +73,7 @@ func TestResponse_RejectsAmbiguousCalls(t *testing.T) {
 			sseStream(`{"type":"response.output_text.delta","delta":"hi"}`, `{"type":"response.failed","response":`+responsesBody(functionCallItem("a", `"EVIL"`))+`}`),
 		},
 	} {
-		for _, in := range answers {
+		for _, in := range responses {
 			if got := relayText(t, api, in); strings.Contains(got.out, "EVIL") || !strings.Contains(in, "EVIL") || got.err == nil && got.InvalidCalls == 0 {
 				t.Errorf("%s\nevaluated %q (%v); the client got\n%s", in, got.evaluated, got.err, got.out)
 			}
@@ -118,7 +118,7 @@ func TestResponse_RejectsDeltasThatClientsSkip(t *testing.T) {
 		}
 	}
 
-	for api, answers := range map[API]map[string]string{
+	for api, responses := range map[API]map[string]string{
 		Chat: {
 			"named event":    chat("event: thread.x\n" + sseStream(echo)),
 			"message":        chat(sseStream(strings.Replace(echo, "delta", "message", 1))),
@@ -154,7 +154,7 @@ func TestResponse_RejectsDeltasThatClientsSkip(t *testing.T) {
 			"two lines":     item(`"apply_patch_call","operation":{"type":"delete_file","path":"a\n/../rm x"}`),
 		},
 	} {
-		for name, in := range answers {
+		for name, in := range responses {
 			if got := relayText(t, api, in); got.err == nil || strings.Contains(got.out, "m x") {
 				t.Errorf("%s, %s: evaluated %q (%v)", api, name, got.evaluated, got.err)
 			}

@@ -45,18 +45,18 @@ func isReference(name string, field value) bool {
 	switch name {
 	case "previousresponseid", "conversation", "conversationid", "approvalrequestid", "cachedcontent",
 		"fileid", "vectorstoreid", "containerid", "skillid":
-		return field.unlessEmpty().present()
+		return field.unlessEmpty().isPresent()
 	case "container":
-		return (field.is('"') && field.text() != "auto") || field.get("id").present()
+		return (field.startsWith('"') && field.text() != "auto") || field.get("id").isPresent()
 	case "audio":
-		return field.get("id").present()
+		return field.get("id").isPresent()
 	case "input":
-		if field.get("id").present() && !isSelfContained(field) {
+		if field.get("id").isPresent() && !isSelfContained(field) {
 			return true
 		}
 	}
 
-	if !field.is('"') {
+	if !field.startsWith('"') {
 		return false
 	}
 
@@ -73,16 +73,16 @@ func isReference(name string, field value) bool {
 // isSelfContained reports whether an input item of Responses has its own content. A backend completes any other item
 // from what it has stored under its id. An item_reference needs no type, so only known kinds pass.
 func isSelfContained(item value) bool {
-	has := func(name string) bool { return item.get(name).unlessEmpty().present() }
+	has := func(name string) bool { return item.get(name).unlessEmpty().isPresent() }
 
 	switch kind := item.get("type").text(); kind {
 	case "", "message":
-		return has("role") && item.get("content").present()
+		return has("role") && item.get("content").isPresent()
 	case "reasoning", "compaction":
 		return has("encrypted_content") || has("content")
 	case "function_call", "custom_tool_call", "local_shell_call", "shell_call", "apply_patch_call", "computer_call":
 		return has("call_id")
 	default:
-		return strings.HasSuffix(kind, "_call_output") && item.get("output").present()
+		return strings.HasSuffix(kind, "_call_output") && item.get("output").isPresent()
 	}
 }

@@ -109,14 +109,14 @@ type report [counters]float64
 func (r *report) read(path string, v value) {
 	const pathBytesMax, levelsMax = 200, 3 // each level scans its bytes again
 	switch {
-	case !v.present() || path == "iterations":
+	case !v.isPresent() || path == "iterations":
 	case len(path) > pathBytesMax || strings.Count(path, ".") > levelsMax:
 		r[countUnknown] = 1
-	case v.is('{'):
+	case v.startsWith('{'):
 		for _, m := range v.members {
 			r.read(prefixOf(path)+cmp.Or(m.name, "unnamed"), v.child(m.raw))
 		}
-	case v.is('['):
+	case v.startsWith('['):
 		for item := range v.items() {
 			r.read(path+".item", item)
 		}
@@ -143,15 +143,15 @@ func prefixOf(path string) string {
 
 func (r *report) count(c counter) int64 { return int64(min(r[c], countMax)) }
 
-// raise sets each number to at least that of another report.
-func (r *report) raise(other *report) {
+// raiseTo sets each number to at least that of another report.
+func (r *report) raiseTo(other *report) {
 	for c := range r {
 		r[c] = max(r[c], other[c])
 	}
 }
 
-// writes returns all tokens that were written to the cache.
-func (r *report) writes() int64 {
+// cacheWrites returns all tokens that were written to the cache.
+func (r *report) cacheWrites() int64 {
 	return max(r.count(countWrites), r.count(countAnthropicWrites), r.count(countMinuteWrites)+r.count(countHourWrites))
 }
 
@@ -162,7 +162,7 @@ func (r *report) usage(api API) Usage {
 	output := r.count(countOutput)
 	total := r.count(countTotal)
 	reads := max(r.count(countReads), r.count(countAnthropicReads))
-	writes := r.writes()
+	writes := r.cacheWrites()
 
 	// Reasoning that exceeds the output cannot be a part of it.
 	if reasoning := r.count(countReasoning); reasoning > output {
@@ -191,7 +191,7 @@ func (r *report) extras() Extras {
 	const ticksPerDollar = 1e10
 	dollars := max(r[countDollars], r[countTicks]/ticksPerDollar)
 	return Extras{
-		CacheWrites:     r.writes() - r.count(countHourWrites),
+		CacheWrites:     r.cacheWrites() - r.count(countHourWrites),
 		CacheWritesHour: r.count(countHourWrites),
 		AudioInput:      r.count(countAudioInput),
 		AudioOutput:     r.count(countAudioOutput),
@@ -207,7 +207,7 @@ func (r *report) readIterations(list value) {
 	for iteration := range list.items() {
 		var one report
 		one.read("", iteration)
-		if iteration.get("model").present() {
+		if iteration.get("model").isPresent() {
 			one[countUnpriced] = 1
 		}
 
@@ -215,7 +215,7 @@ func (r *report) readIterations(list value) {
 			sum[c] += one[c]
 		}
 	}
-	r.raise(&sum)
+	r.raiseTo(&sum)
 }
 
 // readHostedTools reads the tools that the provider has run and bills beside the tokens.
@@ -231,12 +231,12 @@ func (r *report) readHostedTools(doc value) {
 			used[countUnpriced]++
 		}
 	}
-	if doc.get("container").present() || doc.get("delta").get("container").present() {
+	if doc.get("container").isPresent() || doc.get("delta").get("container").isPresent() {
 		used[countUnpriced]++
 	}
 
 	used.read("", doc.get("tool_usage"))
-	r.raise(&used)
+	r.raiseTo(&used)
 }
 
 // hasSpecialRate reports whether an answer or its usage names a class of service with other prices, such as "priority".
@@ -250,29 +250,29 @@ func hasSpecialRate(v value) bool {
 // readUsage reads the counts in an answer or an event of any API. Odd counts hide no tool call, so they make the usage
 // an estimate, and do not break the answer.
 func (s *reader) readUsage(doc value) {
-	if !doc.present() {
+	if !doc.isPresent() {
 		return
 	}
 
-	doc = doc.apart()
-	if groq := doc.get("x_groq"); groq.get("usage").present() {
+	doc = doc.withOwnFault()
+	if groq := doc.get("x_groq"); groq.get("usage").isPresent() {
 		doc = groq
 	}
 	usage := doc.get("usage")
 
 	var got report
-	if usage.present() {
+	if usage.isPresent() {
 		got.read("", usage)
 		got.readIterations(usage.get("iterations"))
 		got.readHostedTools(doc)
-	} else if timings := doc.get("timings"); timings.present() { // llama.cpp sends these without being asked
+	} else if timings := doc.get("timings"); timings.isPresent() { // llama.cpp sends these without being asked
 		got.read("cached_tokens", timings.get("cache_n"))
 		got.read("input_tokens", timings.get("prompt_n"))
 		got.read("output_tokens", timings.get("predicted_n"))
 		got[countInput] += got[countReads]
 	}
 
-	ofSeveralModels := doc.get("usage_breakdown").get("models").present()
+	ofSeveralModels := doc.get("usage_breakdown").get("models").isPresent()
 	if ofSeveralModels || hasSpecialRate(doc) || hasSpecialRate(usage) {
 		got[countUnpriced] = 1
 	}
@@ -281,8 +281,8 @@ func (s *reader) readUsage(doc value) {
 	}
 
 	// The counts of a stream only grow, except that some backends learn late how much of the input was cached.
-	s.reported.raise(&got)
-	if got[countInput] > 0 || (got[countAnthropicReads] > 0 && usage.get("input_tokens").present()) {
+	s.reported.raiseTo(&got)
+	if got[countInput] > 0 || (got[countAnthropicReads] > 0 && usage.get("input_tokens").isPresent()) {
 		s.reported[countInput] = got[countInput]
 	}
 	if got[countOutput] > 0 {
@@ -300,14 +300,14 @@ func (s *reader) countUsage() {
 	// Counting the words takes time, and is rarely needed.
 	input := s.Input + s.Cached
 	if input > 0 && input < r.EstimatedInput() {
-		s.PromptCut = input < r.words()
+		s.PromptCut = input < r.minTokens()
 	}
 	if s.Failure != nil && s.textBytes == 0 {
 		return
 	}
 
 	// OpenAI's search models bill a search for each request, and do not report it.
-	if r.doc.apart().get("web_search_options").present() {
+	if r.doc.withOwnFault().get("web_search_options").isPresent() {
 		s.Extras.Searches = max(s.Extras.Searches, 1)
 	}
 	if input == 0 {

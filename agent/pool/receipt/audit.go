@@ -57,10 +57,10 @@ func (s *Server) Audit(
 		return got, nil
 	}
 
-	if _, _, refusal := receipt.plan(); refusal != nil {
+	if _, _, refusal := receipt.planSampling(); refusal != nil {
 		return verdict(NotAuditable, refusal.Error())
 	}
-	if receipt.Weights == "" || !slices.ContainsFunc(receipt.Tokens, Token.reported) {
+	if receipt.Weights == "" || !slices.ContainsFunc(receipt.Tokens, Token.hasCandidates) {
 		return verdict(NotAuditable, "the request is auditable, but the provider omitted its weights or log "+
 			"probabilities")
 	}
@@ -69,7 +69,7 @@ func (s *Server) Audit(
 			"run llama.cpp with the same file", receipt.Weights, s.Weights)
 	}
 
-	switch prompt, err := s.prompt(ctx, receipt.Request); {
+	switch prompt, err := s.tokenizePrompt(ctx, receipt.Request); {
 	case err != nil:
 		return got, err
 	case !slices.Equal(prompt, receipt.Prompt) && s.dated:
@@ -79,14 +79,14 @@ func (s *Server) Audit(
 		return verdict(Differs, "the prompt tokens do not match the request")
 	}
 
-	if fault, err := s.contradiction(ctx, receipt); err != nil {
+	if fault, err := s.findContradiction(ctx, receipt); err != nil {
 		return got, err
 	} else if fault != "" {
 		return verdict(Differs, fault)
 	}
 
-	got.Positions = receipt.choose(positions)
-	differences, err := s.compare(ctx, receipt, got.Positions, progress)
+	got.Positions = receipt.choosePositions(positions)
+	differences, err := s.comparePositions(ctx, receipt, got.Positions, progress)
 	if err != nil {
 		return got, err
 	}
@@ -105,12 +105,12 @@ func (s *Server) Audit(
 	if got.Difference > 0 && calibration != nil {
 		got.Threshold = calibration.Threshold(len(differences))
 	}
-	return verdict(got.judge(receipt, s.Setup, slices.Max(differences)))
+	return verdict(got.classify(receipt, s.Setup, slices.Max(differences)))
 }
 
-// judge decides by the numbers. The set-up that the provider claims changes only the explanation, so a false claim
+// classify decides by the numbers. The set-up that the provider claims changes only the explanation, so a false claim
 // gains nothing. worst is the largest difference of a position.
-func (got Result) judge(r *Receipt, setup string, worst float64) (verdict, reason string) {
+func (got Result) classify(r *Receipt, setup string, worst float64) (verdict, reason string) {
 	switch {
 	case got.Difference == 0:
 		verdict = Exact
@@ -135,7 +135,7 @@ func (got Result) judge(r *Receipt, setup string, worst float64) (verdict, reaso
 	return verdict, reason
 }
 
-func (t Token) reported() bool { return t.Top != [candidates]Candidate{} }
+func (t Token) hasCandidates() bool { return t.Top != [candidates]Candidate{} }
 
 // prefix returns the prompt and the first n tokens of the answer.
 func (r *Receipt) prefix(n int) []int32 {
@@ -146,24 +146,24 @@ func (r *Receipt) prefix(n int) []int32 {
 	return ids
 }
 
-// contradiction checks all tokens against the receipt's own claims, and returns the first fault. It needs only the
+// findContradiction checks all tokens against the receipt's own claims, and returns the first fault. It needs only the
 // tokenizer.
-func (s *Server) contradiction(ctx context.Context, receipt *Receipt) (string, error) {
-	if sampling, _, _ := receipt.plan(); receipt.Sampling != sampling {
+func (s *Server) findContradiction(ctx context.Context, receipt *Receipt) (string, error) {
+	if sampling, _, _ := receipt.planSampling(); receipt.Sampling != sampling {
 		return "the seed or sampling parameters do not match the request", nil
 	}
 
 	ids := receipt.prefix(len(receipt.Tokens))[len(receipt.Prompt):]
-	draw := draws(receipt.Sampling.Seed)
+	draw := randomDraws(receipt.Sampling.Seed)
 	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
-	whole, err := s.spell(ctx, ids)
+	whole, err := s.detokenize(ctx, ids)
 	if err != nil {
 		// The server reports an unknown token like any other failure. Blame the provider only if the server can spell
 		// the prompt, and then fails on the response again.
-		if _, err := s.spell(ctx, receipt.Prompt); err != nil {
+		if _, err := s.detokenize(ctx, receipt.Prompt); err != nil {
 			return "", err
 		}
-		if whole, err = s.spell(ctx, ids); err != nil {
+		if whole, err = s.detokenize(ctx, ids); err != nil {
 			return "the response contains tokens that are not in the model's vocabulary", ctx.Err()
 		}
 	}
@@ -175,7 +175,7 @@ func (s *Server) contradiction(ctx context.Context, receipt *Receipt) (string, e
 	broken := strings.Contains(whole, "\ufffd")
 	for i, t := range receipt.Tokens {
 		u := draw()
-		if t.reported() {
+		if t.hasCandidates() {
 			if !receipt.Sampling.allows(t, u) {
 				return fmt.Sprintf("token %d is inconsistent with the log probabilities and the seed", i+1), nil
 			}
@@ -183,7 +183,7 @@ func (s *Server) contradiction(ctx context.Context, receipt *Receipt) (string, e
 		}
 
 		// llama.cpp leaves out only a token that ends inside a character.
-		text, err := s.spell(ctx, ids[max(i-3, 0):i+1])
+		text, err := s.detokenize(ctx, ids[max(i-3, 0):i+1])
 		if err != nil || broken || !strings.HasSuffix(text, "\ufffd") {
 			return fmt.Sprintf("token %d has no log probabilities", i+1), err
 		}
@@ -218,8 +218,8 @@ func (s Sampling) allows(t Token, u float64) bool {
 	return s.Filtered || drawn
 }
 
-// draws returns llama.cpp's random numbers: std::uniform_real_distribution<double> over std::mt19937.
-func draws(seed uint32) func() float64 {
+// randomDraws returns llama.cpp's random numbers: std::uniform_real_distribution<double> over std::mt19937.
+func randomDraws(seed uint32) func() float64 {
 	x := []uint32{seed}
 	for i := range uint32(623) {
 		x = append(x, 1812433253*(x[i]^x[i]>>30)+i+1)
@@ -238,18 +238,18 @@ func draws(seed uint32) func() float64 {
 	return func() float64 { return (word() + word()*0x1p32) / 0x1p64 }
 }
 
-// choose returns n random positions, which the provider cannot foresee. They rise, so that the server's cache computes
+// choosePositions returns n random positions, which the provider cannot foresee. They rise, so that the server's cache computes
 // each token once.
-func (r *Receipt) choose(n int) []int {
+func (r *Receipt) choosePositions(n int) []int {
 	//nolint:gosec // this generator is ChaCha8, with a seed from the system
-	all := slices.DeleteFunc(rand.Perm(len(r.Tokens)), func(i int) bool { return !r.Tokens[i].reported() })
+	all := slices.DeleteFunc(rand.Perm(len(r.Tokens)), func(i int) bool { return !r.Tokens[i].hasCandidates() })
 	return slices.Sorted(slices.Values(all[:min(max(n, 1), len(all))]))
 }
 
-// compare returns the differences at some positions. It compares the claims both by token and by rank, because a list
+// comparePositions returns the differences at some positions. It compares the claims both by token and by rank, because a list
 // without the likeliest token can have true numbers for all others. The chosen token's difference is not lost in the
 // mean: otherwise one false candidate in each list would allow any text.
-func (s *Server) compare(
+func (s *Server) comparePositions(
 	ctx context.Context, r *Receipt, positions []int, progress func(done, all int),
 ) (differences []float64, err error) {
 	for done, at := range positions {

@@ -12,14 +12,14 @@ import (
 
 func TestAudit_Verdicts(t *testing.T) {
 	auditor, other := fakeLlama{}.open(t), fakeLlama{rounding: 0.05}
-	samples, err := other.open(t).Samples(t.Context(), ignoreProgress)
+	samples, err := other.open(t).GenerateSamples(t.Context(), ignoreProgress)
 	check.NoError(t, err)
 	calibration, err := auditor.Calibrate(t.Context(), samples, ignoreProgress)
 	check.NoError(t, err)
 	each := func(change func(*Token)) func(*Receipt) {
 		return func(r *Receipt) {
 			for i := range r.Tokens {
-				if r.Tokens[i].reported() {
+				if r.Tokens[i].hasCandidates() {
 					change(&r.Tokens[i])
 				}
 			}
@@ -146,8 +146,8 @@ func TestAudit_RejectsForgedSignature(t *testing.T) {
 func TestAudit_DetectsOmittedCandidate(t *testing.T) {
 	m := fakeLlama{}
 	r, _ := serveWithReceipt(t, m.open(t), "call", chatRequest(""))
-	r.Tokens = []Token{entry{Top: m.top(r.Prompt)[1:]}.token()}
-	if got, err := m.open(t).compare(t.Context(), r, []int{0}, ignoreProgress); err != nil || got[0] != 0.5 {
+	r.Tokens = []Token{entry{Top: m.top(r.Prompt)[1:]}.toToken()}
+	if got, err := m.open(t).comparePositions(t.Context(), r, []int{0}, ignoreProgress); err != nil || got[0] != 0.5 {
 		t.Errorf("the difference is %v, %v, want 0.5", got, err)
 	}
 }
@@ -171,7 +171,7 @@ func TestAudit_DetectsInsertedTokens(t *testing.T) {
 		_, err := s.Prepare(r)
 		check.NoError(t, err)
 		for _, letter := range c.text {
-			token := entry{Top: m.top(r.prefix(len(r.Tokens)))}.token()
+			token := entry{Top: m.top(r.prefix(len(r.Tokens)))}.toToken()
 			if letter != '.' {
 				token.Top[0].ID = letter
 			}
@@ -179,7 +179,7 @@ func TestAudit_DetectsInsertedTokens(t *testing.T) {
 			r.Tokens = append(r.Tokens, token)
 		}
 
-		r.Text, err = s.spell(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt)+len(c.hidden):])
+		r.Text, err = s.detokenize(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt)+len(c.hidden):])
 		check.NoError(t, err)
 		if got := mustAudit(t, s, r, 8, &Calibration{Mean: 0.1, Deviation: 0.06}); got.Verdict != c.want {
 			t.Errorf("it dictates %s: got %+v, want %s", name, got, c.want)
@@ -207,7 +207,7 @@ func TestAudit_AcceptsHonestResponses(t *testing.T) {
 
 	_, sent := serveWithReceipt(t, s, "call", chatRequest(`,"temperature":0,"stream":true`))
 	check.NoError(t, s.Finish(t.Context(), r, sent[:len(sent)/2]))
-	check.NoError(t, r.Covers("call", chatPath, []byte(r.Request), sent[:len(sent)/2]))
+	check.NoError(t, r.CheckCovers("call", chatPath, []byte(r.Request), sent[:len(sent)/2]))
 	if got := mustAudit(t, s, r, 100, nil); got.Verdict != Exact || r.Ended {
 		t.Errorf("an interrupted stream: got %+v, ended %v, want exact without an end", got, r.Ended)
 	}
@@ -216,34 +216,34 @@ func TestAudit_AcceptsHonestResponses(t *testing.T) {
 func TestAudit_RequiresCalibrationTemplateAndWeights(t *testing.T) {
 	s, home := fakeLlama{}.open(t), t.TempDir()
 	r, _ := serveWithReceipt(t, fakeLlama{rounding: 0.05}.open(t), "call", chatRequest(""))
-	if got := mustAudit(t, s, r, 8, s.Stored(home)); got.Verdict != NotAuditable || got.Difference == 0 {
+	if got := mustAudit(t, s, r, 8, s.LoadCalibration(home)); got.Verdict != NotAuditable || got.Difference == 0 {
 		t.Errorf("without a calibration: got %+v, want not auditable, with the difference", got)
 	}
 
-	check.NoError(t, s.Store(home, &Calibration{Mean: 0.1}))
-	if got := mustAudit(t, s, r, 8, s.Stored(home)); got.Verdict != Tolerated {
+	check.NoError(t, s.SaveCalibration(home, &Calibration{Mean: 0.1}))
+	if got := mustAudit(t, s, r, 8, s.LoadCalibration(home)); got.Verdict != Tolerated {
 		t.Errorf("with a stored calibration: got %+v, want within tolerance", got)
 	}
 	if got := mustAudit(t, fakeLlama{template: "strftime_now"}.open(t), r, 8, nil); !strings.Contains(got.Reason, "date") || got.Verdict != NotAuditable {
 		t.Errorf("with a date in the template: got %+v, want not auditable", got)
 	}
 
-	samples, err := s.Samples(t.Context(), ignoreProgress)
+	samples, err := s.GenerateSamples(t.Context(), ignoreProgress)
 	check.NoError(t, err)
 	if _, err := s.Calibrate(t.Context(), samples, ignoreProgress); err == nil {
 		t.Error("a server was calibrated against itself")
 	}
 
 	s.Weights = "sha256:2"
-	if _, err := s.Audit(t.Context(), mustSign(t, r), 8, nil, ignoreProgress); err == nil || !strings.Contains(err.Error(), "sha256:2") || s.Stored(home) != nil {
+	if _, err := s.Audit(t.Context(), mustSign(t, r), 8, nil, ignoreProgress); err == nil || !strings.Contains(err.Error(), "sha256:2") || s.LoadCalibration(home) != nil {
 		t.Errorf("with other weights: got %v and the calibration %v, want an error that names them, and none",
-			err, s.Stored(home))
+			err, s.LoadCalibration(home))
 	}
 }
 
 // TestDraws uses the value that the C++ standard gives for the 10000th number of std::mt19937.
 func TestDraws(t *testing.T) {
-	draw := draws(5489)
+	draw := randomDraws(5489)
 	for range 4999 {
 		draw()
 	}

@@ -30,8 +30,8 @@ func (c *Calibration) Threshold(n int) float64 {
 	return 1.5*c.Mean + 4*c.Deviation/math.Sqrt(float64(n))
 }
 
-// Samples returns unsigned receipts for twelve fixed prompts.
-func (s *Server) Samples(ctx context.Context, progress func(done, all int)) (samples []*Receipt, err error) {
+// GenerateSamples returns unsigned receipts for twelve fixed prompts.
+func (s *Server) GenerateSamples(ctx context.Context, progress func(done, all int)) (samples []*Receipt, err error) {
 	prompts := strings.Split(calibrationPrompts, "|")
 	for i, prompt := range prompts {
 		progress(i, len(prompts))
@@ -42,11 +42,11 @@ func (s *Server) Samples(ctx context.Context, progress func(done, all int)) (sam
 		}
 
 		body, _ := s.Prepare(r)
-		var answer json.RawMessage
-		if err := s.call(ctx, chatPath, json.RawMessage(body), &answer); err != nil {
+		var response json.RawMessage
+		if err := s.call(ctx, chatPath, json.RawMessage(body), &response); err != nil {
 			return nil, err
 		}
-		if err := s.Finish(ctx, r, answer); err != nil {
+		if err := s.Finish(ctx, r, response); err != nil {
 			return nil, err
 		}
 		samples = append(samples, r)
@@ -66,7 +66,7 @@ func (s *Server) Calibrate(
 		if r.Weights != s.Weights {
 			return nil, errors.New("the two servers have different weights: run both with the same file")
 		}
-		differences, err := s.compare(ctx, r, r.choose(len(r.Tokens)), func(int, int) {})
+		differences, err := s.comparePositions(ctx, r, r.choosePositions(len(r.Tokens)), func(int, int) {})
 		if err != nil {
 			return nil, err
 		}
@@ -89,14 +89,14 @@ func (s *Server) calibrationFile(home string) string {
 	return filepath.Join(home, "calibration-"+strings.TrimPrefix(s.Weights, "sha256:")+".json")
 }
 
-// Store keeps the calibration of the server's weights in a home.
-func (s *Server) Store(home string, c *Calibration) error {
+// SaveCalibration keeps the calibration of the server's weights in a home.
+func (s *Server) SaveCalibration(home string, c *Calibration) error {
 	text, _ := json.Marshal(c) // its numbers are between 0 and 1
 	return os.WriteFile(s.calibrationFile(home), text, 0o600)
 }
 
-// Stored returns the calibration of the server's weights, or nil if the home has none that it can read.
-func (s *Server) Stored(home string) (c *Calibration) {
+// LoadCalibration returns the calibration of the server's weights, or nil if the home has none that it can read.
+func (s *Server) LoadCalibration(home string) (c *Calibration) {
 	if text, err := os.ReadFile(s.calibrationFile(home)); err != nil || json.Unmarshal(text, &c) != nil {
 		return nil
 	}

@@ -96,7 +96,7 @@ func (m fakeLlama) chat(w *httptest.ResponseRecorder, q *fakeLlamaRequest) {
 	}
 
 	prefix := tokenize(m.prompt(q.Messages))
-	draw := draws(q.Seed)
+	draw := randomDraws(q.Seed)
 	finish := "length"
 	var entries []entry
 	var text, held []byte

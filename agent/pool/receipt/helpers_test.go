@@ -36,12 +36,12 @@ func serveWithReceipt(t testing.TB, s *Server, call, request string) (*Receipt, 
 	sent, err := io.ReadAll(response.Body)
 	check.NoError(t, err)
 	if err := s.Finish(t.Context(), r, sent); err != nil {
-		t.Errorf("the receipt for %s has no tokens: %v\nanswer: %q", request, err, readAnswer(sent).text)
+		t.Errorf("the receipt for %s has no tokens: %v\nanswer: %q", request, err, readCompletion(sent).text)
 	}
 
 	r, err = Parse(mustSign(t, r))
 	check.NoError(t, err)
-	check.NoError(t, r.Covers(call, chatPath, []byte(request), sent))
+	check.NoError(t, r.CheckCovers(call, chatPath, []byte(request), sent))
 	return r, sent
 }
 
@@ -58,10 +58,10 @@ func editToken(t *testing.T, s *Server, honest *Receipt) *Receipt {
 	r := *honest
 	r.Tokens = slices.Clone(r.Tokens)
 	half := r.Tokens[len(r.Tokens)/2:]
-	token := &half[slices.IndexFunc(half, Token.reported)]
+	token := &half[slices.IndexFunc(half, Token.hasCandidates)]
 	token.ID = token.Top[slices.IndexFunc(token.Top[:], func(c Candidate) bool { return c.ID != token.ID })].ID
 	var err error
-	r.Text, err = s.spell(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt):])
+	r.Text, err = s.detokenize(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt):])
 	check.NoError(t, err)
 	return &r
 }

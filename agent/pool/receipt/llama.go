@@ -35,7 +35,7 @@ type entry struct {
 	Top     []entry `json:"top_logprobs"`
 }
 
-func (e entry) token() Token {
+func (e entry) toToken() Token {
 	t := Token{ID: e.ID}
 	for i, c := range e.Top[:min(len(e.Top), candidates)] {
 		t.Top[i] = Candidate{c.ID, c.Logprob}
@@ -70,14 +70,14 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 		return nil, err
 	}
 
-	results := Digest(fmt.Append(nil, entry{Top: top}.token()))
+	results := Digest(fmt.Append(nil, entry{Top: top}.toToken()))
 	server.Setup = props.Build + "/" + results[len(results)-12:]
 	server.dated = strings.Contains(props.Template, "strftime_now")
 	return server, nil
 }
 
-// Caches reports whether the server reuses an earlier prompt by default. It does unless it runs with --no-cache-prompt.
-func (s *Server) Caches(ctx context.Context) (bool, error) {
+// CachesPrompts reports whether the server reuses an earlier prompt by default. It does unless it runs with --no-cache-prompt.
+func (s *Server) CachesPrompts(ctx context.Context) (bool, error) {
 	var reply struct {
 		Timings struct {
 			Cached int `json:"cache_n"`
@@ -175,8 +175,8 @@ func (s *Server) predict(ctx context.Context, prefix []int32, cache bool) ([]ent
 	return reply.Entries[0].Top, nil
 }
 
-// prompt returns the tokens that the chat template makes of a request.
-func (s *Server) prompt(ctx context.Context, request string) ([]int32, error) {
+// tokenizePrompt returns the tokens that the chat template makes of a request.
+func (s *Server) tokenizePrompt(ctx context.Context, request string) ([]int32, error) {
 	var reply struct {
 		Prompt string  `json:"prompt"`
 		Tokens []int32 `json:"tokens"`
@@ -189,8 +189,8 @@ func (s *Server) prompt(ctx context.Context, request string) ([]int32, error) {
 	return reply.Tokens, err
 }
 
-// spell returns the text of tokens. A part of a character becomes U+FFFD.
-func (s *Server) spell(ctx context.Context, tokens []int32) (string, error) {
+// detokenize returns the text of tokens. A part of a character becomes U+FFFD.
+func (s *Server) detokenize(ctx context.Context, tokens []int32) (string, error) {
 	var reply struct {
 		Content string `json:"content"`
 	}
@@ -198,17 +198,17 @@ func (s *Server) spell(ctx context.Context, tokens []int32) (string, error) {
 	return reply.Content, err
 }
 
-// answer is what a receipt needs from an answer of Chat Completions.
-type answer struct {
+// completion is what a receipt needs from an answer of Chat Completions.
+type completion struct {
 	text    string
 	entries []entry
 	ended   bool
 	other   bool // it has more than one text: reasoning, tool calls or more choices
 }
 
-// readAnswer reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because
+// readCompletion reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because
 // encoding/json would also fill a struct from a field "Delta", which no client reads.
-func readAnswer(body []byte) (a answer) {
+func readCompletion(body []byte) (a completion) {
 	events := []string{"data:" + string(body)}
 	field := "message"
 	if !json.Valid(body) {
@@ -244,7 +244,7 @@ func readAnswer(body []byte) (a answer) {
 }
 
 // readChoice adds a choice to the answer, and its content to text. field names the message within the choice.
-func (a *answer) readChoice(choice map[string]any, field string, text *strings.Builder) {
+func (a *completion) readChoice(choice map[string]any, field string, text *strings.Builder) {
 	message, _ := choice[field].(map[string]any)
 	for name, value := range message {
 		if content, isText := value.(string); isText && name == "content" && choice["index"] == 0.0 {

@@ -97,7 +97,7 @@ func TestAudit_DoesNotBlameProviderForOwnTokenizer(t *testing.T) {
 	flaky := &flakyTokenizer{fakeLlama: model}
 	auditor := model.open(t)
 	auditor.Client = &http.Client{Transport: flaky}
-	if reason, err := auditor.contradiction(t.Context(), honest); reason != "" || err != nil || !flaky.hasFailed {
+	if reason, err := auditor.findContradiction(t.Context(), honest); reason != "" || err != nil || !flaky.hasFailed {
 		t.Errorf("got %q and %v after a fault (%t), want no contradiction", reason, err, flaky.hasFailed)
 	}
 }

@@ -26,9 +26,9 @@ const (
 		"top_k min_p logprobs top_logprobs user metadata store"
 )
 
-// plan returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
+// planSampling returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
 // allows no audit. The auditor calls it too, so a provider cannot choose either.
-func (r *Receipt) plan() (Sampling, map[string]any, error) {
+func (r *Receipt) planSampling() (Sampling, map[string]any, error) {
 	var fields map[string]json.RawMessage
 	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &fields) != nil {
 		return Sampling{}, nil, errors.New("llama.cpp reports log probabilities only for Chat Completions")
@@ -50,7 +50,7 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 		body[name] = fields[name]
 	}
 
-	if !onlyText(fields["messages"]) {
+	if !hasOnlyText(fields["messages"]) {
 		return Sampling{}, nil, errors.New("the request contains a message with non-text content")
 	}
 
@@ -84,9 +84,9 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 	return s, body, nil
 }
 
-// onlyText reports whether all parts of the messages are text. The prompt's tokens leave out an image, so an honest
+// hasOnlyText reports whether all parts of the messages are text. The prompt's tokens leave out an image, so an honest
 // answer would differ. And the auditor's llama.cpp would fetch the URLs in a receipt.
-func onlyText(messages []byte) bool {
+func hasOnlyText(messages []byte) bool {
 	var list []map[string]any
 	if json.Unmarshal(messages, &list) != nil {
 		return false
@@ -111,7 +111,7 @@ func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 	if s != nil {
 		r.Weights = s.Weights
 		r.Setup = s.Setup
-		if sampling, body, err := r.plan(); err == nil {
+		if sampling, body, err := r.planSampling(); err == nil {
 			r.Sampling = sampling
 			return json.Marshal(body)
 		}
@@ -124,20 +124,20 @@ func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 // streamed or not, whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
 func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err error) {
 	receipt.Response = Digest(sent)
-	a := readAnswer(sent)
+	a := readCompletion(sent)
 	if s == nil || len(a.entries) == 0 || a.other {
 		return nil
 	}
-	if _, _, refusal := receipt.plan(); refusal != nil {
+	if _, _, refusal := receipt.planSampling(); refusal != nil {
 		return nil //nolint:nilerr // such a request gets a receipt without tokens
 	}
 
-	prompt, err := s.prompt(ctx, receipt.Request)
+	prompt, err := s.tokenizePrompt(ctx, receipt.Request)
 	if err != nil {
 		return err
 	}
 
-	tokens, err := s.align(ctx, receipt.Sampling, prompt, a)
+	tokens, err := s.alignTokens(ctx, receipt.Sampling, prompt, a)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err
 	full.Ended = a.ended
 	full.Prompt = prompt
 	full.Tokens = tokens
-	if fault, err := s.contradiction(ctx, &full); fault != "" {
+	if fault, err := s.findContradiction(ctx, &full); fault != "" {
 		return cmp.Or(err, errors.New(fault))
 	}
 
@@ -157,18 +157,18 @@ func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err
 	return nil
 }
 
-// align returns the tokens of an answer's text. llama.cpp does not report a token that ends inside a character, so
+// alignTokens returns the tokens of an answer's text. llama.cpp does not report a token that ends inside a character, so
 // align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
 // likeliest.
-func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a answer) (tokens []Token, err error) {
+func (s *Server) alignTokens(ctx context.Context, sampling Sampling, prompt []int32, a completion) (tokens []Token, err error) {
 	prefix := slices.Clone(prompt)
 	rest := a.text
-	draw := draws(sampling.Seed)
+	draw := randomDraws(sampling.Seed)
 	for _, reported := range a.entries {
 		// An entry has all bytes that were sent with it. The token's own bytes are in its list.
 		own := slices.IndexFunc(reported.Top, func(c entry) bool { return c.ID == reported.ID })
-		endsAnswer := len(reported.Bytes) == 0 && rest == ""
-		if own < 0 || endsAnswer {
+		endsResponse := len(reported.Bytes) == 0 && rest == ""
+		if own < 0 || endsResponse {
 			break // at the token that ends the answer, or at one that Finish will miss
 		}
 
@@ -186,7 +186,7 @@ func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a
 			}
 
 			u := draw()
-			drawn := func(c entry) bool { return sampling.allows(entry{ID: c.ID, Top: top}.token(), u) }
+			drawn := func(c entry) bool { return sampling.allows(entry{ID: c.ID, Top: top}.toToken(), u) }
 			c := fitting[max(slices.IndexFunc(fitting, drawn), 0)]
 			tokens = append(tokens, Token{ID: c.ID})
 			prefix = append(prefix, c.ID)
@@ -194,7 +194,7 @@ func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a
 		}
 
 		draw()
-		tokens = append(tokens, reported.token())
+		tokens = append(tokens, reported.toToken())
 		prefix = append(prefix, reported.ID)
 		rest = rest[min(len(reported.Bytes), len(rest)):]
 	}

@@ -102,7 +102,7 @@ func TestRealModel(t *testing.T) {
 	})
 	llama(t, "135M-q8", "-ub 16 -fa off", func(s *Server) {
 		var err error
-		samples, err = s.Samples(t.Context(), ignoreProgress)
+		samples, err = s.GenerateSamples(t.Context(), ignoreProgress)
 		check.NoError(t, err)
 		provide(s, "honest, flash attention off", 24, Tolerated)
 	})
@@ -140,7 +140,7 @@ func TestRealModel(t *testing.T) {
 		fmt.Print(table)
 	})
 	if !slices.ContainsFunc(rows[0].receipts, func(r *Receipt) bool {
-		return slices.ContainsFunc(r.Tokens, func(t Token) bool { return !t.reported() })
+		return slices.ContainsFunc(r.Tokens, func(t Token) bool { return !t.hasCandidates() })
 	}) {
 		t.Error("no honest answer had a character of several tokens, so that was not tested")
 	}

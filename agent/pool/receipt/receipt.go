@@ -2,7 +2,7 @@
 // and with what probabilities.
 //
 // The provider calls [Server.Prepare] and [Server.Finish] around a request to its llama.cpp. The consumer calls [Parse]
-// and [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. Audits are sampled and
+// and [Receipt.CheckCovers]. An auditor with the same weights calls [Server.Audit]. Audits are sampled and
 // hardware-dependent, so the state machine never relies on them.
 package receipt
 
@@ -156,17 +156,17 @@ func Parse(data []byte) (*Receipt, error) {
 	return r, nil
 }
 
-// Covers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs
+// CheckCovers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs
 // no model. The consumer must call it, because an auditor sees only the receipt. It must also compare Provider,
 // Consumer and Weights.
-func (r *Receipt) Covers(call, path string, request, answer []byte) error {
+func (r *Receipt) CheckCovers(call, path string, request, response []byte) error {
 	if r.Call != call || r.Path != path || r.Request != string(request) {
 		return errors.New("the receipt is for a different request")
 	}
 
-	got := readAnswer(answer)
+	got := readCompletion(response)
 	textDiffers := len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended)
-	if r.Response != Digest(answer) || textDiffers {
+	if r.Response != Digest(response) || textDiffers {
 		return errors.New("the receipt is for a different response")
 	}
 	return nil

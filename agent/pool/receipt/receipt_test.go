@@ -12,8 +12,8 @@ import (
 func TestCovers(t *testing.T) {
 	s, request := fakeLlama{}.open(t), chatRequest(`,"stream":true`)
 	honest, sent := serveWithReceipt(t, s, "call", request)
-	if honest.Covers("other", chatPath, []byte(request), sent) == nil || honest.Covers("call", chatPath, []byte(chatRequest("")), sent) == nil ||
-		honest.Covers("call", chatPath, []byte(request), append(sent, '\n')) == nil {
+	if honest.CheckCovers("other", chatPath, []byte(request), sent) == nil || honest.CheckCovers("call", chatPath, []byte(chatRequest("")), sent) == nil ||
+		honest.CheckCovers("call", chatPath, []byte(request), append(sent, '\n')) == nil {
 		t.Error("the receipt covers another call, request or answer")
 	}
 
@@ -29,7 +29,7 @@ func TestCovers(t *testing.T) {
 	} {
 		r, forged := *honest, append([]byte(extra+"\n\n"), sent...)
 		r.Response = Digest(forged)
-		if r.Covers("call", chatPath, []byte(request), forged) == nil {
+		if r.CheckCovers("call", chatPath, []byte(request), forged) == nil {
 			t.Errorf("the receipt covers an answer with the added event %s", extra)
 		}
 	}
@@ -63,10 +63,10 @@ func FuzzReceipt(f *testing.F) {
 	s := fakeLlama{}.open(f)
 	r, sent := serveWithReceipt(f, s, "call", chatRequest(`,"stream":true`))
 	f.Add(mustSign(f, r), sent)
-	f.Fuzz(func(t *testing.T, text, answer []byte) {
+	f.Fuzz(func(t *testing.T, text, response []byte) {
 		_, _ = Parse(text)
 		honest, forged := *r, &Receipt{}
-		_ = s.Finish(t.Context(), &honest, answer)
+		_ = s.Finish(t.Context(), &honest, response)
 		if json.Unmarshal(text, forged) != nil {
 			return
 		}

@@ -39,8 +39,8 @@ for one minute, with 100 turns, with 30,000 nodes, and with increasing node coun
 exits with status 1 if any target is missed. Wall time targets assume an idle machine with two CPUs.`,
 		Example: `  bizra-sim benchmarks
   bizra-sim benchmarks --only world,growth --json`,
-		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return opts.benchmarks(cmd, known, only) },
+		Args: rejectArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error { return opts.runBenchmarks(cmd, known, only) },
 	}
 
 	f := cmd.Flags()
@@ -51,7 +51,7 @@ exits with status 1 if any target is missed. Wall time targets assume an idle ma
 	return cmd
 }
 
-func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
+func (s *settings) runBenchmarks(cmd *cobra.Command, known, only []string) error {
 	for _, name := range only {
 		if !slices.Contains(known, name) {
 			return usagef("invalid --only %s: must be one of %s", name, strings.Join(known, ", "))
@@ -64,7 +64,7 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 			continue
 		}
 
-		rep, err := s.benchmarkRun(cmd, benchmark.Flags)
+		rep, err := s.runBenchmark(cmd, benchmark.Flags)
 		if err == nil && !s.json {
 			err = rep.Table(cmd.OutOrStdout())
 		}
@@ -75,7 +75,7 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	}
 
 	if slices.Contains(only, growthName) {
-		growth, err := s.growth(cmd)
+		growth, err := s.measureGrowth(cmd)
 		if err != nil {
 			return err
 		}
@@ -91,11 +91,11 @@ func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	return nil
 }
 
-// growth compares runs that differ only in the number of nodes.
-func (s *settings) growth(cmd *cobra.Command) (report.Benchmark, error) {
+// measureGrowth compares runs that differ only in the number of nodes.
+func (s *settings) measureGrowth(cmd *cobra.Command) (report.Benchmark, error) {
 	var reports []*report.Report
 	for _, nodes := range []int{100, 300, 1000, 3000, 10_000} {
-		rep, err := s.benchmarkRun(cmd, fmt.Sprintf("--scenario turns --regions %d --nodes %d", growthRegions, nodes))
+		rep, err := s.runBenchmark(cmd, fmt.Sprintf("--scenario turns --regions %d --nodes %d", growthRegions, nodes))
 		if err != nil {
 			return report.Benchmark{}, err
 		}
@@ -105,7 +105,7 @@ func (s *settings) growth(cmd *cobra.Command) (report.Benchmark, error) {
 	return report.MeasureGrowth(reports), nil
 }
 
-func (s *settings) benchmarkRun(cmd *cobra.Command, flags string) (*report.Report, error) {
+func (s *settings) runBenchmark(cmd *cobra.Command, flags string) (*report.Report, error) {
 	s.notef(cmd, "bizra-sim %s", flags)
-	return s.child(cmd, slices.Concat(runFlags(cmd), strings.Fields(flags))...)
+	return s.simulateInChild(cmd, slices.Concat(runFlags(cmd), strings.Fields(flags))...)
 }

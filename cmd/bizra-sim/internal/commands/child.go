@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// child runs the simulation in another process, because memory and goroutines are measured per process.
+// simulateInChild runs the simulation in another process, because memory and goroutines are measured per process.
 // The run gets the seed of s, and the given flags.
-func (s *settings) child(cmd *cobra.Command, flags ...string) (*report.Report, error) {
+func (s *settings) simulateInChild(cmd *cobra.Command, flags ...string) (*report.Report, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("start a run: %w", err)
@@ -57,23 +57,23 @@ func runFlags(cmd *cobra.Command) (flags []string) {
 	return flags
 }
 
-// repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the
+// runRepeatedly runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the
 // HTML file describe the first run that went wrong, or else the first one. The CSV file has all of them.
-func (s *settings) repeat(cmd *cobra.Command) (err error) {
+func (s *settings) runRepeatedly(cmd *cobra.Command) (err error) {
 	// A wrong plan is reported once, and not as a run that failed.
-	if _, err := s.planned(); err != nil {
+	if _, err := s.buildPlan(); err != nil {
 		return err
 	}
 
 	var failedSeeds []uint64
-	defer func() { err = s.withCommands(err, failedSeeds...) }()
+	defer func() { err = s.withRepeatCommands(err, failedSeeds...) }()
 
 	var reports []*report.Report
 	one := *s
 	for i := 0; i < s.runs && err == nil; i++ {
 		one.seed = s.seed + uint64(i)
 		var rep *report.Report
-		rep, err = one.child(cmd, runFlags(cmd)...)
+		rep, err = one.simulateInChild(cmd, runFlags(cmd)...)
 		if rep != nil {
 			reports = append(reports, rep)
 			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d invariants violated",
@@ -97,10 +97,10 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	tables := func(w io.Writer) error {
 		err := runs.Table(w)
 		fmt.Fprintf(w, "\nRun with seed %d:\n", shown.Seed)
-		return errors.Join(err, s.text(shown)(w))
+		return errors.Join(err, s.textWriter(shown)(w))
 	}
 
 	printErr := s.print(cmd, runs, tables)
-	filesErr := s.files(cmd, shown, reports...)
-	return cmp.Or(errors.Join(err, printErr, filesErr), held(reports...))
+	filesErr := s.writeFiles(cmd, shown, reports...)
+	return cmp.Or(errors.Join(err, printErr, filesErr), checkInvariantsHeld(reports...))
 }

@@ -19,15 +19,15 @@ import (
 // nodesSlow is the size from which a run begins with a warning, and ends without stopping its nodes.
 const nodesSlow = 3000
 
-// once runs the simulation in this process.
-func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
-	plan, err := s.planned()
+// simulateInProcess runs the simulation in this process.
+func (s *settings) simulateInProcess(cmd *cobra.Command) (*report.Report, error) {
+	plan, err := s.buildPlan()
 	if err != nil {
 		return nil, err
 	}
 
 	free := s.freeMemory()
-	if err := measure.CheckMemory(plan, free, s.plannedWith); err != nil {
+	if err := measure.CheckMemory(plan, free, s.buildPlanWithNodes); err != nil {
 		return nil, err
 	}
 	adjustMemory := measure.TuneMemory(plan, free)
@@ -50,7 +50,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	dog := sim.NewWatchdog(s.stall, func(dump []byte) {
 		// A synctest bubble in which time has stopped cannot be ended in any other way.
 		stalled := fmt.Errorf("virtual time has not advanced for %v; blocked goroutines:\n%s", s.stall, dump)
-		fmt.Fprintf(cmd.ErrOrStderr(), "\nbizra-sim: %v\n", s.withCommands(stalled, s.seed))
+		fmt.Fprintf(cmd.ErrOrStderr(), "\nbizra-sim: %v\n", s.withRepeatCommands(stalled, s.seed))
 		os.Exit(exitFailure)
 	})
 	defer dog.Stop()
@@ -94,7 +94,7 @@ func newBar(w io.Writer) *bar {
 }
 
 func (b *bar) show(p sim.Progress) {
-	text := fmt.Sprintf("%5s  %s: %s", time.Since(b.began).Round(time.Second), p.Phase, doing(p))
+	text := fmt.Sprintf("%5s  %s: %s", time.Since(b.began).Round(time.Second), p.Phase, describePhase(p))
 	done := p.NodesUp
 	all := p.Nodes
 	if p.Planned > 0 {
@@ -114,8 +114,8 @@ func (b *bar) show(p sim.Progress) {
 	_ = b.bar.Set(min(done, max(1, all)-1)) // an error of the terminal does not matter
 }
 
-// doing says what a run does in its current phase.
-func doing(p sim.Progress) string {
+// describePhase says what a run does in its current phase.
+func describePhase(p sim.Progress) string {
 	if p.Waiting != "" {
 		return "waiting for " + p.Waiting
 	}

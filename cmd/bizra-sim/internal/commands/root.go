@@ -98,11 +98,11 @@ Press Ctrl-C to stop and print partial results. Press it again to exit immediate
   bizra-sim --scenario my.yaml --json | jq .timings
   bizra-sim scenarios                                    # list built-in scenarios and faults
   bizra-sim scale --nodes 8e9                            # estimate costs for 8 billion devices`,
-		Args: noArguments,
+		Args: rejectArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.simulate(cmd) },
 	}
 
-	opts.flags(root)
+	opts.addFlags(root)
 	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
 	root.SilenceUsage = true
 	root.SilenceErrors = true
@@ -110,7 +110,7 @@ Press Ctrl-C to stop and print partial results. Press it again to exit immediate
 	return root
 }
 
-func noArguments(cmd *cobra.Command, args []string) error {
+func rejectArguments(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return usagef("unknown command %q for %q", args[0], cmd.CommandPath())
 	}
@@ -120,7 +120,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 // simulate runs the simulation that the flags describe, and shows the report.
 func (s *settings) simulate(cmd *cobra.Command) error {
 	if s.scenario == twins.ScenarioName {
-		return s.twins(cmd)
+		return s.runTwins(cmd)
 	}
 
 	if err := s.check(); err != nil {
@@ -130,30 +130,30 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 		return s.writeScenario(cmd.OutOrStdout())
 	}
 	if s.runs > 1 {
-		return s.repeat(cmd)
+		return s.runRepeatedly(cmd)
 	}
 
-	rep, err := s.once(cmd)
+	rep, err := s.simulateInProcess(cmd)
 	if rep == nil {
 		return err
 	}
 
-	printErr := s.print(cmd, rep, s.text(rep))
-	filesErr := s.files(cmd, rep, rep)
-	err = cmp.Or(errors.Join(err, printErr, filesErr), held(rep))
-	return s.withCommands(err, s.seed)
+	printErr := s.print(cmd, rep, s.textWriter(rep))
+	filesErr := s.writeFiles(cmd, rep, rep)
+	err = cmp.Or(errors.Join(err, printErr, filesErr), checkInvariantsHeld(rep))
+	return s.withRepeatCommands(err, s.seed)
 }
 
-// held returns errNotHeld unless every run was completed without a violation.
-func held(reports ...*report.Report) error {
+// checkInvariantsHeld returns errNotHeld unless every run was completed without a violation.
+func checkInvariantsHeld(reports ...*report.Report) error {
 	if !report.NewRuns(reports).OK() {
 		return errNotHeld
 	}
 	return nil
 }
 
-// text returns the function that writes a report for the terminal.
-func (s *settings) text(rep *report.Report) func(io.Writer) error {
+// textWriter returns the function that writes a report for the terminal.
+func (s *settings) textWriter(rep *report.Report) func(io.Writer) error {
 	if s.verbose {
 		return rep.Table
 	}
@@ -178,8 +178,8 @@ func (s *settings) notef(cmd *cobra.Command, format string, args ...any) {
 	}
 }
 
-// files writes the requested files. The HTML file describes one run, the CSV file all of them.
-func (s *settings) files(cmd *cobra.Command, rep *report.Report, all ...*report.Report) error {
+// writeFiles writes the requested files. The HTML file describes one run, the CSV file all of them.
+func (s *settings) writeFiles(cmd *cobra.Command, rep *report.Report, all ...*report.Report) error {
 	outputs := []struct {
 		path  string
 		write func(io.Writer) error

@@ -42,8 +42,8 @@ also shows the model's error on held-out runs.
   bizra-sim scale --keep 2d
   bizra-sim scale --measure leaf,root
   bizra-sim --scenario tree --json > tree.json && bizra-sim scale --add tree.json`,
-		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return opts.scale(cmd) },
+		Args: rejectArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error { return opts.runScale(cmd) },
 	}
 
 	f := cmd.Flags()
@@ -62,7 +62,7 @@ also shows the model's error on held-out runs.
 	return cmd
 }
 
-func (s *scaleSettings) scale(cmd *cobra.Command) error {
+func (s *scaleSettings) runScale(cmd *cobra.Command) error {
 	assumed := s.assumed
 	parts := append(scale.Levels(), treePart)
 	if slices.Equal(s.parts, []string{"all"}) {
@@ -92,7 +92,7 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 
 	runs, err := scale.Read(s.data)
 	if err == nil {
-		err = s.renew(cmd, runs)
+		err = s.remeasure(cmd, runs)
 	}
 	if err != nil {
 		return err
@@ -109,8 +109,8 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	return s.print(cmd, tree, tree.Table)
 }
 
-// renew writes the file after each part, so that an interruption loses little.
-func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) {
+// remeasure writes the file after each part, so that an interruption loses little.
+func (s *scaleSettings) remeasure(cmd *cobra.Command, runs *scale.Runs) (err error) {
 	for _, part := range s.parts {
 		if part == treePart {
 			err = s.measureTree(cmd, runs)
@@ -138,7 +138,7 @@ func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) 
 func (s *scaleSettings) measureTree(cmd *cobra.Command, runs *scale.Runs) error {
 	s.notef(cmd, "tree: running the small version of the scenario")
 	one := settings{seed: 1}
-	rep, err := one.child(cmd, "--scenario", treePart, "--small")
+	rep, err := one.simulateInChild(cmd, "--scenario", treePart, "--small")
 	if err != nil {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sim/twins"
 )
 
-// planned returns the plan from a random draw, or from the scenario and the flags.
-func (s *settings) planned() (sim.Plan, error) { return s.plannedWith(s.givenNodes()) }
+// buildPlan returns the plan from a random draw, or from the scenario and the flags.
+func (s *settings) buildPlan() (sim.Plan, error) { return s.buildPlanWithNodes(s.givenNodes()) }
 
 // givenNodes returns the value of --nodes, or 0 without that flag.
 func (s *settings) givenNodes() int {
@@ -26,15 +26,15 @@ func (s *settings) givenNodes() int {
 	return 0
 }
 
-// plannedWith is planned with a number of nodes. With 0, it takes that of the scenario.
-func (s *settings) plannedWith(nodes int) (sim.Plan, error) {
+// buildPlanWithNodes is planned with a number of nodes. With 0, it takes that of the scenario.
+func (s *settings) buildPlanWithNodes(nodes int) (sim.Plan, error) {
 	if s.swarm {
 		plan, err := sim.Swarm(s.seed)
 		plan.Config.NoMemo = !s.memo
 		return plan, err
 	}
 
-	scenario, err := s.expanded(nodes)
+	scenario, err := s.expandScenario(nodes)
 	if err != nil {
 		return sim.Plan{}, err
 	}
@@ -47,8 +47,8 @@ func (s *settings) plannedWith(nodes int) (sim.Plan, error) {
 	return plan, nil
 }
 
-// expanded returns the scenario with all flags applied. With 0 nodes, it keeps the scenario's number.
-func (s *settings) expanded(nodes int) (*sim.Scenario, error) {
+// expandScenario returns the scenario with all flags applied. With 0 nodes, it keeps the scenario's number.
+func (s *settings) expandScenario(nodes int) (*sim.Scenario, error) {
 	scenario, err := sim.LoadScenario(s.scenario)
 	if err != nil {
 		return nil, usage.Mark(err)
@@ -97,11 +97,11 @@ func splitLocations(list string) (names []string) {
 
 // writeScenario prints the run that the flags describe as a scenario file.
 func (s *settings) writeScenario(w io.Writer) error {
-	if _, err := s.planned(); err != nil {
+	if _, err := s.buildPlan(); err != nil {
 		return err
 	}
 
-	scenario, err := s.expanded(s.givenNodes())
+	scenario, err := s.expandScenario(s.givenNodes())
 	if err != nil {
 		return err
 	}
@@ -124,8 +124,8 @@ func (s *settings) setShare(tree *sim.Tree) error {
 	return nil
 }
 
-// described is the output of the scenarios command.
-type described struct {
+// catalog is the output of the scenarios command.
+type catalog struct {
 	Scenarios []about `json:"scenarios"`
 	Faults    []about `json:"faults"`
 }
@@ -135,7 +135,7 @@ type about struct {
 	About string `json:"about"`
 }
 
-func (d described) table(w io.Writer) error {
+func (d catalog) writeTable(w io.Writer) error {
 	lines := func(list []about) (text string) {
 		for _, x := range list {
 			text += fmt.Sprintf("  %-18s %s\n", x.Name, x.About)
@@ -156,9 +156,9 @@ func newScenariosCommand() *cobra.Command {
 		Example: `  bizra-sim scenarios
   bizra-sim --scenario leader-churn --print-scenario > my.yaml
   bizra-sim scenarios --json | jq -r .scenarios[].name`,
-		Args: noArguments,
+		Args: rejectArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var d described
+			var d catalog
 			for _, name := range sim.ScenarioNames() {
 				scenario, err := sim.LoadScenario(name)
 				if err != nil {
@@ -172,7 +172,7 @@ func newScenariosCommand() *cobra.Command {
 			for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 				d.Faults = append(d.Faults, about{kind, kinds[kind]})
 			}
-			return opts.print(cmd, d, d.table)
+			return opts.print(cmd, d, d.writeTable)
 		},
 	}
 

@@ -43,7 +43,7 @@ type settings struct {
 	shrink                 bool
 }
 
-func (s *settings) flags(cmd *cobra.Command) {
+func (s *settings) addFlags(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.SortFlags = false
 	s.given = set.Changed

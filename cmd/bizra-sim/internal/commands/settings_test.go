@@ -86,11 +86,11 @@ func TestSettings_DefaultRunFitsAnySize(t *testing.T) {
 	} {
 		s := &settings{}
 		cmd := &cobra.Command{}
-		s.flags(cmd)
+		s.addFlags(cmd)
 		if err := errors.Join(cmd.ParseFlags(strings.Fields(args)), s.check()); err != nil {
 			t.Fatalf("check %q: %v", args, err)
 		}
-		plan, err := s.planned()
+		plan, err := s.buildPlan()
 		if err != nil {
 			t.Fatalf("plan %q: %v", args, err)
 		}

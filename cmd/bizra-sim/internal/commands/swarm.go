@@ -36,8 +36,8 @@ func (s *settings) announceSwarm(cmd *cobra.Command) {
 	}
 }
 
-// withCommands adds to the error of random runs the commands that repeat those that failed.
-func (s *settings) withCommands(err error, failedSeeds ...uint64) error {
+// withRepeatCommands adds to the error of random runs the commands that repeat those that failed.
+func (s *settings) withRepeatCommands(err error, failedSeeds ...uint64) error {
 	if err == nil || !s.swarm || len(failedSeeds) == 0 {
 		return err
 	}

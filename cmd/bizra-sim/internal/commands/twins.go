@@ -60,15 +60,15 @@ func (s *settings) checkTwins(cmd *cobra.Command) (err error) {
 	return nil
 }
 
-// twins runs one schedule, or searches random ones for violations.
-func (s *settings) twins(cmd *cobra.Command) error {
+// runTwins runs one schedule, or searches random ones for violations.
+func (s *settings) runTwins(cmd *cobra.Command) error {
 	if err := s.checkTwins(cmd); err != nil {
 		return err
 	}
 	if s.given("schedule") {
 		return s.replaySchedule(cmd)
 	}
-	return s.search(cmd)
+	return s.searchSchedules(cmd)
 }
 
 // replaySchedule runs the schedule of --schedule in this process.
@@ -140,8 +140,8 @@ type failedSeed struct {
 	Schedule   string            `json:"schedule"` // shrunk, if it is the first with its violation
 }
 
-// search runs the schedules of consecutive seeds, until --runs or --for is reached or the user interrupts it.
-func (s *settings) search(cmd *cobra.Command) error {
+// searchSchedules runs the schedules of consecutive seeds, until --runs or --for is reached or the user interrupts it.
+func (s *settings) searchSchedules(cmd *cobra.Command) error {
 	ctx := cmd.Context()
 	runs := s.runs
 	if s.given("for") && !s.given("runs") {
@@ -169,7 +169,7 @@ func (s *settings) search(cmd *cobra.Command) error {
 			found.Reached[reached]++
 		}
 		if len(result.Violations) > 0 {
-			found.Failures = append(found.Failures, s.explain(cmd, seed, result, found.Failures))
+			found.Failures = append(found.Failures, s.reportFailure(cmd, seed, result, found.Failures))
 		}
 
 		if time.Since(lastLine) >= lineInterval {
@@ -189,8 +189,8 @@ func (s *settings) search(cmd *cobra.Command) error {
 	return ctx.Err()
 }
 
-// explain reports a failure at once. Shrinking takes dozens of runs, so only the first failure of a kind is shrunk.
-func (s *settings) explain(cmd *cobra.Command, seed uint64, result *twins.Result, earlier []failedSeed) failedSeed {
+// reportFailure reports a failure at once. Shrinking takes dozens of runs, so only the first failure of a kind is shrunk.
+func (s *settings) reportFailure(cmd *cobra.Command, seed uint64, result *twins.Result, earlier []failedSeed) failedSeed {
 	for _, v := range result.Violations {
 		s.notef(cmd, "seed %d violated %q: %s", seed, v.Invariant, v.What)
 	}
@@ -221,14 +221,14 @@ func replayCommand(schedule string) string {
 
 // runInChild runs a schedule in another process, so that a node that panics or hangs ends only this run.
 func (s *settings) runInChild(ctx context.Context, schedule twins.Schedule) *twins.Result {
-	result, err := s.childResult(ctx, schedule)
+	result, err := s.execChild(ctx, schedule)
 	if err != nil {
 		return &twins.Result{Violations: []twins.Violation{{Invariant: runFailed, What: err.Error()}}}
 	}
 	return result
 }
 
-func (s *settings) childResult(ctx context.Context, schedule twins.Schedule) (*twins.Result, error) {
+func (s *settings) execChild(ctx context.Context, schedule twins.Schedule) (*twins.Result, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err

@@ -120,7 +120,7 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 
 	switch first := &named[0]; {
 	case isInvitation(first):
-		return opts.follow(cmd, operator, first)
+		return opts.acceptAsTheyArrive(cmd, operator, first)
 	case first.Role == string(grant.Region):
 		return opts.acceptRegions(cmd, operator, named...)
 	}
@@ -132,11 +132,11 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 			newcomer.Teams = opts.teams // the question names them
 		}
 
-		if voters, err = opts.admit(cmd, operator, newcomer, voters); err != nil {
+		if voters, err = opts.admitNewcomer(cmd, operator, newcomer, voters); err != nil {
 			return err
 		}
 	}
-	return opts.promote(cmd, operator, voters)
+	return opts.promoteVoters(cmd, operator, voters)
 }
 
 // remarkOnReopening explains why a new node will wait, if the region was recovered and has not been reopened.
@@ -193,8 +193,8 @@ func canBeAcceptedInto(g *wire.Grant, teams []string) bool {
 	return isApprover && (g.State == string(grant.Pending) || isRetry)
 }
 
-// follow accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
-func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
+// acceptAsTheyArrive accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
+func (opts *acceptOptions) acceptAsTheyArrive(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
 	resume := suggest.WithFlags(cmd, acceptCommand(invited.Name, opts.replace))
 	cli.Remark(cmd, "Waiting for invitees to join. You can press Ctrl-C and resume with `%s`.", resume)
 
@@ -203,7 +203,7 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 		if g.Role == string(grant.Region) {
 			return opts.acceptRegions(cmd, operator, *g)
 		}
-		voters, err = opts.admit(cmd, operator, g, voters)
+		voters, err = opts.admitNewcomer(cmd, operator, g, voters)
 		return err
 	})
 
@@ -216,12 +216,12 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 	case err != nil:
 		return err
 	default:
-		return opts.promote(cmd, operator, voters)
+		return opts.promoteVoters(cmd, operator, voters)
 	}
 }
 
-// admit asks about a newcomer and accepts it. A voter is only appended to voters, for [acceptOptions.promote].
-func (opts *acceptOptions) admit(
+// admitNewcomer asks about a newcomer and accepts it. A voter is only appended to voters, for [acceptOptions.promoteVoters].
+func (opts *acceptOptions) admitNewcomer(
 	cmd *cobra.Command, operator *operate.Operator, g *wire.Grant, voters []wire.Grant,
 ) ([]wire.Grant, error) {
 	state := grant.State(g.State)
@@ -247,7 +247,7 @@ func (opts *acceptOptions) admit(
 		if len(g.Teams) > 0 {
 			command += " --teams " + format.Shell(strings.Join(g.Teams, ","))
 		}
-		err = signing.HandOver(u, "", cosignCommand(command, u))
+		err = signing.HandOverError(u, "", cosignCommand(command, u))
 	}
 	return voters, err
 }
@@ -281,11 +281,11 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 	}
 
 	declined := fmt.Sprintf("%s was not accepted: run `bizra access revoke %[1]s` to reject the request", newcomer.Name)
-	return opts.confirm(cmd, question, declined)
+	return opts.confirmFingerprint(cmd, question, declined)
 }
 
-// confirm asks a question about a fingerprint. If the operator says no, the error has the text declined.
-func (opts *acceptOptions) confirm(cmd *cobra.Command, question, declined string) error {
+// confirmFingerprint asks a question about a fingerprint. If the operator says no, the error has the text declined.
+func (opts *acceptOptions) confirmFingerprint(cmd *cobra.Command, question, declined string) error {
 	if opts.yes {
 		cli.Remark(cmd, "%s yes", question)
 	}
@@ -340,8 +340,8 @@ func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) er
 	return signing.ShowReceipt(cmd, receipt, "accepted %s as %s", g.Name, g.Role)
 }
 
-// promote makes confirmed newcomers voters, and says how many voters may fail then.
-func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operator, newcomers []wire.Grant) error {
+// promoteVoters makes confirmed newcomers voters, and says how many voters may fail then.
+func (opts *acceptOptions) promoteVoters(cmd *cobra.Command, operator *operate.Operator, newcomers []wire.Grant) error {
 	if len(newcomers) == 0 {
 		return nil
 	}
@@ -353,7 +353,7 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 	if err != nil {
 		return err
 	}
-	if err := unfinishedPromotions(promotions); err != nil {
+	if err := checkPromotionsFinished(promotions); err != nil {
 		return err
 	}
 	if opts.replace != "" {
@@ -372,12 +372,12 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 		for _, p := range promotions {
 			fmt.Fprintf(w, "%s is now a voter.\n", p.Name)
 		}
-		fmt.Fprintf(w, "%s; %s can fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
+		fmt.Fprintf(w, "%s; %s can fail.\n", format.Count(len(voters), "voter", "voters"), describeFaultTolerance(len(voters)))
 	})
 }
 
-// mayFail says how many voters a region can lose and keep a majority.
-func mayFail(voters int) string {
+// describeFaultTolerance says how many voters a region can lose and keep a majority.
+func describeFaultTolerance(voters int) string {
 	switch spare := (voters - 1) / 2; spare {
 	case 0:
 		return "none"
@@ -388,8 +388,8 @@ func mayFail(voters int) string {
 	}
 }
 
-// unfinishedPromotions returns an error with the commands for the next operator, or nil if none is needed.
-func unfinishedPromotions(promotions []operate.Promotion) error {
+// checkPromotionsFinished returns an error with the commands for the next operator, or nil if none is needed.
+func checkPromotionsFinished(promotions []operate.Promotion) error {
 	var first *operate.MissingSignaturesError
 	var commands []string
 	for _, p := range promotions {
@@ -402,7 +402,7 @@ func unfinishedPromotions(promotions []operate.Promotion) error {
 	if first == nil {
 		return nil
 	}
-	return signing.HandOver(first, "", commands...)
+	return signing.HandOverError(first, "", commands...)
 }
 
 // acceptCommand returns the command that accepts a name. replaces is a voter, or "".

@@ -23,7 +23,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 		Operator: operator,
 		Replace:  opts.replace,
 		Probe:    p2p.Probe,
-		Logf:     cli.Noter(cmd),
+		Logf:     cli.NoteFunc(cmd),
 		Proposed: func(p setup.Proposal) { showProposed(cmd, p) },
 	}
 	if err := opts.confirmRegions(cmd, acceptor, requests); err != nil {
@@ -83,7 +83,7 @@ func (opts *acceptOptions) explainUnaccepted(cmd *cobra.Command, err error, rema
 	}
 
 	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
-		return signing.HandOver(u, "", cosignCommand(resume, u))
+		return signing.HandOverError(u, "", cosignCommand(resume, u))
 	}
 	if cmd.Context().Err() != nil {
 		return fmt.Errorf("interrupted: any submitted proposal is still valid; run `%s` to resume", resume)

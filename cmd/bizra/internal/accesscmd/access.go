@@ -65,14 +65,14 @@ Use --role models to list this machine's model gateway tokens, which are not sto
 	opts.AddReadFlags(cmd)
 	cmd.Flags().BoolVar(&opts.all, "all", false, "include revoked, expired and used grants")
 	cmd.Flags().StringVar(&opts.role, "role", "", "only list grants with this role")
-	roles := append(roleWords(grant.KindInvitation), string(grant.Recovery), roleModels)
+	roles := append(roleNames(grant.KindInvitation), string(grant.Recovery), roleModels)
 	option.Restrict(cmd, "role", &opts.role, "must be one of "+strings.Join(roles, ", "),
 		option.OneOf(append(roles, "")...))
 	return cmd
 }
 
-// roleWords returns the roles of a kind of grant, for a flag.
-func roleWords(kind grant.Kind) (words []string) {
+// roleNames returns the roles of a kind of grant, for a flag.
+func roleNames(kind grant.Kind) (words []string) {
 	for _, role := range kind.Roles() {
 		words = append(words, string(role))
 	}
@@ -102,7 +102,7 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	pending, err := pendingRequests(cmd.Context(), region, opts.role)
+	pending, err := fetchPendingRequests(cmd.Context(), region, opts.role)
 	if err != nil {
 		return err
 	}

@@ -121,7 +121,7 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch role := grant.Role(args[0]); {
 	case opts.reusable && role != grant.ReadReplica && role != grant.Agent:
 		return usage.Errorf("--reusable only applies to read replicas and agents: use --uses to admit a fixed number")
-	case opts.reusable && option.Given(cmd, "uses"):
+	case opts.reusable && option.IsGiven(cmd, "uses"):
 		return usage.Errorf("--uses and --reusable are mutually exclusive")
 	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
 		return usage.Errorf("--replace only applies when inviting a single voter")
@@ -186,7 +186,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	key := federation.Key(line.Key().Public())
-	invite, rotates, err := opts.invitation(cmd, region, role, key)
+	invite, rotates, err := opts.buildInvitation(cmd, region, role, key)
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	_, err = operator.Invite(cmd.Context(), invite)
 	if _, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
 		// The next operator's command is made from the flags. That operator never sees the line.
-		return errors.Join(err, cmd.Flags().Set("public-key", key.String()), opts.showLine(cmd, &invite, line))
+		return errors.Join(err, cmd.Flags().Set("public-key", key.String()), opts.showJoinCommand(cmd, &invite, line))
 	}
 	if err != nil {
 		return err
@@ -205,7 +205,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 			invite.Name, grant.PreviousName(invite.Name))
 	}
 	remarkOnReopening(cmd, status, role)
-	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
+	if err := opts.showJoinCommand(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
 		return err
 	}
 
@@ -216,12 +216,12 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		cli.Remark(cmd, "Then run `%s`.", suggest.WithFlags(cmd, acceptCommand(invite.Name, opts.replace)))
 		return nil
 	}
-	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+	return opts.acceptAsTheyArrive(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
 }
 
-// invitation returns the invitation that the flags describe. If it rotates another, the owner and the teams default to
+// buildInvitation returns the invitation that the flags describe. If it rotates another, the owner and the teams default to
 // the other's.
-func (opts *inviteOptions) invitation(
+func (opts *inviteOptions) buildInvitation(
 	cmd *cobra.Command, region *client.Client, role grant.Role, key federation.Key,
 ) (invite grant.Invite, rotates bool, err error) {
 	invite = grant.Invite{
@@ -250,7 +250,7 @@ func (opts *inviteOptions) invitation(
 	}
 
 	invite.Owner = cmp.Or(invite.Owner, current.Owner)
-	if !option.Given(cmd, "teams") {
+	if !option.IsGiven(cmd, "teams") {
 		invite.Teams = current.Teams
 	}
 
@@ -265,7 +265,7 @@ func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator
 		return usage.Errorf("invalid --public-key: copy the entire command that the other operator sent you")
 	}
 
-	invite, _, err := opts.invitation(cmd, operator.Client, role, key)
+	invite, _, err := opts.buildInvitation(cmd, operator.Client, role, key)
 	if err != nil {
 		return err
 	}
@@ -276,8 +276,8 @@ func (opts *inviteOptions) cosign(cmd *cobra.Command, operator *operate.Operator
 	return signing.ShowReceipt(cmd, receipt, "invitation %s is now active", invite.Name)
 }
 
-// showLine prints the newcomer's command to standard output, and its explanation to standard error.
-func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, line *connect.Invitation) error {
+// showJoinCommand prints the newcomer's command to standard output, and its explanation to standard error.
+func (opts *inviteOptions) showJoinCommand(cmd *cobra.Command, invite *grant.Invite, line *connect.Invitation) error {
 	command := line.Command() + " " + line.String()
 	if line.Command() == "" {
 		command = "export " + connect.InvitationEnv + "=" + line.String()

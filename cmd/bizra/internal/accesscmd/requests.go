@@ -99,7 +99,7 @@ func (opts *accessAcceptOptions) awaitRequest(
 ) (wire.AccessRequest, error) {
 	fingerprint, _ := connect.ParseFingerprint(arg) // the caller has checked it
 	wait := requestWaitDefault
-	if option.Given(cmd, "timeout") {
+	if option.IsGiven(cmd, "timeout") {
 		wait = opts.Timeout
 	}
 
@@ -123,7 +123,7 @@ func (opts *accessAcceptOptions) awaitRequest(
 			return wire.AccessRequest{}, fmt.Errorf("no join request from fingerprint %s within %v: "+
 				"check the fingerprint, and make sure that `bizra node --join` or `bizra region recover` is still "+
 				"running with this region's address%s",
-				fingerprint, wait, unheardText(found, ". "))
+				fingerprint, wait, missingVotersText(found, ". "))
 		}
 		if polls == 1 {
 			cli.Remark(cmd, "Waiting for a request from %s.", fingerprint)
@@ -153,7 +153,7 @@ func (opts *accessAcceptOptions) acceptRequests(
 		if err != nil {
 			return err
 		}
-		if err := opts.confirm(cmd, question, request.Fingerprint+" was not accepted"); err != nil {
+		if err := opts.confirmFingerprint(cmd, question, request.Fingerprint+" was not accepted"); err != nil {
 			return err
 		}
 
@@ -201,8 +201,8 @@ func (opts *accessAcceptOptions) itemFor(request wire.AccessRequest) (item grant
 	return item, question, err
 }
 
-// pendingRequests returns the requests for `bizra access list`. There are none for a user who is no operator.
-func pendingRequests(ctx context.Context, region *client.Client, role string) (*wire.AccessRequests, error) {
+// fetchPendingRequests returns the requests for `bizra access list`. There are none for a user who is no operator.
+func fetchPendingRequests(ctx context.Context, region *client.Client, role string) (*wire.AccessRequests, error) {
 	found, err := region.AccessRequests(ctx, "")
 	problem, isProblem := errors.AsType[*wire.Problem](err)
 	if isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden) {
@@ -230,12 +230,12 @@ func printRequests(w io.Writer, found *wire.AccessRequests) {
 	}
 
 	if len(found.Unheard) > 0 {
-		fmt.Fprintln(w, unheardText(found, "\n")+".")
+		fmt.Fprintln(w, missingVotersText(found, "\n")+".")
 	}
 }
 
-// unheardText says after a separator whose requests are missing. It returns "" if all voters have responded.
-func unheardText(found *wire.AccessRequests, separator string) string {
+// missingVotersText says after a separator whose requests are missing. It returns "" if all voters have responded.
+func missingVotersText(found *wire.AccessRequests, separator string) string {
 	if len(found.Unheard) == 0 {
 		return ""
 	}

@@ -177,8 +177,8 @@ func findGrant(ctx context.Context, region *client.Client, text string) (*wire.G
 	return region.Grant(ctx, text)
 }
 
-// agree asks whether to do what the preview has shown.
-func (opts *accessRevokeOptions) agree(cmd *cobra.Command) (bool, error) {
+// confirmRevocation asks whether to do what the preview has shown.
+func (opts *accessRevokeOptions) confirmRevocation(cmd *cobra.Command) (bool, error) {
 	return cli.Agree(cmd, opts.yes, "Revoke permanently?", usage.Errorf("nothing was revoked: confirm with --yes"))
 }
 
@@ -195,8 +195,8 @@ func (opts *accessRevokeOptions) removeVoter(
 	}
 
 	previewVoter(cmd, status, voter)
-	if agreed, err := opts.agree(cmd); !agreed {
-		return cli.Declined(cmd, err)
+	if agreed, err := opts.confirmRevocation(cmd); !agreed {
+		return cli.DeclinedError(cmd, err)
 	}
 
 	if name != voter.Name {
@@ -223,7 +223,7 @@ func previewVoter(cmd *cobra.Command, status *wire.Status, leaves *wire.VoterSta
 	cli.Note(cmd, "This removes voter %s from region %s. Its key can never be used to vote or replicate the "+
 		"ledger again.",
 		terminal.Escape(leaves.Name), terminal.Escape(status.Region))
-	cli.Note(cmd, "Remaining voters: %s; %s can fail.", listNames(stay), mayFail(len(stay)))
+	cli.Note(cmd, "Remaining voters: %s; %s can fail.", listNames(stay), describeFaultTolerance(len(stay)))
 	if len(silent) > 0 {
 		cli.Note(cmd, "warning: not responding: %s. The region is unavailable unless a majority of its voters are up.",
 			listNames(silent))
@@ -241,18 +241,18 @@ func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.
 	}
 	cli.Note(cmd, "This revokes %s, owned by %s. %s",
 		terminal.Escape(agent.AgentID), terminal.Escape(agent.Owner), effect)
-	if agreed, err := opts.agree(cmd); !agreed {
-		return cli.Declined(cmd, err)
+	if agreed, err := opts.confirmRevocation(cmd); !agreed {
+		return cli.DeclinedError(cmd, err)
 	}
-	return opts.AsOperator(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
+	return opts.SubmitAsOperator(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
 }
 
 func (opts *accessRevokeOptions) revokeGrants(cmd *cobra.Command, region *client.Client, grants []wire.Grant) error {
 	if err := previewGrants(cmd, region, grants); err != nil {
 		return err
 	}
-	if agreed, err := opts.agree(cmd); !agreed {
-		return cli.Declined(cmd, err)
+	if agreed, err := opts.confirmRevocation(cmd); !agreed {
+		return cli.DeclinedError(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, region)
@@ -285,7 +285,7 @@ func previewGrants(cmd *cobra.Command, region *client.Client, grants []wire.Gran
 		g := &grants[i]
 		cli.Note(cmd, "This revokes %s (%s, %s).",
 			terminal.Escape(g.Name), terminal.Escape(g.Role), terminal.Escape(grantStateText(g)))
-		if ending := endingWith(g, all); len(ending) > 0 {
+		if ending := grantsRevokedWith(g, all); len(ending) > 0 {
 			cli.Note(cmd, "  This also revokes %s: %s.",
 				format.Count(len(ending), "grant", "grants"), listNames(ending))
 		}
@@ -298,8 +298,8 @@ func isWorkstation(g *wire.Grant) bool {
 	return g.Kind == string(grant.KindKey) && g.Role == string(grant.Workstation)
 }
 
-// endingWith returns the names of the current grants that are revoked with an invitation or a workstation.
-func endingWith(parent *wire.Grant, all []wire.Grant) (names []string) {
+// grantsRevokedWith returns the names of the current grants that are revoked with an invitation or a workstation.
+func grantsRevokedWith(parent *wire.Grant, all []wire.Grant) (names []string) {
 	for i := range all {
 		g := &all[i]
 		admitted := isInvitation(parent) && g.Via == parent.Key
@@ -308,7 +308,7 @@ func endingWith(parent *wire.Grant, all []wire.Grant) (names []string) {
 
 		if parent.Reusable && g.Reusable && g.Name == grant.PreviousName(parent.Name) {
 			if g.State != string(grant.Revoked) {
-				names = slices.Concat(names, []string{g.Name}, endingWith(g, all))
+				names = slices.Concat(names, []string{g.Name}, grantsRevokedWith(g, all))
 			}
 			continue
 		}

@@ -65,7 +65,7 @@ The token is valid only on this machine. Three flags apply to this role:
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
-	roles := append(roleWords(grant.KindToken), roleModels)
+	roles := append(roleNames(grant.KindToken), roleModels)
 	choices := "one of " + strings.Join(roles, ", ")
 	option.AddRequired(cmd, &opts.name, "name", "name of the token holder",
 		"specify the token holder, such as prometheus")
@@ -75,13 +75,13 @@ The token is valid only on this machine. Three flags apply to this role:
 	flags := cmd.Flags()
 	flags.DurationVar(&opts.valid, "valid", 0, "token lifetime (default: until revoked)")
 	option.Restrict(cmd, "valid", &opts.valid, "must be between 1s and 3650d", func(d time.Duration) bool {
-		return !option.Given(cmd, "valid") || (d >= time.Second && d.Milliseconds() <= grant.DurationMillisMax)
+		return !option.IsGiven(cmd, "valid") || (d >= time.Second && d.Milliseconds() <= grant.DurationMillisMax)
 	})
 	flags.StringVar(&opts.owner, "owner", "",
 		"owner of the approver keys whose requests the token can read (approver role only)")
 	flags.StringVar(&opts.hash, "hash", "", "hash of a token created by another operator (with --cosigner)")
 	flags.StringVar(&opts.holder, "holder", "", "public key of the operator who created the token (with --hash)")
-	flags.StringVar(&opts.models.folder, "dir", ".", "agent's working directory (models role only)")
+	flags.StringVar(&opts.models.dir, "dir", ".", "agent's working directory (models role only)")
 	flags.StringVar(&opts.models.passthrough, "passthrough", "",
 		"backend that receives the client's own credentials (models role only)")
 	flags.BoolVar(&opts.models.sharedStorage, "shared-storage", false,
@@ -98,7 +98,7 @@ func (opts *accessTokenOptions) run(cmd *cobra.Command, args []string) error {
 		unfit = append(unfit, "owner")
 	}
 	for _, flag := range unfit {
-		if option.Given(cmd, flag) {
+		if option.IsGiven(cmd, flag) {
 			return usage.Errorf("--%s does not apply to tokens with the %s role", flag, opts.role)
 		}
 	}
@@ -109,11 +109,11 @@ func (opts *accessTokenOptions) run(cmd *cobra.Command, args []string) error {
 	if err := grant.CheckName(opts.name); err != nil {
 		return usage.Errorf("--name %q: %w", opts.name, err)
 	}
-	return opts.OnNode(opts.record)(cmd, args)
+	return opts.OnNode(opts.createAndRecord)(cmd, args)
 }
 
-// record makes a token and records its hash in the region.
-func (opts *accessTokenOptions) record(cmd *cobra.Command, region *client.Client, _ []string) error {
+// createAndRecord makes a token and records its hash in the region.
+func (opts *accessTokenOptions) createAndRecord(cmd *cobra.Command, region *client.Client, _ []string) error {
 	operator, err := opts.Operator(cmd, region)
 	if err != nil {
 		return err

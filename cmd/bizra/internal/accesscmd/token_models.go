@@ -22,7 +22,7 @@ import (
 const roleModels = "models"
 
 type modelsTokenOptions struct {
-	folder        string
+	dir           string
 	passthrough   string
 	sharedStorage bool
 }
@@ -33,7 +33,7 @@ func listGatewayTokens(cmd *cobra.Command) error {
 		return err
 	}
 
-	tokens := gateway.Tokens(string(dir))
+	tokens := gateway.ListTokens(string(dir))
 	return cli.Show(cmd, tokens, func(w io.Writer) {
 		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tDIRECTORY\tSHARED STORAGE\tPASSTHROUGH")
 		for _, t := range tokens {
@@ -45,7 +45,7 @@ func listGatewayTokens(cmd *cobra.Command) error {
 
 func isGatewayToken(id string) bool {
 	dir, err := homedir.Find()
-	return err == nil && slices.ContainsFunc(gateway.Tokens(string(dir)), func(t *gateway.Token) bool {
+	return err == nil && slices.ContainsFunc(gateway.ListTokens(string(dir)), func(t *gateway.Token) bool {
 		return t.ID == id
 	})
 }
@@ -64,7 +64,7 @@ func (opts *accessRevokeOptions) revokeGatewayTokens(cmd *cobra.Command, ids []s
 	}
 
 	cli.Note(cmd, "This revokes the following model gateway tokens on this machine: %s.", strings.Join(ids, ", "))
-	if agreed, err := opts.agree(cmd); !agreed {
+	if agreed, err := opts.confirmRevocation(cmd); !agreed {
 		return err
 	}
 
@@ -94,7 +94,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 
 	t := &gateway.Token{
 		Agent:         agent,
-		Dir:           opts.folder,
+		Dir:           opts.dir,
 		Passthrough:   opts.passthrough,
 		SharedStorage: opts.sharedStorage,
 	}

@@ -88,7 +88,7 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 
 	name := args[0]
 	teams := args[1:]
-	if agreed, err := opts.agreesToLeave(cmd, region, name, teams); !agreed {
+	if agreed, err := opts.confirmLeavingTeams(cmd, region, name, teams); !agreed {
 		return err
 	}
 
@@ -106,8 +106,8 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 		"set the teams for %s to: %s (connected machines update within a minute)", name, shown)
 }
 
-// agreesToLeave asks the user if an agent or a grant has teams that are not among its next ones.
-func (opts *agentTeamsOptions) agreesToLeave(
+// confirmLeavingTeams asks the user if an agent or a grant has teams that are not among its next ones.
+func (opts *agentTeamsOptions) confirmLeavingTeams(
 	cmd *cobra.Command, region *client.Client, name string, next []string,
 ) (bool, error) {
 	teams, err := teamsOf(cmd, region, name)
@@ -180,7 +180,7 @@ func (opts *agentResetOptions) run(cmd *cobra.Command, region *client.Client, ar
 	if err != nil {
 		return err
 	}
-	return opts.AsOperator(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
+	return opts.SubmitAsOperator(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
 		"closed the circuit breaker for %s", args[0])
 }
 
@@ -224,7 +224,7 @@ func (opts *agentListOptions) run(cmd *cobra.Command, args []string) error {
 
 func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Agents, error) {
 	all := &wire.Agents{Agents: []wire.Agent{}}
-	err := target.EachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+	err := target.ForEachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 		page, err := region.Agents(cmd.Context(), after, limit)
 		all.Agents = append(all.Agents, page.Agents...)
 		all.Next = page.Next
@@ -241,7 +241,7 @@ func printAgents(w io.Writer, all *wire.Agents) {
 			attended = "yes"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), statusOf(&a), a.PublicKey,
+			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), accessStatusOf(&a), a.PublicKey,
 			attended, cmp.Or(strings.Join(a.Teams, ","), "-"))
 	}
 }
@@ -296,7 +296,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	fmt.Fprintf(w, "agent\t%s (%s) %s\n", agent.AgentID, agent.AgentType, owner)
 	fmt.Fprintf(w, "public key\t%s\n", agent.PublicKey)
 	fmt.Fprintf(w, "registered\t%s\n", describe.LogTime(agent.Registered.String()))
-	fmt.Fprintf(w, "status\t%s\n", statusOf(&agent.Agent))
+	fmt.Fprintf(w, "status\t%s\n", accessStatusOf(&agent.Agent))
 	if len(agent.Teams) > 0 {
 		fmt.Fprintf(w, "teams\t%s\n", strings.Join(agent.Teams, ", "))
 	}
@@ -339,8 +339,8 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(agent.LogTime.String()))
 }
 
-// statusOf says whether an agent has access. An idle instance loses it with its lease, and gets it back when it runs.
-func statusOf(a *wire.Agent) string {
+// accessStatusOf says whether an agent has access. An idle instance loses it with its lease, and gets it back when it runs.
+func accessStatusOf(a *wire.Agent) string {
 	switch {
 	case a.Revoked != 0:
 		return "revoked " + describe.LogTime(a.Revoked.String())

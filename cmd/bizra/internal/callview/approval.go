@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// Present shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
-func Present(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice, keyIsOpen bool) error {
+// ShowForSigning shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
+func ShowForSigning(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice, keyIsOpen bool) error {
 	if err := call.Check(step); err != nil || step == operate.EndApproval {
 		return err
 	}

@@ -105,7 +105,7 @@ func (c *CSV) write(record []string) error {
 	}
 
 	for i, cell := range record {
-		record[i] = withoutFormula(cell)
+		record[i] = escapeFormula(cell)
 	}
 	return c.out.Write(record)
 }
@@ -119,9 +119,9 @@ var (
 	formulaAfterSemicolon = regexp.MustCompile(`;` + formulaStart)
 )
 
-// withoutFormula returns a cell that no spreadsheet evaluates. An agent chooses most of the text. In a JSON string,
+// escapeFormula returns a cell that no spreadsheet evaluates. An agent chooses most of the text. In a JSON string,
 // the escape of a semicolon keeps its meaning.
-func withoutFormula(cell string) string {
+func escapeFormula(cell string) string {
 	cell = formulaAfterSemicolon.ReplaceAllStringFunc(terminal.Escape(cell), func(match string) string {
 		return `\u003b` + strings.TrimPrefix(match, ";")
 	})

@@ -130,7 +130,7 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ca
 
 // NoteNoCalls explains an empty list of calls. It returns an error if the source does not know that there are none.
 func NoteNoCalls(cmd *cobra.Command, from Source) error {
-	if err := unconfirmed(from); err != nil {
+	if err := checkComplete(from); err != nil {
 		return err
 	}
 	latest, err := from.List(cmd.Context(), wire.CallQuery{Limit: 1})

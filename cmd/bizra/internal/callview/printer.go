@@ -180,11 +180,11 @@ func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.CallQuery, filt
 	return calllog.Follow(cmd.Context(), from, q, filter, onCall, onRestore)
 }
 
-const folderShownMax = 20
+const dirShownMax = 20
 
 // ShortDir shortens the working directory of a call for a table.
 func ShortDir(path string) string {
-	return terminal.TruncatePath(format.Tilde(path), folderShownMax)
+	return terminal.TruncatePath(format.Tilde(path), dirShownMax)
 }
 
 // WriteGaps prints a line for each range of records that the region has not received from a machine.

@@ -69,7 +69,7 @@ func (opts *SourceOptions) WithCalls(
 		if err != nil {
 			return err
 		}
-		return cmp.Or(run(cmd, from, args), unconfirmed(from))
+		return cmp.Or(run(cmd, from, args), checkComplete(from))
 	}
 }
 
@@ -85,7 +85,7 @@ func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Cl
 	}
 
 	region, err := opts.Dial(cmd, target.ReadRetriesMax)
-	if err != nil || unconfirmed(from) == nil {
+	if err != nil || checkComplete(from) == nil {
 		return region, err
 	}
 
@@ -122,8 +122,8 @@ func (n nodeCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, 
 	return page, err
 }
 
-// unconfirmed returns why a source may lack calls, or nil.
-func unconfirmed(from Source) error {
+// checkComplete returns why a source may lack calls, or nil.
+func checkComplete(from Source) error {
 	node, isNode := from.(nodeCalls)
 	if isNode && node.unconfirmed == nil && *node.unsearched > 0 {
 		return errors.New("the result may be incomplete because this node is missing the attachments of some calls: " +

@@ -31,7 +31,7 @@ func Group(use, short, long, example string, subs ...*cobra.Command) *cobra.Comm
 				return nil
 			}
 			return usage.Errorf("unknown command %[2]q for "+
-				"%[1]q%[3]s", cmd.CommandPath(), args[0], suggest.Instead(cmd, args))
+				"%[1]q%[3]s", cmd.CommandPath(), args[0], suggest.Alternative(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

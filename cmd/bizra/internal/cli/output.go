@@ -67,8 +67,8 @@ func Remark(cmd *cobra.Command, format string, args ...any) {
 	}
 }
 
-// Noter returns [Note] as a callback for a library.
-func Noter(cmd *cobra.Command) func(format string, args ...any) {
+// NoteFunc returns [Note] as a callback for a library.
+func NoteFunc(cmd *cobra.Command) func(format string, args ...any) {
 	return func(format string, args ...any) { Note(cmd, format, args...) }
 }
 

@@ -24,7 +24,7 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	}
 
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s ", question, choice)
-	answer, err := terminal.ReadLine(cmd.InOrStdin())
+	reply, err := terminal.ReadLine(cmd.InOrStdin())
 	if cmd.Context().Err() != nil {
 		fmt.Fprintln(cmd.ErrOrStderr()) // the question has no line break
 		return false, terminal.ErrInterrupted
@@ -33,11 +33,11 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 		return false, fmt.Errorf("failed to read the response: %w", err)
 	}
 
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	if answer == "" {
+	reply = strings.ToLower(strings.TrimSpace(reply))
+	if reply == "" {
 		return otherwise, nil
 	}
-	return answer == "y" || answer == "yes", nil
+	return reply == "y" || reply == "yes", nil
 }
 
 // discardTypeahead drops the pending input of a terminal. A "y" that was typed or pasted while a command waited must
@@ -59,13 +59,13 @@ func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any)
 	agreed, err := Agree(cmd, yes, question, usage.Errorf("confirmation required: run this command in a terminal, or "+
 		"add --yes"))
 	if !agreed {
-		return false, Declined(cmd, err)
+		return false, DeclinedError(cmd, err)
 	}
 	return true, nil
 }
 
-// Declined ends a command that did not get consent. err is that of the question. Without one, the user has said no.
-func Declined(cmd *cobra.Command, err error) error {
+// DeclinedError ends a command that did not get consent. err is that of the question. Without one, the user has said no.
+func DeclinedError(cmd *cobra.Command, err error) error {
 	if err == nil {
 		Note(cmd, "No changes were made.")
 	}

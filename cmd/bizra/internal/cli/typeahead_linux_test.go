@@ -15,18 +15,18 @@ import (
 // typist answers when a question appears.
 type typist struct {
 	keyboard *os.File
-	answer   string
+	reply    string
 }
 
 func (t typist) Write(question []byte) (int, error) {
-	_, err := t.keyboard.WriteString(t.answer + "\n")
+	_, err := t.keyboard.WriteString(t.reply + "\n")
 	return len(question), err
 }
 
 func TestAgree_IgnoresTypeahead(t *testing.T) {
 	check.E2E(t)
 
-	for ahead, answer := range map[string]string{"y": "n", "n": "y"} {
+	for ahead, reply := range map[string]string{"y": "n", "n": "y"} {
 		keyboard, tty := openTerminal(t)
 		_, err := keyboard.WriteString(ahead + "\n")
 		check.NoError(t, err)
@@ -35,11 +35,11 @@ func TestAgree_IgnoresTypeahead(t *testing.T) {
 		cmd := &cobra.Command{}
 		cmd.SetContext(t.Context())
 		cmd.SetIn(tty)
-		cmd.SetErr(typist{keyboard, answer})
+		cmd.SetErr(typist{keyboard, reply})
 
 		agreed, err := Agree(cmd, false, "Accept?", errors.New("no terminal"))
-		if err != nil || agreed != (answer == "y") {
-			t.Errorf("with %q typed ahead, the answer %q gives %t (%v)", ahead, answer, agreed, err)
+		if err != nil || agreed != (reply == "y") {
+			t.Errorf("with %q typed ahead, the answer %q gives %t (%v)", ahead, reply, agreed, err)
 		}
 	}
 }

@@ -36,8 +36,8 @@ type finding struct {
 	wire.Finding
 }
 
-// locate adds to findings what they are about.
-func locate(where string, findings ...wire.Finding) (located []finding) {
+// labelFindings adds to findings what they are about.
+func labelFindings(where string, findings ...wire.Finding) (located []finding) {
 	for _, found := range findings {
 		located = append(located, finding{where, found})
 	}
@@ -89,9 +89,9 @@ The exit code is 1 if a check fails or is inconclusive, and 0 if there are only 
 	return cmd
 }
 
-func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
-	named := option.Given(cmd, "config") || option.Given(cmd, "data-dir") || opts.Nodes != nil
-	namesAgents := len(folders) > 0 || option.Given(cmd, "cli")
+func (opts *doctorOptions) run(cmd *cobra.Command, dirs []string) error {
+	named := option.IsGiven(cmd, "config") || option.IsGiven(cmd, "data-dir") || opts.Nodes != nil
+	namesAgents := len(dirs) > 0 || option.IsGiven(cmd, "cli")
 	// A login and $BIZRA_NODE count only if the command line does not ask about agent CLIs.
 	implied := opts.WantsRegion() && !namesAgents
 
@@ -99,9 +99,9 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	var err error
 	switch {
 	case named || implied:
-		findings, err = opts.checkNode(cmd, folders)
+		findings, err = opts.checkNode(cmd, dirs)
 	case namesAgents:
-		findings, err = opts.checkFolders(cmd, folders)
+		findings, err = opts.checkDirs(cmd, dirs)
 	default:
 		findings, err = opts.checkMachine(cmd)
 	}
@@ -113,7 +113,7 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	if dir, err := homedir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
 		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
 	}
-	return opts.report(cmd, findings)
+	return opts.printFindings(cmd, findings)
 }
 
 func checkDelivery(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
@@ -126,11 +126,11 @@ func checkDelivery(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
 			Text:     "not checked: " + err.Error(),
 		}
 	}
-	return status.Delivery(time.Now())
+	return status.CheckDelivery(time.Now())
 }
 
-// report prints the findings. It returns an error if there are faults, or checks without a result.
-func (opts *doctorOptions) report(cmd *cobra.Command, findings []finding) error {
+// printFindings prints the findings. It returns an error if there are faults, or checks without a result.
+func (opts *doctorOptions) printFindings(cmd *cobra.Command, findings []finding) error {
 	var plain []wire.Finding
 	count := map[wire.Severity]int{}
 	for _, f := range findings {
@@ -174,15 +174,15 @@ func writeFindings(w io.Writer, findings []finding) {
 		if f.Detail != "" {
 			text += ". " + f.Detail
 		}
-		fmt.Fprintf(w, "  %-7s  %-*s  %s\n", label(f.Severity), width, f.Subject, terminal.Escape(text))
+		fmt.Fprintf(w, "  %-7s  %-*s  %s\n", severityLabel(f.Severity), width, f.Subject, terminal.Escape(text))
 		if f.Advice != "" {
 			fmt.Fprintf(w, "  %-7s  %-*s  %s\n", "", width, "", terminal.Escape(f.Advice))
 		}
 	}
 }
 
-// label returns the word for a severity in the first column.
-func label(severity wire.Severity) string {
+// severityLabel returns the word for a severity in the first column.
+func severityLabel(severity wire.Severity) string {
 	switch severity {
 	case wire.SeverityFault:
 		return "FAULT"
@@ -193,22 +193,22 @@ func label(severity wire.Severity) string {
 	}
 }
 
-// checkFolders checks whether the agent CLIs run the hook in folders.
-func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err error) {
+// checkDirs checks whether the agent CLIs run the hook in folders.
+func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (findings []finding, err error) {
 	dir, err := homedir.Find()
 	if err != nil {
 		return nil, err
 	}
-	if len(folders) == 0 {
-		folders = []string{"."}
+	if len(dirs) == 0 {
+		dirs = []string{"."}
 	}
 
-	onStart := func(name, folder string) {
+	onStart := func(name, dir string) {
 		cli.Note(cmd, "checking %s in %s; this can take up to %.0f s",
-			name, terminal.Escape(format.Tilde(folder)), probe.SessionTimeout.Seconds())
+			name, terminal.Escape(format.Tilde(dir)), probe.SessionTimeout.Seconds())
 	}
 	checks, err := install.CheckHooks(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk),
-		opts.cli, folders, onStart)
+		opts.cli, dirs, onStart)
 	if err != nil {
 		return nil, err
 	}
@@ -220,11 +220,11 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 
 	for i := range checks {
 		check := &checks[i]
-		findings = append(findings, locate(check.Dir, hookFinding(check), sandboxFinding(check))...)
+		findings = append(findings, labelFindings(check.Dir, hookFinding(check), sandboxFinding(check))...)
 	}
 
-	for _, folder := range folders {
-		findings = append(findings, checkFileSystem(folder)...)
+	for _, dir := range dirs {
+		findings = append(findings, checkFileSystem(dir)...)
 	}
 
 	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
@@ -251,7 +251,7 @@ func checkFileSystem(dir string) []finding {
 		return nil
 	}
 
-	return locate(dir, wire.Finding{
+	return labelFindings(dir, wire.Finding{
 		Code:     "project-unreadable",
 		Severity: wire.SeverityFault,
 		Subject:  "file system",

@@ -33,7 +33,7 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 	}
 
 	if _, err := homedir.OpenDefault(); errors.Is(err, homedir.ErrNotSetUp) {
-		if opts.Responds(cmd) {
+		if opts.IsListening(cmd) {
 			return opts.checkNode(cmd, nil)
 		}
 		if target.HasRunDev() {
@@ -41,12 +41,12 @@ func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
 		}
 	}
 
-	findings, noAgents := opts.checkFolders(cmd, nil)
+	findings, noAgents := opts.checkDirs(cmd, nil)
 	if !errors.Is(noAgents, install.ErrNoAgentCLI) {
 		return findings, noAgents
 	}
 
-	if opts.Responds(cmd) {
+	if opts.IsListening(cmd) {
 		return opts.checkNode(cmd, nil)
 	}
 
@@ -84,9 +84,9 @@ func (opts *doctorOptions) findServer() (found bool) {
 }
 
 // checkNode checks a node on this machine, or the node in --node.
-func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
-	if len(folders) > 0 {
-		return nil, usage.Errorf("%s: directory arguments only apply when checking agent CLIs, not a node", folders[0])
+func (opts *doctorOptions) checkNode(cmd *cobra.Command, dirs []string) ([]finding, error) {
+	if len(dirs) > 0 {
+		return nil, usage.Errorf("%s: directory arguments only apply when checking agent CLIs, not a node", dirs[0])
 	}
 
 	opts.checksNode = true
@@ -100,7 +100,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]fi
 		}
 
 		findings, err := doctor.CheckLocal(cmd.Context(), given)
-		return locate(cmp.Or(opts.config, opts.dataDir), findings...), err
+		return labelFindings(cmp.Or(opts.config, opts.dataDir), findings...), err
 	}
 
 	nodes, err := opts.Targets()
@@ -112,12 +112,12 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]fi
 	if err != nil {
 		return nil, err
 	}
-	return locate(nodes[0], doctor.CheckRunning(cmd.Context(), to)...), nil
+	return labelFindings(nodes[0], doctor.CheckRunning(cmd.Context(), to)...), nil
 }
 
 // daemonOptions returns the default options of a node, whose remarks a command prints.
 func daemonOptions(cmd *cobra.Command) *daemon.Options {
 	o := daemon.NewOptions()
-	o.Note = cli.Noter(cmd)
+	o.Note = cli.NoteFunc(cmd)
 	return o
 }

@@ -68,7 +68,7 @@ func (opts *amendOptions) amend(
 	if amendment.Addresses, err = parseVoterAddresses(opts.address); err != nil {
 		return nil, nil, err
 	}
-	if amendment.Market, err = opts.marketChange(); err != nil {
+	if amendment.Market, err = opts.readMarketFlags(); err != nil {
 		return nil, nil, err
 	}
 
@@ -94,8 +94,8 @@ func (opts *marketOptions) addMarketFlags(cmd *cobra.Command) {
 		"resource name, capacity and idle unit price as `NAME=UNITS@CREDITS`, such as gpu=64@2.5; can be repeated")
 }
 
-// marketChange reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
-func (opts *marketOptions) marketChange() (*setup.MarketChange, error) {
+// readMarketFlags reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
+func (opts *marketOptions) readMarketFlags() (*setup.MarketChange, error) {
 	supply, given := option.Credits(opts.marketSupply)
 	if !given && len(opts.marketResource) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes

@@ -84,8 +84,8 @@ func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command) {
 		"voter address as NODE=MULTIADDR, without /p2p; can be repeated")
 }
 
-// shape reads the flags of [bootstrapOptions.addBootstrapFlags].
-func (opts *bootstrapOptions) shape() (setup.Topology, error) {
+// readBootstrapFlags reads the flags of [bootstrapOptions.addBootstrapFlags].
+func (opts *bootstrapOptions) readBootstrapFlags() (setup.Topology, error) {
 	shape := setup.Topology{
 		Voters:          opts.voters,
 		Operators:       opts.operators,
@@ -127,7 +127,7 @@ func parseVoterAddresses(given []string) (map[string][]string, error) {
 }
 
 func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
-	fed, err := opts.plan(cmd)
+	fed, err := opts.planFederation(cmd)
 	if err != nil {
 		return err
 	}
@@ -196,8 +196,8 @@ func writeStart(w io.Writer, fed *setup.Federation, dataDirs []string) {
 	}
 }
 
-// plan creates the document and the keys, and checks them before anything is written.
-func (opts *federationNewOptions) plan(cmd *cobra.Command) (*setup.Federation, error) {
+// planFederation creates the document and the keys, and checks them before anything is written.
+func (opts *federationNewOptions) planFederation(cmd *cobra.Command) (*setup.Federation, error) {
 	if len(opts.regions) == 0 {
 		return nil, usage.Errorf("--region-names is required: specify at least one region, such as --region-names eu")
 	}
@@ -219,12 +219,12 @@ func (opts *federationNewOptions) plan(cmd *cobra.Command) (*setup.Federation, e
 	}
 
 	chosen.Limits.OpenRegistration = chosen.Limits.OpenRegistration || opts.openRegistration
-	change, err := opts.marketChange()
+	change, err := opts.readMarketFlags()
 	if err != nil {
 		return nil, err
 	}
 
-	shape, err := opts.shape()
+	shape, err := opts.readBootstrapFlags()
 	if err != nil {
 		return nil, err
 	}

@@ -92,8 +92,8 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
-	if option.Given(cmd, restartFlag) {
-		return opts.restart(cmd, region, was)
+	if option.IsGiven(cmd, restartFlag) {
+		return opts.restartWithoutRegions(cmd, region, was)
 	}
 
 	next, newKeys, err := opts.amend(was)
@@ -113,13 +113,13 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 
 	unattended := usage.Errorf("review the changes above, then rerun with --yes to propose them")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
-		return cli.Declined(cmd, err)
+		return cli.DeclinedError(cmd, err)
 	}
 
 	if _, err := opts.Propose(cmd, region, was, next, removals...); err != nil {
 		return err
 	}
-	repeatRemains(cmd, remains)
+	printWhatRemains(cmd, remains)
 	return nil
 }
 
@@ -245,7 +245,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 
 	unattended := usage.Errorf("review the changes above, then rerun with %s to approve them", rerun)
 	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
-		return cli.Declined(cmd, err)
+		return cli.DeclinedError(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, region)
@@ -257,7 +257,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	if err := signing.Propose(cmd, operator, was, next, removals...); err != nil {
 		return err
 	}
-	repeatRemains(cmd, remains)
+	printWhatRemains(cmd, remains)
 	return nil
 }
 
@@ -287,7 +287,7 @@ func (opts *federationApproveOptions) chooseLoss(
 	cmd *cobra.Command, next *federation.Document, mirrored map[string]operate.Mirror,
 ) error {
 	origin := next.Readmitted()
-	isGiven := option.Given(cmd, dropsFlag)
+	isGiven := option.IsGiven(cmd, dropsFlag)
 	if origin == nil && isGiven {
 		return usage.Errorf("this document readmits no region: omit --%s", dropsFlag)
 	}
@@ -408,7 +408,7 @@ func writeProposal(
 		fmt.Fprintln(w, "Enough regions have approved it, and they will adopt it within seconds.")
 		return
 	}
-	if advice := signing.DevApprovals(cmd, was, next, proposal.Approved); advice != "" {
+	if advice := signing.DevApprovalAdvice(cmd, was, next, proposal.Approved); advice != "" {
 		fmt.Fprint(w, missing, " ", advice)
 		return
 	}

@@ -83,7 +83,7 @@ func (opts *removalOptions) chooseRemovals(
 		// A thief must not prevent the removal by issuing more grants than a client can list.
 		cli.Note(cmd, "warning: all grants issued by %s will be revoked, but they could not be listed: %v",
 			idsOf(removals), err)
-		remains = whoStays(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
+		remains = describeVotersAndOperators(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
 		fmt.Fprint(cmd.ErrOrStderr(), remains)
 		return removals, remains, nil
 	}
@@ -91,21 +91,21 @@ func (opts *removalOptions) chooseRemovals(
 		return nil, "", err
 	}
 
-	listAffected(cmd, list.Grants, removals)
-	if err := opts.askIfOpen(cmd, mayAsk); err != nil {
+	printAffectedGrants(cmd, list.Grants, removals)
+	if err := opts.askUnlessChosen(cmd, mayAsk); err != nil {
 		return nil, "", err
 	}
 
 	if opts.keepGrants {
-		if err := opts.passOn(cmd, removals, before, after, list.AsOf); err != nil {
+		if err := opts.setSuccessor(cmd, removals, before, after, list.AsOf); err != nil {
 			return nil, "", err
 		}
 	}
 
-	noteFates(cmd, list.Grants, removals)
-	remains = whomItLetIn(list.Grants, removals, after)
+	summarizeRemovals(cmd, list.Grants, removals)
+	remains = describeRemainingAdmissions(list.Grants, removals, after)
 	if opts.revokeGrants || remains != "" {
-		remains += whoStays(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
+		remains += describeVotersAndOperators(status.Voters, after.Operators) + adviceForStrangers(cmd, status.Region)
 	}
 
 	fmt.Fprint(cmd.ErrOrStderr(), remains)
@@ -121,8 +121,8 @@ func (opts *removalOptions) checkUnused(region string) error {
 		"each region's operators decide on their own grants when they approve the document", region)
 }
 
-// listAffected prints the grants in which the removed operators have a part.
-func listAffected(cmd *cobra.Command, grants []wire.Grant, revoking []entry.Removal) {
+// printAffectedGrants prints the grants in which the removed operators have a part.
+func printAffectedGrants(cmd *cobra.Command, grants []wire.Grant, revoking []entry.Removal) {
 	var rows []string
 	for i := range grants {
 		g := &grants[i]
@@ -155,8 +155,8 @@ func idsOf(removals []entry.Removal) string {
 	return strings.Join(ids, " and ")
 }
 
-// askIfOpen asks for the choice, unless a flag has made it. There is no default, because each answer can do harm.
-func (opts *removalOptions) askIfOpen(cmd *cobra.Command, mayAsk bool) error {
+// askUnlessChosen asks for the choice, unless a flag has made it. There is no default, because each answer can do harm.
+func (opts *removalOptions) askUnlessChosen(cmd *cobra.Command, mayAsk bool) error {
 	if opts.keepGrants || opts.revokeGrants {
 		return nil
 	}
@@ -169,7 +169,7 @@ func (opts *removalOptions) askIfOpen(cmd *cobra.Command, mayAsk bool) error {
 
 	fmt.Fprint(cmd.ErrOrStderr(), "Keep the operator's grants (key rotation) or revoke them all (stolen key)? "+
 		"[keep/revoke] ")
-	answer, err := terminal.ReadLine(cmd.InOrStdin())
+	reply, err := terminal.ReadLine(cmd.InOrStdin())
 	if cmd.Context().Err() != nil {
 		return terminal.ErrInterrupted
 	}
@@ -177,15 +177,15 @@ func (opts *removalOptions) askIfOpen(cmd *cobra.Command, mayAsk bool) error {
 		return fmt.Errorf("read response: %w", err)
 	}
 
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	if answer != "keep" && answer != "revoke" {
+	reply = strings.ToLower(strings.TrimSpace(reply))
+	if reply != "keep" && reply != "revoke" {
 		return undecided
 	}
-	return cmd.Flags().Set(answer+"-grants", "true")
+	return cmd.Flags().Set(reply+"-grants", "true")
 }
 
-// passOn gives the removals a successor. listed is the size of the ledger whose grants the operator has seen.
-func (opts *removalOptions) passOn(
+// setSuccessor gives the removals a successor. listed is the size of the ledger whose grants the operator has seen.
+func (opts *removalOptions) setSuccessor(
 	cmd *cobra.Command, removals []entry.Removal, before, after *federation.Region, listed int64,
 ) error {
 	successor, err := opts.findSuccessor(before, after)
@@ -224,8 +224,8 @@ func (opts *removalOptions) findSuccessor(before, after *federation.Region) (fed
 		after.Operators)
 }
 
-// noteFates sums up what the removals do to the grants.
-func noteFates(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal) {
+// summarizeRemovals sums up what the removals do to the grants.
+func summarizeRemovals(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal) {
 	names := map[operate.Fate][]string{}
 	for i := range grants {
 		fate := operate.FateOf(&grants[i], removals)
@@ -257,9 +257,9 @@ func nameWithAgents(g *wire.Grant) string {
 	return terminal.Escape(name)
 }
 
-// whomItLetIn returns a line for each voter, region and operator that stays, although the removals revoke what its
+// describeRemainingAdmissions returns a line for each voter, region and operator that stays, although the removals revoke what its
 // issuer did at that time.
-func whomItLetIn(grants []wire.Grant, removals []entry.Removal, after *federation.Region) string {
+func describeRemainingAdmissions(grants []wire.Grant, removals []entry.Removal, after *federation.Region) string {
 	var lines strings.Builder
 	for i := range grants {
 		g := &grants[i]
@@ -282,8 +282,8 @@ func whomItLetIn(grants []wire.Grant, removals []entry.Removal, after *federatio
 	return lines.String()
 }
 
-// whoStays names all voters and operators, because a thief can add either without a grant.
-func whoStays(voters []wire.VoterStatus, operators []federation.Key) string {
+// describeVotersAndOperators names all voters and operators, because a thief can add either without a grant.
+func describeVotersAndOperators(voters []wire.VoterStatus, operators []federation.Key) string {
 	var names, ids []string
 	for i := range voters {
 		names = append(names, terminal.Escape(voters[i].Name))
@@ -310,8 +310,8 @@ Voters receive the region's keys as soon as they start. After removing a voter, 
 		suggest.WithFlags(cmd, "bizra federation propose --region "+terminal.Escape(region)+" --new-keys DIR"))
 }
 
-// repeatRemains prints what a removal has not undone, because the preview may have scrolled away or been skipped.
-func repeatRemains(cmd *cobra.Command, remains string) {
+// printWhatRemains prints what a removal has not undone, because the preview may have scrolled away or been skipped.
+func printWhatRemains(cmd *cobra.Command, remains string) {
 	if remains != "" {
 		fmt.Fprint(cmd.ErrOrStderr(), "\nRemoving an operator does not undo all of their changes.\n"+remains)
 	}

@@ -19,8 +19,8 @@ import (
 
 const restartFlag = "restart-without"
 
-// restart removes the regions in --restart-without with the recovery key.
-func (opts *federationProposeOptions) restart(
+// restartWithoutRegions removes the regions in --restart-without with the recovery key.
+func (opts *federationProposeOptions) restartWithoutRegions(
 	cmd *cobra.Command, region *client.Client, was *federation.Document,
 ) error {
 	status, err := region.Status(cmd.Context())
@@ -39,7 +39,7 @@ func (opts *federationProposeOptions) restart(
 
 	unattended := usage.Errorf("review the changes above, then rerun with --yes to restart the federation")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Restart the federation?", unattended); !agreed {
-		return cli.Declined(cmd, err)
+		return cli.DeclinedError(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, region)

@@ -68,7 +68,7 @@ func (opts *WaitOptions) Waiter(cmd *cobra.Command) *Waiter {
 
 // Timeout returns how long to wait: the value of --timeout, or a longer default for the root of a tree.
 func Timeout(cmd *cobra.Command, timeout time.Duration, root bool) time.Duration {
-	if root && !option.Given(cmd, "timeout") {
+	if root && !option.IsGiven(cmd, "timeout") {
 		return waitRootDefault
 	}
 	return timeout
@@ -94,10 +94,10 @@ func (w *Waiter) Await(ctx context.Context, region *client.Client, r *outcome.Re
 	switch {
 	case timedOut && w.Finality == wire.FinalityRoot:
 		w.Err = fmt.Errorf("not anchored at the root within %v: %s; to keep waiting, run `bizra bundle %s --wait root`",
-			w.Timeout, WhyNotAtRoot(ctx, region), r.Digest)
+			w.Timeout, ExplainNotAtRoot(ctx, region), r.Digest)
 	case timedOut:
 		w.Err = fmt.Errorf("not attested within %v: %s; to keep waiting, run `bizra bundle %s --wait attested`",
-			w.Timeout, WhyNotAttested(ctx, region), r.Digest)
+			w.Timeout, ExplainNotAttested(ctx, region), r.Digest)
 	case err != nil:
 		w.Err = err
 	}
@@ -133,18 +133,18 @@ func (w *Waiter) AwaitAll(ctx context.Context, region *client.Client, receipts [
 	w.Err = cmp.Or(w.Err, group.Wait())
 }
 
-// WhyNotAtRoot explains why no more of the region's ledger has reached the root.
-func WhyNotAtRoot(ctx context.Context, region *client.Client) string {
+// ExplainNotAtRoot explains why no more of the region's ledger has reached the root.
+func ExplainNotAtRoot(ctx context.Context, region *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
 	if t, err := region.Tree(ctx, "", 1); err == nil && t.Parent != nil {
 		return terminal.Escape(describe.Parent(t.Parent))
 	}
-	return WhyNotAttested(ctx, region)
+	return ExplainNotAttested(ctx, region)
 }
 
-// WhyNotAttested explains why the region's ledger is not certified further.
-func WhyNotAttested(ctx context.Context, region *client.Client) string {
+// ExplainNotAttested explains why the region's ledger is not certified further.
+func ExplainNotAttested(ctx context.Context, region *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, waitDefault)
 	defer cancel()
 

@@ -76,7 +76,7 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 		return err
 	}
 
-	to, err := calllog.Receiver(home)
+	to, err := calllog.ReadReceiver(home)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	if s.URL == "" {
 		return cli.Showf(cmd, s, "off: calls stay on this machine and in the ledger\n")
 	}
-	if s.Waiting, err = callview.LocalLog(cmd, home).Unsent(cmd.Context()); err != nil {
+	if s.Waiting, err = callview.LocalLog(cmd, home).CountUnsent(cmd.Context()); err != nil {
 		return err
 	}
 	return cli.Showf(cmd, s, "calls are sent to %s; %d pending\n", s.URL, s.Waiting)

@@ -48,17 +48,17 @@ func (opts *settingsOptions) addSettingsFlags(cmd *cobra.Command) {
 
 	option.AddCheck(cmd, func() error {
 		// An unset variable in a script must not turn a change to one project into a change for the whole user.
-		if option.Given(cmd, "project") && opts.project == "" {
+		if option.IsGiven(cmd, "project") && opts.project == "" {
 			return usage.Errorf("--project must not be empty")
 		}
-		if option.Given(cmd, "cli") && len(opts.clis) == 0 {
+		if option.IsGiven(cmd, "cli") && len(opts.clis) == 0 {
 			return usage.Errorf("--cli must not be empty")
 		}
 		if len(opts.clis) > 0 && !opts.changesOnlyHook() {
 			return usage.Errorf("--cli requires --hook-only, --project or --managed")
 		}
 		for _, name := range others {
-			if opts.changesOnlyHook() && option.Given(cmd, name) {
+			if opts.changesOnlyHook() && option.IsGiven(cmd, name) {
 				return usage.Errorf("--%s cannot be combined with --hook-only, --project or --managed", name)
 			}
 		}
@@ -82,7 +82,7 @@ func (opts *settingsOptions) changeSettings(cmd *cobra.Command, add bool) error 
 		Remove:  !add,
 		Project: opts.project,
 		Managed: opts.managed,
-		Agree:   func(all []install.ChangedSettings) (bool, error) { return opts.agreeToChanges(cmd, all, add) },
+		Agree:   func(all []install.ChangedSettings) (bool, error) { return opts.confirmChanges(cmd, all, add) },
 	})
 	if all == nil {
 		return err
@@ -99,8 +99,8 @@ func (opts *settingsOptions) changeSettings(cmd *cobra.Command, add bool) error 
 	})
 }
 
-// agreeToChanges shows the changes and reports whether the user agrees. It does not ask if there are none.
-func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings, add bool) (bool, error) {
+// confirmChanges shows the changes and reports whether the user agrees. It does not ask if there are none.
+func (opts *settingsOptions) confirmChanges(cmd *cobra.Command, all []install.ChangedSettings, add bool) (bool, error) {
 	var files []string
 	var text strings.Builder
 	for _, c := range all {

@@ -59,9 +59,9 @@ are named mcp__NAME__TOOL. A call that requires approval returns immediately wit
 }
 
 func (opts *mcpOptions) checkArgs(cmd *cobra.Command, args []string) error {
-	remote := option.Given(cmd, "url")
+	remote := option.IsGiven(cmd, "url")
 	local := len(args) > 0
-	if remote == local || (local && option.Given(cmd, "header")) {
+	if remote == local || (local && option.IsGiven(cmd, "header")) {
 		return usage.Errorf("specify either a server command after --, or --url with any headers")
 	}
 	return nil
@@ -76,14 +76,14 @@ func (opts *mcpOptions) run(cmd *cobra.Command, args []string) (err error) {
 		}
 	}
 
-	folder, err := target.UseDataDir(opts.home)
+	dir, err := target.UseDataDir(opts.home)
 	if err != nil {
 		return err
 	}
 
 	var writable []string
 	for _, name := range opts.writable {
-		writable = append(writable, mcp.Absolute(name))
+		writable = append(writable, mcp.AbsolutePath(name))
 	}
 
 	// These signals must not end the process, which records the last results after the client has gone.
@@ -94,7 +94,7 @@ func (opts *mcpOptions) run(cmd *cobra.Command, args []string) (err error) {
 		Governor: g,
 		Server:   server,
 		Name:     cmp.Or(opts.name, mcp.DefaultName(opts.url, args)),
-		Dir:      folder,
+		Dir:      dir,
 		Bases:    append(mcp.DirsIn(args), writable...),
 		Granted:  append(mcp.DirsGiven(args), writable...),
 		In:       os.Stdin,

@@ -117,7 +117,7 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		Keep:     opts.keep,
 		Archive:  opts.archive,
 	}
-	if option.Given(cmd, "team") && o.Team == "" {
+	if option.IsGiven(cmd, "team") && o.Team == "" {
 		return usage.Errorf("--team is empty: paste the code from `bizra invite workstation`")
 	}
 	if o.Approver && !o.Terminal {

@@ -109,7 +109,7 @@ func (opts *auditOptions) checkFlags(cmd *cobra.Command) error {
 			"region directly")
 	}
 	for _, name := range []string{"node", "backup", "progress-dir"} {
-		if option.Given(cmd, "data-dir") && option.Given(cmd, name) {
+		if option.IsGiven(cmd, "data-dir") && option.IsGiven(cmd, name) {
 			return usage.Errorf("--%s cannot be used when listing a stopped node's calls with --data-dir", name)
 		}
 	}

@@ -80,7 +80,7 @@ the node rejects its token or another permanent error occurs.`,
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	job := &backup.Job{
 		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, AllowPartial: opts.partial},
-		Note:   cli.Noter(cmd),
+		Note:   cli.NoteFunc(cmd),
 	}
 	if job.Document, err = trust.Document(cmd, opts.federation); err != nil {
 		return err

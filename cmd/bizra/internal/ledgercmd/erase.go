@@ -148,7 +148,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return opts.eraseConversation(cmd, region, copies, unsearched)
 	}
 
-	count, err := opts.count(cmd.Context(), region, erasure.Attachments)
+	count, err := opts.countCovered(cmd.Context(), region, erasure.Attachments)
 	if err != nil {
 		cli.Note(cmd, "warning: cannot preview the erasure or validate the names on this node: %v", err)
 	}
@@ -159,7 +159,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return opts.eraseConversation(cmd, region, copies, errors.Join(unsearched, err))
 	}
 
-	preview := opts.preview(erasure.Attachments, count)
+	preview := opts.describeErasure(erasure.Attachments, count)
 	if len(copies) > 0 {
 		preview += "\nIt also erases " + format.Count(len(copies), "attachment", "attachments") +
 			" from other attempts of the same calls, which contain copies of their arguments."
@@ -170,11 +170,11 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 
 	// The order is given in any case, because a backup or an archive can have attachments that the voters have pruned.
 	// It comes last, so that a repetition after a failure still finds the copies.
-	orders := opts.ordersFor(slices.Concat(copies, erasure.Attachments))
+	orders := opts.splitIntoOrders(slices.Concat(copies, erasure.Attachments))
 	if len(erasure.Attachments) == 0 {
 		orders = append(orders, erasure)
 	}
-	return opts.submit(cmd, region, orders, errors.Join(opts.missed(count), unsearched))
+	return opts.submitOrders(cmd, region, orders, errors.Join(opts.checkNotMistyped(count), unsearched))
 }
 
 // selection returns the erasure of what the user has named, except for --call.
@@ -301,20 +301,20 @@ func (opts *eraseOptions) eraseConversation(
 	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, count, opts.session); !agreed {
 		return err
 	}
-	return opts.submit(cmd, region, opts.ordersFor(digests), incomplete)
+	return opts.submitOrders(cmd, region, opts.splitIntoOrders(digests), incomplete)
 }
 
-// ordersFor divides attachments among as many erasures as they need.
-func (opts *eraseOptions) ordersFor(digests []string) (orders []operate.Erasure) {
+// splitIntoOrders divides attachments among as many erasures as they need.
+func (opts *eraseOptions) splitIntoOrders(digests []string) (orders []operate.Erasure) {
 	for some := range slices.Chunk(digests, entry.ErasedAttachmentsMax) {
 		orders = append(orders, operate.Erasure{Attachments: some, Reason: opts.reason})
 	}
 	return orders
 }
 
-// submit submits at least one order, and prints the result with the entry of the last. If the orders may leave
+// submitOrders submits at least one order, and prints the result with the entry of the last. If the orders may leave
 // attachments, incomplete says why, and submit returns it afterward.
-func (opts *eraseOptions) submit(
+func (opts *eraseOptions) submitOrders(
 	cmd *cobra.Command, region *client.Client, orders []operate.Erasure, incomplete error,
 ) error {
 	operator, err := opts.Operator(cmd, region)
@@ -324,7 +324,7 @@ func (opts *eraseOptions) submit(
 
 	// While the user was at a prompt, an approver may have given a reason, or an approved call may have run.
 	added, err := opts.findNewCopies(cmd, region, orders)
-	orders = slices.Concat(opts.ordersFor(added), orders)
+	orders = slices.Concat(opts.splitIntoOrders(added), orders)
 	incomplete = cmp.Or(incomplete, err)
 
 	var receipt *outcome.Receipt
@@ -378,8 +378,8 @@ func showErasure(cmd *cobra.Command, receipt *outcome.Receipt, incomplete error)
 	return cmp.Or(cli.Showf(cmd, shown, text, cli.OrZero(receipt.Index), receipt.Region), incomplete)
 }
 
-// count returns what the erasure covers on one voter.
-func (opts *eraseOptions) count(
+// countCovered returns what the erasure covers on one voter.
+func (opts *eraseOptions) countCovered(
 	ctx context.Context, region *client.Client, digests []string,
 ) (*wire.AttachmentCount, error) {
 	if len(digests) == 0 {
@@ -413,8 +413,8 @@ func (opts *eraseOptions) count(
 	return total, nil
 }
 
-// subject names the attachments that the user has selected.
-func (opts *eraseOptions) subject(digests []string) string {
+// describeSelection names the attachments that the user has selected.
+func (opts *eraseOptions) describeSelection(digests []string) string {
 	switch {
 	case opts.call != "":
 		return fmt.Sprintf("all attachments of call %q, including its requests and other attempts,", opts.call)
@@ -427,9 +427,9 @@ func (opts *eraseOptions) subject(digests []string) string {
 	}
 }
 
-// preview describes the erasure. count is nil if it is not known.
-func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount) string {
-	lines := []string{"This permanently erases " + opts.subject(digests) + " from every voter."}
+// describeErasure describes the erasure. count is nil if it is not known.
+func (opts *eraseOptions) describeErasure(digests []string, count *wire.AttachmentCount) string {
+	lines := []string{"This permanently erases " + opts.describeSelection(digests) + " from every voter."}
 
 	if count != nil && count.Attachments > 0 {
 		lines = append(lines, fmt.Sprintf("It covers %s (%s), in entries %d to %d.",
@@ -443,7 +443,7 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 		lines = append(lines, "warning: copies of an erased attachment cannot be found by SHA-256. If `bizra log` "+
 			"still shows its arguments in another call, use --call.")
 	}
-	if missed := opts.missed(count); missed != nil {
+	if missed := opts.checkNotMistyped(count); missed != nil {
 		lines = append(lines, "warning: "+missed.Error())
 	}
 	if opts.agent != "" {
@@ -453,8 +453,8 @@ func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount)
 	return strings.Join(lines, "\n")
 }
 
-// missed returns an error if the user has probably mistyped a name, which the region would accept.
-func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
+// checkNotMistyped returns an error if the user has probably mistyped a name, which the region would accept.
+func (opts *eraseOptions) checkNotMistyped(count *wire.AttachmentCount) error {
 	switch {
 	case count == nil:
 		return nil

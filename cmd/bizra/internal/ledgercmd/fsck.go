@@ -35,12 +35,12 @@ func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
 
 // checkFlags refuses the flags that the check of a disk does not use, if the command line asks for that check.
 func (opts *fsckOptions) checkFlags(cmd *cobra.Command) error {
-	if !option.Given(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
+	if !option.IsGiven(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
 		return nil
 	}
 
 	for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
-		if option.Given(cmd, name) {
+		if option.IsGiven(cmd, name) {
 			return usage.Errorf("--%s cannot be used when checking a disk with --data-dir", name)
 		}
 	}

@@ -62,7 +62,7 @@ func eventKinds() []string {
 
 func (opts *watchOptions) run(cmd *cobra.Command, _ []string) error {
 	from := client.EventsFrom{Kinds: opts.kind, Generation: opts.generation}
-	if option.Given(cmd, "from") {
+	if option.IsGiven(cmd, "from") {
 		from.Index = new(opts.from)
 	}
 

@@ -29,9 +29,9 @@ import (
 
 const approveForMax = 30 * 24 * time.Hour
 
-// listWaiting prints the calls that wait. If only some desks answer, it prints theirs and then fails.
-func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
-	list, err := desks.Pending(cmd.Context())
+// listPendingApprovals prints the calls that wait. If only some desks answer, it prints theirs and then fails.
+func listPendingApprovals(cmd *cobra.Command, approvers operate.Approvers) error {
+	list, err := approvers.Pending(cmd.Context())
 	calls := list.Calls
 
 	var incomplete error
@@ -92,7 +92,7 @@ func ageOf(call *operate.PendingCall) string {
 }
 
 type approveOptions struct {
-	deskOptions
+	approverOptions
 
 	validFor time.Duration
 	deny     bool
@@ -140,7 +140,7 @@ with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 		RunE: opts.run,
 	}
 
-	opts.addDeskFlags(cmd)
+	opts.addApproverFlags(cmd)
 	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve all retries of the call for this duration")
 	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("must be greater than 0 and at most %v", approveForMax),
 		option.Between(0, approveForMax))
@@ -171,7 +171,7 @@ func (opts *approveOptions) decision() operate.Decision {
 }
 
 func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
-	decides := opts.deny || opts.validFor > 0 || option.Given(cmd, "reason")
+	decides := opts.deny || opts.validFor > 0 || option.IsGiven(cmd, "reason")
 	needsID := decides || opts.end || opts.show
 	switch {
 	case len(args) == 0 && needsID:
@@ -180,26 +180,26 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 		return target.WithHome(listStandingApprovals)(cmd, args)
 	}
 
-	desks, err := opts.desks(cmd)
+	approvers, err := opts.openApprovers(cmd)
 	if err != nil {
 		return err
 	}
 	if len(args) == 0 {
-		return listWaiting(cmd, desks)
+		return listPendingApprovals(cmd, approvers)
 	}
 
 	if opts.end {
-		if desk, call, found := desks.FindLocal(cmd.Context(), args[0]); found {
-			return opts.decide(cmd, desk, call)
+		if approver, call, found := approvers.FindLocal(cmd.Context(), args[0]); found {
+			return opts.decideCall(cmd, approver, call)
 		}
 	}
 
-	desk, call, err := desks.Find(cmd.Context(), args[0])
+	approver, call, err := approvers.Find(cmd.Context(), args[0])
 	switch {
 	case err == nil:
-		return opts.decide(cmd, desk, call)
+		return opts.decideCall(cmd, approver, call)
 	case opts.end:
-		return target.WithHome(endStanding)(cmd, args)
+		return target.WithHome(endStandingApproval)(cmd, args)
 	case opts.always && errors.Is(err, operate.ErrNotPending):
 		return target.WithHome(opts.approveRule)(cmd, args)
 	default:
@@ -228,19 +228,19 @@ func (opts *approveOptions) withAdviceOnID(err error, id string) error {
 	}
 }
 
-// decide shows a call, and signs the decision of the options.
-func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, call *operate.PendingCall) (err error) {
+// decideCall shows a call, and signs the decision of the options.
+func (opts *approveOptions) decideCall(cmd *cobra.Command, approver *operate.Approver, call *operate.PendingCall) (err error) {
 	ctx := cmd.Context()
 	decision := opts.decision()
-	ask := sync.OnceValues(opts.passphraseFor(desk))
+	ask := sync.OnceValues(opts.passphraseFor(approver))
 
 	wasHidden := call.Hidden && !opts.end
 	if wasHidden {
 		cli.Remark(cmd, "Your key is required to view the arguments. Unlocking it does not approve the call.")
-		if err := desk.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
+		if err := approver.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
 			return err
 		}
-		if call, err = desk.Find(ctx, call.ID); err != nil {
+		if call, err = approver.Find(ctx, call.ID); err != nil {
 			return err
 		}
 	}
@@ -252,10 +252,10 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, c
 		return callview.WritePending(cmd.OutOrStdout(), call)
 	}
 
-	if err := callview.Present(cmd, call, decision.Choice, wasHidden); err != nil {
+	if err := callview.ShowForSigning(cmd, call, decision.Choice, wasHidden); err != nil {
 		return err
 	}
-	if err := desk.Decide(ctx, call, decision, ask); err != nil {
+	if err := approver.Decide(ctx, call, decision, ask); err != nil {
 		return err
 	}
 	return showDecided(cmd, call, decision)
@@ -288,7 +288,7 @@ func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate
 	}
 }
 
-func endStanding(cmd *cobra.Command, home *homedir.Home, args []string) error {
+func endStandingApproval(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	if err := approval.NewManager(home).EndStanding(cmd.Context(), args[0]); err != nil {
 		return err
 	}
@@ -303,8 +303,8 @@ func (opts *approveOptions) approveRule(cmd *cobra.Command, home *homedir.Home, 
 	}
 	callview.WriteStanding(cmd.ErrOrStderr(), standing.Project, standing.Rule, standing.Message)
 
-	desk := opts.homeDesk(cmd, home)
-	signer, err := desk.Unlock(cmd.Context(), opts.passphraseFor(desk))
+	approver := opts.homeApprover(cmd, home)
+	signer, err := approver.Unlock(cmd.Context(), opts.passphraseFor(approver))
 	if err != nil {
 		return err
 	}

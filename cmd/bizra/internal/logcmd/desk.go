@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// deskOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
-type deskOptions struct {
+// approverOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
+type approverOptions struct {
 	target.Options
 
 	keyFile string
@@ -26,20 +26,20 @@ type deskOptions struct {
 	loginRole          grant.Role // "" unless regionKey is that of a login
 }
 
-func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
+func (opts *approverOptions) addApproverFlags(cmd *cobra.Command) {
 	opts.AddNodeFlag(cmd)
 	cmd.Flags().StringVar(&opts.keyFile, "approver-key", "",
 		"approver key `file` (default: this machine's key, or your login's key)")
 }
 
-// desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
+// openApprovers returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
 // this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
-func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ error) {
+func (opts *approverOptions) openApprovers(cmd *cobra.Command) (approvers operate.Approvers, _ error) {
 	wantsRegion := opts.WantsRegion()
 	if opts.FlagText() == "" || !wantsRegion {
 		switch home, err := homedir.OpenDefault(); {
 		case err == nil:
-			desks = append(desks, opts.homeDesk(cmd, home))
+			approvers = append(approvers, opts.homeApprover(cmd, home))
 		case !errors.Is(err, homedir.ErrNotSetUp):
 			return nil, err
 		default:
@@ -47,7 +47,7 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 		}
 	}
 	if !wantsRegion {
-		return desks, nil
+		return approvers, nil
 	}
 
 	opts.preferDevVoters()
@@ -55,25 +55,25 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 	if err != nil {
 		return nil, err
 	}
-	desk, err := opts.regionDesk(cmd, region)
-	return append(desks, desk), err
+	approver, err := opts.regionApprover(cmd, region)
+	return append(approvers, approver), err
 }
 
 // preferDevVoters lets the login of `bizra dev` replace the named node, unless the user has a key of their own. A
 // guarded agent may have started `bizra dev`, so its login must not choose who shows calls to any other key.
-func (opts *deskOptions) preferDevVoters() {
+func (opts *approverOptions) preferDevVoters() {
 	if opts.keyFile == "" {
 		opts.UseDevVoters()
 	}
 }
 
-func (opts *deskOptions) homeDesk(cmd *cobra.Command, home *homedir.Home) *operate.Approver {
+func (opts *approverOptions) homeApprover(cmd *cobra.Command, home *homedir.Home) *operate.Approver {
 	opts.homeKey = cmp.Or(opts.keyFile, home.ApproverPath())
 	return localapi.LocalApprover(home, opts.homeKey, cli.UserAgent(cmd))
 }
 
-// regionDesk returns the desk for a login or a node. Without a key, it only lists.
-func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*operate.Approver, error) {
+// regionApprover returns the desk for a login or a node. Without a key, it only lists.
+func (opts *approverOptions) regionApprover(cmd *cobra.Command, region *client.Client) (*operate.Approver, error) {
 	mine, err := target.Login(cmd)
 	if err != nil {
 		return nil, err
@@ -85,15 +85,15 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 		opts.loginRole = grant.Role(mine.Role)
 	}
 
-	desk := localapi.RegionApprover(region, opts.regionKey)
-	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
-	desk.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
-	return desk, err
+	approver := localapi.RegionApprover(region, opts.regionKey)
+	approver.All = opts.loginRole == grant.Operator // an operator may reject any call
+	approver.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
+	return approver, err
 }
 
-func (opts *deskOptions) passphraseFor(desk *operate.Approver) operate.Passphrase {
+func (opts *approverOptions) passphraseFor(approver *operate.Approver) operate.Passphrase {
 	switch {
-	case desk.Workstation != nil:
+	case approver.Workstation != nil:
 		return cli.PassphraseOf(opts.homeKey)
 	case opts.loginRole == "":
 		return cli.PassphraseOf(opts.regionKey)

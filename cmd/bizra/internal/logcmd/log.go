@@ -17,7 +17,7 @@ import (
 type logOptions struct {
 	callview.FilterOptions
 
-	folder string
+	dir    string
 	limit  int
 	follow bool
 }
@@ -69,7 +69,7 @@ To see the details of a call, run "bizra log show ID".`,
 	opts.AddFilterFlags(cmd)
 	opts.AddRowFilterFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&opts.folder, "dir", "", "show only calls in this directory or its subdirectories")
+	f.StringVar(&opts.dir, "dir", "", "show only calls in this directory or its subdirectories")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls to show, or 0 for all")
 	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running and print new calls as they arrive")
 	return cmd
@@ -89,12 +89,12 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	if f, err = opts.RowFilter(); err != nil {
 		return f, err
 	}
-	if opts.folder != "" {
+	if opts.dir != "" {
 		if opts.WantsRegion() {
 			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: remove " +
 				"--node and unset BIZRA_NODE; if you are logged in, add --context none")
 		}
-		f.Dir, err = filepath.Abs(opts.folder)
+		f.Dir, err = filepath.Abs(opts.dir)
 	}
 
 	return f, err

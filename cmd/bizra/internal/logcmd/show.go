@@ -57,7 +57,7 @@ ID can also be the full digest of any proof.`,
   bizra log show 7564d2… --with-attachments
   bizra log show k7f2mq4x --match request.json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if opts.withAttachments || option.Given(cmd, "match") {
+			if opts.withAttachments || option.IsGiven(cmd, "match") {
 				return opts.runOnProofs(cmd, args[0])
 			}
 
@@ -238,34 +238,34 @@ func (s *shownCall) writeModel(w io.Writer, line terminal.LineFunc) {
 		line("why", "%s", s.Why)
 	}
 
-	answer := s.Response
-	if answer == nil {
+	response := s.Response
+	if response == nil {
 		return
 	}
 
-	line("tokens", "%s", describe.Usage(answer))
-	if answer.FirstTokenMillis != nil {
-		line("latency", "%v to first token", time.Duration(*answer.FirstTokenMillis)*time.Millisecond)
+	line("tokens", "%s", describe.Usage(response))
+	if response.FirstTokenMillis != nil {
+		line("latency", "%v to first token", time.Duration(*response.FirstTokenMillis)*time.Millisecond)
 	}
 
 	faults := []string{s.Failure}
-	if answer.Interrupted {
+	if response.Interrupted {
 		faults = append(faults, "interrupted")
 	}
-	if answer.Cut {
+	if response.Cut {
 		faults = append(faults, "truncated by a token limit")
 	}
-	if answer.BadArguments {
+	if response.BadArguments {
 		faults = append(faults, "a tool call has invalid arguments")
 	}
 
 	// An empty failure sorts first, and leaves only a separator to trim.
 	slices.Sort(faults)
 	line("faults", "%s", strings.TrimPrefix(strings.Join(faults, "; "), "; "))
-	line("receipt", "%s", answer.Receipt)
+	line("receipt", "%s", response.Receipt)
 
 	// Only this machine has the salts.
-	if answer.Request.Ref != "" && s.Record != nil {
+	if response.Request.Ref != "" && s.Record != nil {
 		writeCommand(w, "request", "bizra log show "+s.ID+" --match request.json")
 		writeCommand(w, "response", "bizra log show "+s.ID+" --match response.txt")
 	}

@@ -24,7 +24,7 @@ import (
 )
 
 type uiOptions struct {
-	deskOptions
+	approverOptions
 
 	port      uint16
 	noBrowser bool
@@ -52,7 +52,7 @@ without an approver key is read-only.`,
 		RunE: opts.run,
 	}
 
-	opts.addDeskFlags(cmd)
+	opts.addApproverFlags(cmd)
 	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port to listen on at 127.0.0.1, or 0 for any free port")
 	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "print the URL without opening a browser")
 	option.AddLogLevel(cmd, &opts.log, "warn")
@@ -66,7 +66,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		calls, err := callview.OpenLocal(cmd)
 		if err == nil {
 			cfg := localapi.LocalUIConfig(calls, pageClient(cmd, calls.Home.Nodes()))
-			cfg.Approvals = opts.homeDesk(cmd, calls.Home)
+			cfg.Approvals = opts.homeApprover(cmd, calls.Home)
 			cfg.NoPassphrase = opts.keyFile != "" && !keyfile.NeedsPassphrase(opts.keyFile)
 			return opts.servePages(cmd, cfg)
 		}
@@ -101,12 +101,12 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	desk, err := opts.regionDesk(cmd, cfg.Region)
+	approver, err := opts.regionApprover(cmd, cfg.Region)
 	if err != nil {
 		return err
 	}
-	if desk.Open != nil {
-		cfg.Approvals = desk
+	if approver.Open != nil {
+		cfg.Approvals = approver
 		cfg.NoPassphrase = !keyfile.NeedsPassphrase(opts.regionKey)
 	}
 	return opts.servePages(cmd, cfg)
@@ -121,7 +121,7 @@ func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
 		first = "/approvals"
 	}
 	return localapi.ServeUI(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), first, func(address string) error {
-		return opts.offer(cmd, address)
+		return opts.showAddress(cmd, address)
 	})
 }
 
@@ -138,8 +138,8 @@ func pageClient(cmd *cobra.Command, nodes []string) client.Config {
 	}
 }
 
-// offer prints the address, and opens it in a browser if there is one.
-func (opts *uiOptions) offer(cmd *cobra.Command, address string) error {
+// showAddress prints the address, and opens it in a browser if there is one.
+func (opts *uiOptions) showAddress(cmd *cobra.Command, address string) error {
 	err := cli.Showf(cmd, map[string]string{"address": address}, "Open %s\nPress Ctrl-C to stop.\n", address)
 	if err != nil || cli.WantsJSON(cmd) || opts.noBrowser {
 		return err

@@ -32,7 +32,7 @@ func (opts *loginOptions) bootstrap(cmd *cobra.Command, line *connect.Invitation
 	bootstrapper := &setup.Bootstrapper{
 		Invitation: line,
 		Store:      store,
-		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
+		Begin:      func(req login.Request) (*login.Context, error) { return opts.createOrResumeContext(cmd, req) },
 		Passphrase: target.OperatorPassphrase,
 		NewHost:    p2p.NewHost,
 		OnWait: func(fingerprint, resume string) {

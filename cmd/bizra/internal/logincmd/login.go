@@ -85,10 +85,10 @@ federation document. Get the digest from operators whom you trust, not from a no
 }
 
 func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
-	moves := option.Given(cmd, target.NodeFlag) && opts.federation == ""
+	moves := option.IsGiven(cmd, target.NodeFlag) && opts.federation == ""
 	asked := []bool{
-		len(args) > 0, opts.list, option.Given(cmd, "use"), option.Given(cmd, "remove"),
-		opts.federation != "", moves, option.Given(cmd, "pin"),
+		len(args) > 0, opts.list, option.IsGiven(cmd, "use"), option.IsGiven(cmd, "remove"),
+		opts.federation != "", moves, option.IsGiven(cmd, "pin"),
 	}
 	if first := slices.Index(asked, true); slices.Contains(asked[first+1:], true) {
 		return usage.Errorf("specify only one of: an invitation, --federation, --node, --pin, --list, --use or " +
@@ -106,27 +106,27 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case opts.list:
 		return listLogins(cmd, store)
-	case option.Given(cmd, "use"):
+	case option.IsGiven(cmd, "use"):
 		if err := store.Use(opts.use); err != nil {
 			return err
 		}
 		noteOverride(cmd)
 		return cli.Showf(cmd, map[string]string{"current": opts.use}, "The current context is %s.\n", opts.use)
-	case option.Given(cmd, "remove"):
+	case option.IsGiven(cmd, "remove"):
 		return opts.removeFrom(cmd, store)
 	case opts.federation != "":
-		return opts.importTo(cmd, store)
+		return opts.importLogin(cmd, store)
 	case moves:
-		return moveLogin(cmd)
-	case option.Given(cmd, "pin"):
+		return setLoginAddresses(cmd)
+	case option.IsGiven(cmd, "pin"):
 		return opts.pinDocument(cmd)
 	default:
-		return opts.redeem(cmd, strings.Join(args, ""))
+		return opts.redeemInvitation(cmd, strings.Join(args, ""))
 	}
 }
 
-// redeem logs in with an invitation.
-func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
+// redeemInvitation logs in with an invitation.
+func (opts *loginOptions) redeemInvitation(cmd *cobra.Command, lineOrFile string) error {
 	line, err := connect.ReadInvitation(lineOrFile)
 	if err == nil {
 		err = line.CheckRole(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
@@ -144,7 +144,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		return opts.bootstrap(cmd, line)
 	}
 
-	mine, err := opts.begin(cmd, login.Request{
+	mine, err := opts.createOrResumeContext(cmd, login.Request{
 		Federation: line.Federation,
 		Region:     line.Region,
 		Role:       string(line.Role),
@@ -166,8 +166,8 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	return showLogin(cmd, mine)
 }
 
-// importTo logs in with the files of `bizra federation new`.
-func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error {
+// importLogin logs in with the files of `bizra federation new`.
+func (opts *loginOptions) importLogin(cmd *cobra.Command, store login.Store) error {
 	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "specify your key, "+
 		"such as operators/eu.key"); err != nil {
 		return err
@@ -192,8 +192,8 @@ func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error 
 	return showLogin(cmd, mine)
 }
 
-// moveLogin gives the context the addresses in --node.
-func moveLogin(cmd *cobra.Command) error {
+// setLoginAddresses gives the context the addresses in --node.
+func setLoginAddresses(cmd *cobra.Command) error {
 	mine, err := target.Login(cmd)
 	if mine == nil {
 		return cmp.Or(err,
@@ -329,8 +329,8 @@ func listLogins(cmd *cobra.Command, store login.Store) error {
 	return errors.Join(err, damaged)
 }
 
-// begin stores the keys of a new context, or returns the context that the same invitation has begun.
-func (opts *loginOptions) begin(cmd *cobra.Command, req login.Request) (*login.Context, error) {
+// createOrResumeContext stores the keys of a new context, or returns the context that the same invitation has begun.
+func (opts *loginOptions) createOrResumeContext(cmd *cobra.Command, req login.Request) (*login.Context, error) {
 	store, err := login.DefaultStore()
 	if err != nil {
 		return nil, err

@@ -95,14 +95,14 @@ func (opts *marketBuyOptions) buyLicense(cmd *cobra.Command, region *client.Clie
 	}
 
 	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
+	return opts.submitTrade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
 		return describePurchase(t, license.Resource, units, price)
 	})
 }
 
 func describePurchase(t *outcome.Trade, resource string, units, price int64) string {
 	return fmt.Sprintf("license %d for %s of %s: paid %s credits and declared a price of %s",
-		cli.OrZero(t.License), format.Count(units, "unit", "units"), resource, credits(t.Paid), credits(price))
+		cli.OrZero(t.License), format.Count(units, "unit", "units"), resource, formatCredits(t.Paid), formatCredits(price))
 }
 
 // buyUnits gets units of a resource at the region's price.

@@ -89,10 +89,10 @@ memories. With a login or --node, the search covers everything that your token c
 	return cmd
 }
 
-// personsMemory returns the memory of the person who works in this folder.
-func personsMemory(home *homedir.Home) *memory.Store {
-	folder, _ := os.Getwd() // it fails only in a deleted folder, which is no project
-	return memory.OfPerson(home, folder)
+// openPersonMemory returns the memory of the person who works in this folder.
+func openPersonMemory(home *homedir.Home) *memory.Store {
+	dir, _ := os.Getwd() // it fails only in a deleted folder, which is no project
+	return memory.OfPerson(home, dir)
 }
 
 // readMemory reads with this machine's key, or from the node that the user named.
@@ -103,7 +103,7 @@ func readMemory[T any](
 	if _, local := node.WantsWorkstation(); local {
 		home, err := homedir.OpenDefault()
 		if err == nil {
-			return here(personsMemory(home))
+			return here(openPersonMemory(home))
 		}
 		if !errors.Is(err, homedir.ErrNotSetUp) {
 			return none, err
@@ -250,7 +250,7 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 	}
 
 	approve := func(call string) error { return approveMemory(cmd, home, call) }
-	stored, err := personsMemory(home).RememberApproved(cmd.Context(), n, approve)
+	stored, err := openPersonMemory(home).RememberApproved(cmd.Context(), n, approve)
 	if err != nil {
 		return err
 	}
@@ -280,15 +280,15 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 
 // approveMemory lets the person approve their own memory, as `bizra approve` would.
 func approveMemory(cmd *cobra.Command, home *homedir.Home, id string) error {
-	desk := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
-	call, err := desk.Find(cmd.Context(), id)
+	approver := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
+	call, err := approver.Find(cmd.Context(), id)
 	if err != nil {
 		return err
 	}
-	if err := callview.Present(cmd, call, operate.ApproveOnce, false); err != nil {
+	if err := callview.ShowForSigning(cmd, call, operate.ApproveOnce, false); err != nil {
 		return err
 	}
-	return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce},
+	return approver.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce},
 		cli.PassphraseOf(home.ApproverPath()))
 }
 
@@ -380,20 +380,20 @@ func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case many == (len(args) > 0), slices.Contains(opts.scope, ""):
 		return usage.Errorf("specify exactly one of: a memory ID, --scope SCOPE or --all")
-	case many && (option.Given(cmd, "node") || option.Given(cmd, "operator-key")):
+	case many && (option.IsGiven(cmd, "node") || option.IsGiven(cmd, "operator-key")):
 		return usage.Errorf("--scope and --all erase only your own memories in this machine's region: to erase all " +
 			"of an agent's memories, an operator can run `bizra ledger erase`")
 	case many:
 		return target.WithHome(opts.forgetMany)(cmd, args)
-	case opts.WantsRegion() || option.Given(cmd, "operator-key"):
+	case opts.WantsRegion() || option.IsGiven(cmd, "operator-key"):
 		return opts.OnNode(opts.forgetAsOperator)(cmd, args)
 	}
 	return target.WithHome(opts.forgetOwn)(cmd, args)
 }
 
 func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Home, _ []string) error {
-	store := personsMemory(home)
-	owned, err := store.Owned(cmd.Context(), opts.scope...)
+	store := openPersonMemory(home)
+	owned, err := store.ListOwned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
 	}
@@ -410,7 +410,7 @@ func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Ho
 	if err := store.ForgetAll(cmd.Context(), owned); err != nil {
 		return err
 	}
-	return cli.Showf(cmd, result, "forgot %s\n%s\n", countMemories(len(owned)), whatForgetLeaves)
+	return cli.Showf(cmd, result, "forgot %s\n%s\n", formatMemoryCount(len(owned)), whatForgetLeaves)
 }
 
 // countByOrigin returns a line for each scope and author. The authors matter, because all agents that registered
@@ -423,14 +423,14 @@ func countByOrigin(memories []wire.Memory) string {
 
 	var lines []string
 	for _, origin := range slices.Sorted(maps.Keys(counts)) {
-		lines = append(lines, "  "+countMemories(counts[origin])+" in "+terminal.Escape(origin))
+		lines = append(lines, "  "+formatMemoryCount(counts[origin])+" in "+terminal.Escape(origin))
 	}
 	return strings.Join(lines, "\n")
 }
 
-// agreesToForget shows a memory with its earlier versions, and asks the user. It leaves out their texts if nobody is
+// confirmForget shows a memory with its earlier versions, and asks the user. It leaves out their texts if nobody is
 // asked, because the log of a script would keep what is to be erased.
-func (opts *memoryForgetOptions) agreesToForget(cmd *cobra.Command, m *wire.MemoryHistory) (bool, error) {
+func (opts *memoryForgetOptions) confirmForget(cmd *cobra.Command, m *wire.MemoryHistory) (bool, error) {
 	versions := slices.DeleteFunc(slices.Clone(m.History), func(version wire.Memory) bool {
 		return version.Index > m.Index
 	})
@@ -444,12 +444,12 @@ func (opts *memoryForgetOptions) agreesToForget(cmd *cobra.Command, m *wire.Memo
 }
 
 func (opts *memoryForgetOptions) forgetOwn(cmd *cobra.Command, home *homedir.Home, args []string) error {
-	store := personsMemory(home)
+	store := openPersonMemory(home)
 	m, err := store.History(cmd.Context(), args[0])
 	if err != nil {
 		return err
 	}
-	if agreed, err := opts.agreesToForget(cmd, m); !agreed {
+	if agreed, err := opts.confirmForget(cmd, m); !agreed {
 		return err
 	}
 
@@ -476,7 +476,7 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 	switch m, readErr := region.Memory(cmd.Context(), id, reader); {
 	case readErr == nil:
 		id = m.ID
-		agreed, err = opts.agreesToForget(cmd, m)
+		agreed, err = opts.confirmForget(cmd, m)
 	case len(id) < 2*sha256.Size:
 		return readErr
 	default: // a whole id also works while the index does not

@@ -26,7 +26,7 @@ import (
 
 const importBytesMax = 64 << 20
 
-func countMemories(n int) string { return format.Count(n, "memory", "memories") }
+func formatMemoryCount(n int) string { return format.Count(n, "memory", "memories") }
 
 type memoryLinkOptions struct {
 	move bool
@@ -62,13 +62,13 @@ team's memories. Existing memories are not moved, and remain readable from this 
 
 func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	ctx := cmd.Context()
-	store := personsMemory(home)
+	store := openPersonMemory(home)
 	target := strings.Join(args, "")
 	if opts.none && target != "" {
 		return usage.Errorf("--none does not accept an argument")
 	}
 	if opts.move {
-		if agreed, err := opts.agreesToMove(cmd, store, target); !agreed {
+		if agreed, err := opts.confirmMove(cmd, store, target); !agreed {
 			return err
 		}
 	}
@@ -82,7 +82,7 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	if err != nil {
 		return err
 	}
-	earlier, err := store.LeftBehind(ctx)
+	earlier, err := store.ListLeftBehind(ctx)
 	if err == nil && opts.move {
 		err = store.Move(ctx, earlier, approveMemories(cmd, home))
 	}
@@ -95,19 +95,19 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 		fmt.Fprintf(w, "This project's memories are stored in %s. In another clone, run:\n  %s\n",
 			terminal.Escape(scopes[0]), format.Command("bizra memory link "+format.Shell(terminal.Escape(scopes[0]))))
 		if opts.move {
-			fmt.Fprintf(w, "Moved %s there.\n", countMemories(len(earlier)))
+			fmt.Fprintf(w, "Moved %s there.\n", formatMemoryCount(len(earlier)))
 		} else if len(earlier) > 0 {
 			fmt.Fprintf(w, "To also move %s created before the link, run `bizra memory link --move`.\n",
-				countMemories(len(earlier)))
+				formatMemoryCount(len(earlier)))
 		}
 	})
 }
 
-// agreesToMove asks before anything changes, also the link. It does not ask if there is nothing to move.
-func (opts *memoryLinkOptions) agreesToMove(cmd *cobra.Command, store *memory.Store, target string) (bool, error) {
-	affected, err := store.LeftBehind(cmd.Context())
+// confirmMove asks before anything changes, also the link. It does not ask if there is nothing to move.
+func (opts *memoryLinkOptions) confirmMove(cmd *cobra.Command, store *memory.Store, target string) (bool, error) {
+	affected, err := store.ListLeftBehind(cmd.Context())
 	if target != "" { // a new link can leave everything behind that the project has now
-		affected, err = store.Owned(cmd.Context(), memory.ScopeProject)
+		affected, err = store.ListOwned(cmd.Context(), memory.ScopeProject)
 	}
 	if err != nil || len(affected) == 0 {
 		return err == nil, err
@@ -122,8 +122,8 @@ func (opts *memoryLinkOptions) agreesToMove(cmd *cobra.Command, store *memory.St
 func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 	var key pci.Signer
 	return func(id string, rest []wire.Memory) error {
-		desk := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
-		call, err := desk.Find(cmd.Context(), id)
+		approver := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
+		call, err := approver.Find(cmd.Context(), id)
 		if err != nil {
 			return err
 		}
@@ -135,20 +135,20 @@ func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 		if err := call.Check(operate.ApproveOnce); err != nil {
 			return err
 		}
-		if desk.Open == nil {
+		if approver.Open == nil {
 			return operate.ErrNoApproverKey
 		}
 
 		if key == nil {
 			writeMemories(cmd, cmd.ErrOrStderr(), rest...)
-			cli.Note(cmd, "Entering your passphrase approves the %s listed above.", countMemories(len(rest)))
-			if key, err = desk.Open(cli.PassphraseOf(home.ApproverPath())); err != nil {
+			cli.Note(cmd, "Entering your passphrase approves the %s listed above.", formatMemoryCount(len(rest)))
+			if key, err = approver.Open(cli.PassphraseOf(home.ApproverPath())); err != nil {
 				return err
 			}
 		}
 
-		desk.Open = func(operate.Passphrase) (pci.Signer, error) { return key, nil }
-		return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce}, nil)
+		approver.Open = func(operate.Passphrase) (pci.Signer, error) { return key, nil }
+		return approver.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce}, nil)
 	}
 }
 
@@ -174,7 +174,7 @@ replaced and expired memories, but not your teammates' memories. Agents can read
 }
 
 func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ []string) error {
-	owned, err := personsMemory(home).Owned(cmd.Context(), opts.scope...)
+	owned, err := openPersonMemory(home).ListOwned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ [
 
 	if withheld > 0 {
 		cli.Note(cmd, "The export omits the text of %s, because the author was revoked or you are not on the team.",
-			countMemories(withheld))
+			formatMemoryCount(withheld))
 	}
 	return nil
 }
@@ -233,21 +233,21 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 		return err
 	}
 
-	if agreed, err := opts.agreesToScopes(cmd, memories); !agreed {
+	if agreed, err := opts.confirmScopes(cmd, memories); !agreed {
 		return err
 	}
 
-	count, err := personsMemory(home).Import(cmd.Context(), memories, cmp.Or(opts.scope...), approveMemories(cmd, home))
+	count, err := openPersonMemory(home).Import(cmd.Context(), memories, cmp.Or(opts.scope...), approveMemories(cmd, home))
 	if err != nil {
 		return err
 	}
 	return cli.Showf(cmd, count, "stored %s; %d already present; %d skipped as replaced, expired or empty\n",
-		countMemories(count.Stored), count.Known, count.Skipped)
+		formatMemoryCount(count.Stored), count.Known, count.Skipped)
 }
 
-// agreesToScopes asks for confirmation before importing memories that other projects can read, because the file may be
+// confirmScopes asks for confirmation before importing memories that other projects can read, because the file may be
 // untrusted.
-func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []wire.Memory) (bool, error) {
+func (opts *memoryImportOptions) confirmScopes(cmd *cobra.Command, memories []wire.Memory) (bool, error) {
 	counts := memory.CountByScope(memories)
 	staysInProject := len(counts) == 0 || (len(counts) == 1 && counts[memory.ScopeProject] > 0)
 	if cmp.Or(opts.scope...) != "" || staysInProject {
@@ -256,7 +256,7 @@ func (opts *memoryImportOptions) agreesToScopes(cmd *cobra.Command, memories []w
 
 	var lines []string
 	for _, scope := range slices.Sorted(maps.Keys(counts)) {
-		lines = append(lines, "  "+countMemories(counts[scope])+" in "+terminal.Escape(scope))
+		lines = append(lines, "  "+formatMemoryCount(counts[scope])+" in "+terminal.Escape(scope))
 	}
 	return cli.Preview(cmd, opts.yes, "Store them?",
 		"The file specifies these scopes, and sessions that read them will receive its memories; use --scope to "+

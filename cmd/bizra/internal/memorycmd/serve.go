@@ -39,14 +39,14 @@ the server "bizra"; under any other name, the content of memories appears in the
 }
 
 func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
-	folder, err := target.UseDataDir(opts.home)
+	dir, err := target.UseDataDir(opts.home)
 	if err != nil {
 		return err
 	}
 
 	openStore := func() (*memory.Store, error) {
 		home, err := homedir.OpenDefault()
-		return memory.New(home, opts.agent, folder), err
+		return memory.New(home, opts.agent, dir), err
 	}
 
 	err = mcp.ServeMemory(cmd.Context(), cli.Version(cmd), openStore)

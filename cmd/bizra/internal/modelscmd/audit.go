@@ -106,7 +106,7 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 		if auditor, err = findAuditor(cmd, home, opts.backend, parsed.Weights); err != nil {
 			return err
 		}
-		calibration = auditor.Stored(home.Dir)
+		calibration = auditor.LoadCalibration(home.Dir)
 	}
 
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "positions", terminal.SizeUnknown, false)
@@ -181,7 +181,7 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "responses", terminal.SizeUnknown, false)
 	defer bar.Finish()
 
-	samples, err := other.Samples(cmd.Context(), bar.SetCount)
+	samples, err := other.GenerateSamples(cmd.Context(), bar.SetCount)
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Store(home.Dir, c); err != nil {
+	if err := s.SaveCalibration(home.Dir, c); err != nil {
 		return err
 	}
 

@@ -42,7 +42,7 @@ type shownModels struct {
 
 func backendsOf(home *homedir.Home) *models.Registry {
 	// A check of health keeps no connection.
-	return models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).To})
+	return models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).TransportTo})
 }
 
 func newCmdList() *cobra.Command {

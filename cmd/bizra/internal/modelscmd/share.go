@@ -143,7 +143,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 // printOffer prints a valid models.yaml.
 func printOffer(w io.Writer, name string, o *pool.Offer, tariff pool.Tariff, addresses []string) {
 	fmt.Fprintln(w, "# To use this model, add the following to models.yaml and run `bizra hook sign`.")
-	if !o.Auditable() {
+	if !o.IsAuditable() {
 		fmt.Fprintln(w, "# These receipts cannot be audited: audits require llama.cpp and the digest of the weights.")
 	}
 	fmt.Fprintf(w, "backends:\n  %s:\n    tier: pool\n    peer: %s\n", name, addresses[0])
@@ -176,7 +176,7 @@ func runModelsEarnings(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	owners, err := pool.Earnings(home.Dir)
+	owners, err := pool.ReadEarnings(home.Dir)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func addConfigFlags(cmd *cobra.Command, given *daemon.Options) {
 
 // checkConfig differs from `bizra doctor` in that it ignores the region. So a fault there does not prevent a reload.
 func checkConfig(cmd *cobra.Command, given *daemon.Options) error {
-	given.Note = cli.Noter(cmd)
+	given.Note = cli.NoteFunc(cmd)
 	settled, err := given.Resolve()
 	if err != nil {
 		return err

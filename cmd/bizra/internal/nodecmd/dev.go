@@ -147,7 +147,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	defer func() {
-		if !option.Given(cmd, "log-level") {
+		if !option.IsGiven(cmd, "log-level") {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
 		err = errors.Join(err, fed.Close())
@@ -164,9 +164,9 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	switch {
 	case err != nil || cli.WantsJSON(cmd):
 	case cfg.Tree:
-		err = greetTree(cmd, fed)
+		err = printTreeSteps(cmd, fed)
 	default:
-		err = opts.greet(cmd, fed, cfg)
+		err = opts.printFirstSteps(cmd, fed, cfg)
 	}
 
 	if err != nil {
@@ -178,7 +178,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 
 	onHangup := func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }
-	return untilStopped(cmd, onHangup, nodes...)
+	return waitUntilStopped(cmd, onHangup, nodes...)
 }
 
 // announceAll returns the nodes of a federation and its children, and prints where they listen.
@@ -192,7 +192,7 @@ func announceAll(cmd *cobra.Command, fed *dev.Federation) (nodes []*node.Node, e
 
 			// A script may need each node's address. A person needs one.
 			if len(nodes) == 1 || !forPerson {
-				announceErr := announce(cmd, each.NameOf(n.Name()), n)
+				announceErr := announceListening(cmd, each.NameOf(n.Name()), n)
 				err = errors.Join(err, announceErr)
 			}
 		}
@@ -222,7 +222,7 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 // openDev opens the federation in a folder, and creates it if there is none.
 func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	voters := opts.voters
-	if opts.tree && !option.Given(cmd, "voters") {
+	if opts.tree && !option.IsGiven(cmd, "voters") {
 		voters = 1 // so that three federations are as light as one
 	}
 
@@ -233,18 +233,18 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 
 	const differs = "--%s %d: the federation in %s was created with %d: omit the flag, use a different --data-dir, " +
 		"or delete the directory"
-	if has := len(doc.Regions); option.Given(cmd, "regions") && opts.regions != has {
+	if has := len(doc.Regions); option.IsGiven(cmd, "regions") && opts.regions != has {
 		return nil, usage.Errorf(differs, "regions", opts.regions, dir, has)
 	}
-	if has := len(doc.Regions[0].Voters); option.Given(cmd, "voters") && opts.voters != has {
+	if has := len(doc.Regions[0].Voters); option.IsGiven(cmd, "voters") && opts.voters != has {
 		return nil, usage.Errorf(differs, "voters", opts.voters, dir, has)
 	}
 
 	return doc, nil
 }
 
-// greet prints commands that work when they are pasted.
-func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.Config) error {
+// printFirstSteps prints commands that work when they are pasted.
+func (opts *devOptions) printFirstSteps(cmd *cobra.Command, fed *dev.Federation, cfg dev.Config) error {
 	session, err := fed.FreeSession(cmd.Context())
 	if err != nil {
 		return err
@@ -286,15 +286,15 @@ You are the operator and approver of every region. To use region %[10]s, add --c
 %[12]s Press Ctrl-C to stop.
 `,
 		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
-		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), selectLogin(cmd, fed), session, wait,
+		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), loginSelectionLines(cmd, fed), session, wait,
 		format.Path(filepath.Join(cfg.Dir, datadir.FileDocument)), join,
 		last, format.Path(fed.LoginPath(last)), agents)
 	return err
 }
 
-// selectLogin returns the lines that make a terminal use the login for a federation's first region. There are none if
+// loginSelectionLines returns the lines that make a terminal use the login for a federation's first region. There are none if
 // commands choose it anyway, which they do only on a machine without another login or `bizra up`.
-func selectLogin(cmd *cobra.Command, fed *dev.Federation) string {
+func loginSelectionLines(cmd *cobra.Command, fed *dev.Federation) string {
 	path := fed.LoginPath("a")
 	hasNode := os.Getenv(target.NodeEnv) != ""
 
@@ -310,8 +310,8 @@ func selectLogin(cmd *cobra.Command, fed *dev.Federation) string {
 	return lines
 }
 
-// greetTree prints the commands that lead from a step in a child to its check with the root's document.
-func greetTree(cmd *cobra.Command, root *dev.Federation) error {
+// printTreeSteps prints the commands that lead from a step in a child to its check with the root's document.
+func printTreeSteps(cmd *cobra.Command, root *dev.Federation) error {
 	child := root.Children[0]
 	session, err := child.FreeSession(cmd.Context())
 	if err != nil {
@@ -332,7 +332,7 @@ Paste this into another terminal. It submits a proof in east and verifies it usi
 You are the operator and approver of every region. Press Ctrl-C to stop.
 `,
 		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
-		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), selectLogin(cmd, child), session,
+		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), loginSelectionLines(cmd, child), session,
 		format.Path(filepath.Join(root.Dir, datadir.FileDocument)), format.Path(root.LoginPath("a")))
 	return err
 }

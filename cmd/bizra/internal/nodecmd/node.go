@@ -75,7 +75,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 		signal.Ignore(syscall.SIGHUP)
 	}
 
-	given.Note = cli.Noter(cmd)
+	given.Note = cli.NoteFunc(cmd)
 	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: cli.Version(cmd),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return cli.NewLogger(cmd, level) },
@@ -93,7 +93,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	}
 	defer func() { err = errors.Join(err, running.Close()) }()
 
-	if err := announce(cmd, running.Node.Name(), running.Node); err != nil {
+	if err := announceListening(cmd, running.Node.Name(), running.Node); err != nil {
 		return err
 	}
 	if running.Enrolled != "" {
@@ -102,7 +102,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 		}
 	}
 
-	return untilStopped(cmd, running.Reload, running.Node)
+	return waitUntilStopped(cmd, running.Reload, running.Node)
 }
 
 // greetReadReplica waits briefly for a read replica to catch up, and says what it has joined and what to try.
@@ -159,7 +159,7 @@ type listening struct {
 	HTTP      string   `json:"http"`
 }
 
-func announce(cmd *cobra.Command, name string, n *node.Node) error {
+func announceListening(cmd *cobra.Command, name string, n *node.Node) error {
 	r := listening{Node: name, Addresses: n.Addresses(), HTTP: n.HTTPAddress()}
 	r.Address = "none" // for a node that does not listen
 	if len(r.Addresses) > 0 {
@@ -168,17 +168,17 @@ func announce(cmd *cobra.Command, name string, n *node.Node) error {
 	return cli.Showf(cmd, r, "listening %s %s %s\n", r.Node, r.Address, cmp.Or(r.HTTP, "none"))
 }
 
-// untilStopped waits until the command is interrupted or one of the nodes fails.
+// waitUntilStopped waits until the command is interrupted or one of the nodes fails.
 //
 // It calls onHangup at each SIGHUP. If the command was started from a terminal, SIGHUP means that the terminal
 // was closed, and the command ends.
-func untilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) error {
+func waitUntilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) error {
 	onTerminal := term.IsTerminal(int(os.Stdin.Fd())) // after the terminal is closed, this would return false
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 
-	return whileRunning(cmd.Context(), nodes, func(ctx context.Context) error {
+	return runWhileNodesRun(cmd.Context(), nodes, func(ctx context.Context) error {
 		for {
 			select {
 			case <-ctx.Done():
@@ -193,8 +193,8 @@ func untilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) erro
 	})
 }
 
-// whileRunning calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's error.
-func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Context) error) error {
+// runWhileNodesRun calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's error.
+func runWhileNodesRun(ctx context.Context, nodes []*node.Node, run func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	watchers, ctx := errgroup.WithContext(ctx)
 	for _, n := range nodes {

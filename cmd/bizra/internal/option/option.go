@@ -23,9 +23,9 @@ func Values(f *pflag.Flag) []string {
 	return []string{f.Value.String()}
 }
 
-// Given reports whether a flag is on the command line, even if its value is empty or the default. It panics if the
+// IsGiven reports whether a flag is on the command line, even if its value is empty or the default. It panics if the
 // command has no such flag.
-func Given(cmd *cobra.Command, name string) bool { return cmd.Flag(name).Changed }
+func IsGiven(cmd *cobra.Command, name string) bool { return cmd.Flag(name).Changed }
 
 // AddCheck adds a check of the command line. The checks run in this order before the command does.
 func AddCheck(c *cobra.Command, check func() error) {

@@ -58,7 +58,7 @@ func AddBackup(cmd *cobra.Command, backup *string) {
 	Restrict(cmd, "backup", backup, "must be a backup directory, and cannot be combined with --node",
 		func(dir string) bool {
 			_, err := os.Stat(dir)
-			return err == nil && !Given(cmd, "node")
+			return err == nil && !IsGiven(cmd, "node")
 		})
 }
 

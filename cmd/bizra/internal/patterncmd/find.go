@@ -54,7 +54,7 @@ Patterns match only copied text, so an attacker can evade them by rewording it.`
 }
 
 func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
-	search, err := opts.finder(cmd)
+	search, err := opts.newFinder(cmd)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
 	return nil
 }
 
-func (opts *findOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, error) {
+func (opts *findOptions) newFinder(cmd *cobra.Command) (*operate.PassageFinder, error) {
 	if err := opts.RequireKey(cmd, "specify the publishing agent's key file"); err != nil && opts.watch {
 		return nil, err
 	}

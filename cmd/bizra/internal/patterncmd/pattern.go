@@ -82,7 +82,7 @@ func newCmdList() *cobra.Command {
 func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Patterns, error) {
 	f := wire.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
 	all := &wire.Patterns{Patterns: []outcome.Pattern{}}
-	err := target.EachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
+	err := target.ForEachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Patterns(cmd.Context(), f, *from, limit)
 		all.Patterns = append(all.Patterns, page.Patterns...)
 		all.Next = page.Next
@@ -267,7 +267,7 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	p, err := opts.pattern(cmd, region)
+	p, err := opts.buildPattern(cmd, region)
 	if err != nil {
 		return err
 	}
@@ -287,8 +287,8 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 	return errors.Join(err, until.Err)
 }
 
-// pattern returns the pattern from the command line.
-func (opts *publishOptions) pattern(cmd *cobra.Command, region *client.Client) (pattern.Pattern, error) {
+// buildPattern returns the pattern from the command line.
+func (opts *publishOptions) buildPattern(cmd *cobra.Command, region *client.Client) (pattern.Pattern, error) {
 	learned := pattern.Pattern{
 		Name:      opts.name,
 		Statement: opts.statement,
@@ -307,20 +307,20 @@ func (opts *publishOptions) pattern(cmd *cobra.Command, region *client.Client) (
 	}
 
 	for _, name := range []string{"belief", "entropy"} {
-		if learned.Session == "" && !option.Given(cmd, name) {
+		if learned.Session == "" && !option.IsGiven(cmd, name) {
 			return learned, usage.Errorf(
 				"--%s is required: specify a number from 0 to 1, or use --session to read it from a session",
 				name)
 		}
 	}
 
-	if option.Given(cmd, "belief") {
+	if option.IsGiven(cmd, "belief") {
 		learned.Belief = opts.belief
 	}
-	if option.Given(cmd, "entropy") {
+	if option.IsGiven(cmd, "entropy") {
 		learned.Entropy = opts.entropy
 	}
-	if option.Given(cmd, "observations") {
+	if option.IsGiven(cmd, "observations") {
 		learned.Observations = opts.observations
 	}
 	return learned, nil

@@ -98,8 +98,8 @@ func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 	return err
 }
 
-func listExcerpts(cmd *cobra.Command, folder injection.Excerpts) error {
-	held := folder.Held()
+func listExcerpts(cmd *cobra.Command, excerpts injection.Excerpts) error {
+	held := excerpts.Held()
 	if len(held) == 0 {
 		return cli.Showf(cmd, held, "no calls from the last day have text to report\n")
 	}
@@ -109,7 +109,7 @@ func listExcerpts(cmd *cobra.Command, folder injection.Excerpts) error {
 		t.Add("ID", "HELD", "COMMAND", "REPORTED")
 		for _, excerpt := range held {
 			reported := "no"
-			if folder.IsReported(excerpt) {
+			if excerpts.IsReported(excerpt) {
 				reported = "yes"
 			}
 			t.Add(excerpt.ID, excerpt.At.Local().Format("15:04"), excerpt.Command, reported)

@@ -60,10 +60,10 @@ func Attach(sender *client.Sender, fetch func() (*lint.Active, error)) func() (*
 
 // effectsToSign returns the effects of a call with and without the disk, or nil if the region will find them all.
 func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.Value) ([]effect.Effect, error) {
-	folders := sender.Directories
+	dirs := sender.Directories
 	fields := map[string]any{"tool": tool, "input": input}
-	if folders != (client.Directories{}) {
-		fields["folders"] = folders.Fields()
+	if dirs != (client.Directories{}) {
+		fields["folders"] = dirs.Fields()
 	}
 	data, err := pci.FromGo(fields)
 	if err != nil {
@@ -77,7 +77,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	}
 
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	call := &policy.Call{Tool: tool, Input: input, Dir: folders.Dir}
+	call := &policy.Call{Tool: tool, Input: input, Dir: dirs.Dir}
 	onDisk := a.disk.Simulate(call, policy.Environment{Own: own, Now: time.Now()}).Effects
 
 	isPrivate := sender.Attachments == client.AttachmentsNone

@@ -112,22 +112,22 @@ func (opts *bundleOptions) waitsForRoot() bool { return opts.wait == wire.Finali
 
 func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	subjects := len(args)
-	if option.Given(cmd, "session") {
+	if option.IsGiven(cmd, "session") {
 		subjects++
 	}
-	if option.Given(cmd, "call") {
+	if option.IsGiven(cmd, "call") {
 		subjects++
 	}
 
 	switch {
-	case option.Given(cmd, "wait") && opts.wait != outcome.FinalityAttested && !opts.waitsForRoot():
+	case option.IsGiven(cmd, "wait") && opts.wait != outcome.FinalityAttested && !opts.waitsForRoot():
 		// This comes first because --wait without a value consumes the next argument.
 		return usage.Errorf("invalid --wait %q: must be attested or root", opts.wait)
 	case subjects > 1:
 		return usage.Errorf("%s accepts only one of a digest, --session or --call", cmd.CommandPath())
 	case opts.withAttachments && opts.noArguments:
 		return usage.Errorf("--with-attachments includes the arguments, so it cannot be used with --no-arguments")
-	case opts.state && !option.Given(cmd, "session"):
+	case opts.state && !option.IsGiven(cmd, "session"):
 		return usage.Errorf("--state requires --session")
 	case subjects == 0:
 		return usage.Errorf("%s: specify a proof digest, --session or --call",
@@ -146,7 +146,7 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return fmt.Errorf("the node sent an invalid bundle: %w", err)
 	}
-	if option.Given(cmd, "session") && bundle.State == nil && !opts.waitsForRoot() {
+	if option.IsGiven(cmd, "session") && bundle.State == nil && !opts.waitsForRoot() {
 		cli.Note(cmd, "this bundle does not include the session state, so it does not prove that the step was the "+
 			"last one")
 	}
@@ -161,7 +161,7 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 		_, err := cmd.OutOrStdout().Write(data)
 		return err
 	}
-	if agreed, err := opts.agreesToOverwrite(cmd, data); !agreed {
+	if agreed, err := opts.confirmOverwrite(cmd, data); !agreed {
 		return err
 	}
 	if err := os.WriteFile(opts.out, data, 0o600); err != nil {
@@ -171,9 +171,9 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	return opts.adviseCheck(cmd, bundle, opts.out)
 }
 
-// agreesToOverwrite asks the user if --out names a file with other content. An old bundle may be the only copy of a
+// confirmOverwrite asks the user if --out names a file with other content. An old bundle may be the only copy of a
 // pruned entry.
-func (opts *bundleOptions) agreesToOverwrite(cmd *cobra.Command, data []byte) (bool, error) {
+func (opts *bundleOptions) confirmOverwrite(cmd *cobra.Command, data []byte) (bool, error) {
 	info, err := os.Stat(opts.out)
 	if hasContent := err == nil && info.Mode().IsRegular() && info.Size() > 0; !hasContent {
 		return true, nil
@@ -332,11 +332,11 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 
 	if errors.Is(err, client.ErrFinalityNotReached) && opts.waitsForRoot() {
 		return nil, fmt.Errorf("the entry has not reached the root yet: "+
-			"%s", finality.WhyNotAtRoot(cmd.Context(), region))
+			"%s", finality.ExplainNotAtRoot(cmd.Context(), region))
 	}
 	if errors.Is(err, client.ErrFinalityNotReached) {
 		return nil, fmt.Errorf("no certificate covers the entry yet: "+
-			"%s", finality.WhyNotAttested(cmd.Context(), region))
+			"%s", finality.ExplainNotAttested(cmd.Context(), region))
 	}
 
 	return data, err
@@ -384,7 +384,7 @@ func lastCallBefore(ctx context.Context, region *client.Client, id string, befor
 }
 
 func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {
-	if option.Given(cmd, "call") || opts.wait != "" {
+	if option.IsGiven(cmd, "call") || opts.wait != "" {
 		return nil, usage.Errorf(
 			"--backup cannot be used with --call or --wait, because a backup has no call index and receives no new " +
 				"certificates")
@@ -405,7 +405,7 @@ var (
 func (opts *bundleOptions) callName(ctx context.Context, cmd *cobra.Command, args []string) (name string, isCall bool) {
 	switch {
 	case len(args) == 0:
-		return opts.call, option.Given(cmd, "call")
+		return opts.call, option.IsGiven(cmd, "call")
 	case indexOrEnvelopeID.MatchString(args[0]):
 		return "", false
 	case !wholeDigest.MatchString(args[0]):

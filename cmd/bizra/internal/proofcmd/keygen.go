@@ -38,7 +38,7 @@ keys from ssh-keygen or openssl, and public key files (*.pub) whose private key 
 }
 
 func (opts *keygenOptions) run(cmd *cobra.Command, _ []string) error {
-	if option.Given(cmd, "public") {
+	if option.IsGiven(cmd, "public") {
 		key, err := cli.OpenKey("public", opts.public, "specify a key file")
 		if err != nil {
 			return err

@@ -83,7 +83,7 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 func (p *receiptPrinter) writeReceipt(
 	receipt *outcome.Receipt, proof *client.Proof, w io.Writer, line func(head, text string),
 ) {
-	title := subject(proof)
+	title := describeProof(proof)
 	if receipt.Index != nil {
 		title += fmt.Sprintf("    entry %d", *receipt.Index)
 	}
@@ -109,7 +109,7 @@ func (p *receiptPrinter) writeReceipt(
 	}
 
 	if !receipt.Accepted() {
-		line(callview.GateLabel(" ", "why"), p.why(receipt))
+		line(callview.GateLabel(" ", "why"), p.explainDenial(receipt))
 	}
 	if receipt.Verdict == outcome.Recorded || (receipt.Allowed() && receipt.HasUnknownTool()) {
 		line(callview.GateLabel(" ", "note"), receipt.Message)
@@ -123,7 +123,7 @@ func (p *receiptPrinter) writeReceipt(
 	line(callview.GateLabel(" ", "finality"), describe.Finality(receipt))
 }
 
-func (p *receiptPrinter) why(denial *outcome.Receipt) string {
+func (p *receiptPrinter) explainDenial(denial *outcome.Receipt) string {
 	text := strings.TrimSpace(p.names.Replace(denial.Message))
 	if p.advise != nil {
 		text += " " + p.advise(denial)
@@ -154,8 +154,8 @@ func callText(proof *client.Proof) string {
 	return action.FormatCall(data.At("tool").String(), arguments, subjectBytesMax)
 }
 
-// subject says what a proof is about.
-func subject(proof *client.Proof) string {
+// describeProof says what a proof is about.
+func describeProof(proof *client.Proof) string {
 	data := proof.Payload.Data
 	payload := client.Payload{Action: proof.Payload.Action, Data: data}
 	switch {

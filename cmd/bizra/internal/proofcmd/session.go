@@ -69,7 +69,7 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 
 	trace := callview.SessionTrace(cmd, region, session.ID)
 	shown := &shownSession{Session: session, Steps: []shownStep{}, trace: trace}
-	err = target.EachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
+	err = target.ForEachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)
 		if len(page.Nodes) > 0 && page.Nodes[0].Number > *from {
 			cli.Note(cmd, "showing steps from %d onward, because the node has pruned entries before %d",
@@ -186,7 +186,7 @@ func newCmdSessionList() *cobra.Command {
 
 func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Sessions, error) {
 	all := &wire.Sessions{Sessions: []wire.Session{}}
-	err := target.EachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+	err := target.ForEachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 		page, err := region.Sessions(cmd.Context(), after, limit)
 		all.Sessions = append(all.Sessions, page.Sessions...)
 		all.Next = page.Next
@@ -208,12 +208,12 @@ func printSteps(w io.Writer, steps []shownStep) {
 	for _, n := range steps {
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
 			n.Number, describe.LogTime(n.Time.String()), n.Type, terminal.Escape(cmp.Or(n.Tool, "-")),
-			n.State, previousResult(&n.Node), n.Index, n.Head, terminal.Escape(cmp.Or(n.Reason, "-")))
+			n.State, describePreviousResult(&n.Node), n.Index, n.Head, terminal.Escape(cmp.Or(n.Reason, "-")))
 	}
 }
 
-// previousResult says what a step reports about the call before it.
-func previousResult(step *wire.Node) string {
+// describePreviousResult says what a step reports about the call before it.
+func describePreviousResult(step *wire.Node) string {
 	// The path leads through failed if a call ends without a result, although nothing has failed.
 	if step.Previous == "" && slices.Contains(step.Via, "failed") {
 		return describe.Result(wire.ResultUnknown)

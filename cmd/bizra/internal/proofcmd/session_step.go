@@ -39,7 +39,7 @@ func newCmdSessionOpen() *cobra.Command {
 		Long: "Sign and submit a proof that opens a session. This is optional, because the first\n\"bizra session " +
 			"step\" opens the session automatically.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
-		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
+		RunE: opts.withStepSigner(func(cmd *cobra.Command, s *submission, id string) error {
 			p, err := client.OpenPayload(id)
 			if err != nil {
 				return err
@@ -98,7 +98,7 @@ once.
   bizra session step s1 --key agent.key --command 'npm publish' --approver-key operators/a.key
   bizra session step s1 --key agent.key --tool refund --args '{"amount":900}' --ask
   bizra session step s1 --key agent.key --previous done --to terminated`,
-		RunE: opts.signsSteps(opts.run),
+		RunE: opts.withStepSigner(opts.run),
 	}
 
 	cmd.Flags().SortFlags = false
@@ -143,8 +143,8 @@ func (opts *sessionStepOptions) addCallFlags(cmd *cobra.Command) {
 		"granted")
 }
 
-// signsSteps returns the RunE of a command that signs proofs for the session in its argument.
-func (opts *submissionOptions) signsSteps(
+// withStepSigner returns the RunE of a command that signs proofs for the session in its argument.
+func (opts *submissionOptions) withStepSigner(
 	submit func(cmd *cobra.Command, s *submission, id string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
@@ -161,7 +161,7 @@ func (opts *submissionOptions) signsSteps(
 
 		submitErr := submit(cmd, s, args[0])
 		settleErr := s.settle(cmd.Context())
-		return cmp.Or(submitErr, settleErr, s.verdict())
+		return cmp.Or(submitErr, settleErr, s.overallError())
 	}
 }
 
@@ -189,7 +189,7 @@ func adviceInFlags() []string {
 }
 
 func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id string) error {
-	action, err := opts.action()
+	action, err := opts.buildAction()
 	if err != nil {
 		return err
 	}
@@ -204,15 +204,15 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	}
 
 	if sub.person != nil {
-		sub.person.advise = func(r *outcome.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
+		sub.person.advise = func(r *outcome.Receipt) string { return opts.approvalAdvice(r, sub.fetchRules()) }
 	}
 
 	switch {
 	case opts.ask:
-		action, err = sub.ask(cmd, action)
-	case opts.approves():
+		action, err = sub.requestOrApprove(cmd, action)
+	case opts.wantsApproval():
 		_, _ = rand.Read(action.Seed[:]) // it never fails
-		action.Approval, err = sub.approve(cmd, opts.approverKey, action, id)
+		action.Approval, err = sub.approveAction(cmd, opts.approverKey, action, id)
 	}
 	if err != nil {
 		return err
@@ -225,8 +225,8 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	return sub.Submit(cmd.Context(), p)
 }
 
-// rules returns the active rules, or nil if the region does not respond.
-func (s *submission) rules() []effect.Rule {
+// fetchRules returns the active rules, or nil if the region does not respond.
+func (s *submission) fetchRules() []effect.Rule {
 	analyzer, err := s.analyzer()
 	if err != nil {
 		return nil
@@ -260,10 +260,10 @@ func (opts *sessionStepOptions) approvalAdvice(receipt *outcome.Receipt, rules [
 	}
 }
 
-func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" || opts.approve }
+func (opts *sessionStepOptions) wantsApproval() bool { return opts.approverKey != "" || opts.approve }
 
-// ask makes an action a request, or gives it its approval. It prints what the receipt will not say.
-func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, error) {
+// requestOrApprove makes an action a request, or gives it its approval. It prints what the receipt will not say.
+func (s *submission) requestOrApprove(cmd *cobra.Command, a client.Action) (client.Action, error) {
 	a, request, err := s.region.WithApproval(cmd.Context(), a, s.Sender)
 	if err == nil && request.Reason != "" {
 		cli.Note(cmd, "%s rejected this call: %s",
@@ -272,8 +272,8 @@ func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, er
 	return a, err
 }
 
-// approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
-func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
+// approveAction signs and submits an approval of an action, for one use. It returns the id of the approved call.
+func (s *submission) approveAction(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
 	var key pci.Signer
 	if mine, _ := target.Login(cmd); mine != nil && keyFile == "" {
 		key, err = mine.OperatorKey(target.OperatorPassphrase)
@@ -284,7 +284,7 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 		return "", err
 	}
 
-	grant, err := s.grant(cmd.Context(), id, a)
+	grant, err := s.singleUseApproval(cmd.Context(), id, a)
 	if err != nil {
 		return "", err
 	}
@@ -301,8 +301,8 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 	return grant.Call, err
 }
 
-// grant returns an approval for one use of a call.
-func (s *submission) grant(ctx context.Context, id string, call client.Action) (client.Grant, error) {
+// singleUseApproval returns an approval for one use of a call.
+func (s *submission) singleUseApproval(ctx context.Context, id string, call client.Action) (client.Grant, error) {
 	analyzer, err := s.analyzer()
 	if err != nil {
 		return client.Grant{}, err
@@ -318,8 +318,8 @@ func (s *submission) grant(ctx context.Context, id string, call client.Action) (
 	return analyzer.Approval(proof, s.Sender.ID(), call.Input != nil)
 }
 
-// action returns the action that the command line describes.
-func (opts *sessionStepOptions) action() (client.Action, error) {
+// buildAction returns the action that the command line describes.
+func (opts *sessionStepOptions) buildAction() (client.Action, error) {
 	action := client.Action{
 		Tool:        opts.tool,
 		Description: opts.description,
@@ -364,7 +364,7 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 
 // addCall gives an action the arguments and amounts of the command line.
 func (opts *sessionStepOptions) addCall(action *client.Action) error {
-	if opts.ask && opts.approves() {
+	if opts.ask && opts.wantsApproval() {
 		return usage.Errorf("--ask cannot be used with --approver-key or --approve")
 	}
 

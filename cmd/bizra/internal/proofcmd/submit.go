@@ -150,7 +150,7 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 	err = sub.run(cmd.Context(), in)
 	sub.bar.Finish()
 	settleErr := sub.settle(cmd.Context())
-	return cmp.Or(err, settleErr, sub.verdict())
+	return cmp.Or(err, settleErr, sub.overallError())
 }
 
 // submission is one run of a command that submits proofs. It counts and prints the results of its batch.
@@ -194,8 +194,8 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 	return err
 }
 
-// take counts an outcome and prints it. If the command waits for attestation, it prints it later.
-func (s *submission) take(ctx context.Context, result client.BatchResult) error {
+// recordOutcome counts an outcome and prints it. If the command waits for attestation, it prints it later.
+func (s *submission) recordOutcome(ctx context.Context, result client.BatchResult) error {
 	if s.SignOnly {
 		_, err := fmt.Fprintf(s.out, "%s\n", result.Submission)
 		return err
@@ -255,8 +255,8 @@ func (s *submission) settle(ctx context.Context) error {
 	return err
 }
 
-// verdict returns the error of the whole run, or nil if all proofs were accepted.
-func (s *submission) verdict() error {
+// overallError returns the error of the whole run, or nil if all proofs were accepted.
+func (s *submission) overallError() error {
 	switch {
 	case s.undecided > 0:
 		return fmt.Errorf("%d of %d proofs were left undecided; first error: %w", s.undecided, s.sent, s.first)
@@ -294,7 +294,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	}
 
 	opts.RetryFor = sub.until.Timeout
-	sub.Report = func(o client.BatchResult) error { return sub.take(cmd.Context(), o) }
+	sub.Report = func(o client.BatchResult) error { return sub.recordOutcome(cmd.Context(), o) }
 	if !cli.WantsJSON(cmd) {
 		sub.person = newReceiptPrinter(cmd, options...)
 	}

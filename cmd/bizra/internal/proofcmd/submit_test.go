@@ -82,7 +82,7 @@ func newTestSubmission(t *testing.T, to client.BatchRegion, out *bytes.Buffer) *
 		Region: to,
 		Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})},
 		Known:  &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"},
-		Report: func(o client.BatchResult) error { return s.take(t.Context(), o) },
+		Report: func(o client.BatchResult) error { return s.recordOutcome(t.Context(), o) },
 	}
 	return s
 }
@@ -145,7 +145,7 @@ func TestSubmit_ReportsDeniedAndUndecidedProofs(t *testing.T) {
 			s := newTestSubmission(t, r, &out)
 			err := s.run(t.Context(), strings.NewReader(openPayload("a")+openPayload("b")+openPayload("c")))
 			if err == nil {
-				err = s.verdict()
+				err = s.overallError()
 			}
 			isAsExpected := (err == nil) == (c.says == "") && errors.Is(err, cli.ErrDenied) == c.denied && !usage.Is(err)
 			if !isAsExpected || (err != nil && !strings.Contains(err.Error(), c.says)) {
@@ -255,7 +255,7 @@ func TestSubmit_WaitsForAttestation(t *testing.T) {
 			}
 		}
 
-		err := s.verdict()
+		err := s.overallError()
 		if c.failed == "" && err != nil || c.failed != "" && (err == nil || !strings.Contains(err.Error(), c.failed) || errors.Is(err, cli.ErrDenied) || usage.Is(err)) {
 			t.Errorf("%s: the run ended with the error %v, want %q", reached, err, c.failed)
 		}
@@ -276,7 +276,7 @@ func TestSubmit_DoesNotCallLostProofAttested(t *testing.T) {
 	check.NoError(t, s.settle(t.Context()))
 
 	lost, _, _ := strings.Cut(out.String(), "\n")
-	if err := s.verdict(); err == nil || !strings.Contains(lost, `"finality":"committed"`) {
+	if err := s.overallError(); err == nil || !strings.Contains(lost, `"finality":"committed"`) {
 		t.Errorf("the lost proof has the receipt %s and the run the error %v, want committed and an error", lost, err)
 	}
 }

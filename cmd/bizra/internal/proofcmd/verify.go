@@ -118,7 +118,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 		if err != nil {
 			return err
 		}
-		if option.Given(cmd, "ledger") {
+		if option.IsGiven(cmd, "ledger") {
 			return fmt.Errorf("%w: the file is evidence against a region and contains no entry", certificate.ErrInvalid)
 		}
 		result := map[string]any{"valid": true, "convicted": region}
@@ -294,7 +294,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 	}
 
 	write := func(w io.Writer) {
-		report.writeAnswer(w)
+		report.writeSummary(w)
 		if opts.verbose {
 			report.writeDetails(w)
 		}
@@ -320,7 +320,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 
 // inferenceOf returns what a proof claims about a model's answer, or nil if it has no such claim that can be read.
 func inferenceOf(data pci.Value) *inferenceClaim {
-	if _, answered := data.Get("spent"); !answered {
+	if _, hasResponse := data.Get("spent"); !hasResponse {
 		return nil
 	}
 
@@ -332,8 +332,8 @@ func inferenceOf(data pci.Value) *inferenceClaim {
 	return claim
 }
 
-// writeAnswer prints the verdict, what the entry says, and what the verdict does not cover.
-func (v verifyReport) writeAnswer(w io.Writer) {
+// writeSummary prints the verdict, what the entry says, and what the verdict does not cover.
+func (v verifyReport) writeSummary(w io.Writer) {
 	says := "NOT VALID"
 	switch {
 	case v.Valid:

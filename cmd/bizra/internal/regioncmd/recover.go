@@ -91,7 +91,7 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 }
 
 func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	if !option.Given(cmd, "data-dir") {
+	if !option.IsGiven(cmd, "data-dir") {
 		home, err := servicedir.FindWritable()
 		if err != nil {
 			return err
@@ -105,7 +105,7 @@ func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	progress := &stepProgress{out: cmd.ErrOrStderr()}
 	defer progress.finish()
 
-	cfg, err := opts.config(cmd, progress)
+	cfg, err := opts.loadConfig(cmd, progress)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	defer func() { err = errors.Join(err, recovering.Close()) }()
 
 	progress.finish()
-	if err := opts.confirm(cmd, &recovering.Report); err != nil {
+	if err := opts.confirmRecovery(cmd, &recovering.Report); err != nil {
 		return err
 	}
 	if err := recovering.Commit(cmd.Context()); err != nil {
@@ -128,8 +128,8 @@ func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	return opts.showRecovered(cmd, &recovering.Report)
 }
 
-// config opens the keys and the files that the flags name.
-func (opts *recoverOptions) config(cmd *cobra.Command, progress *stepProgress) (cfg recovery.Config, err error) {
+// loadConfig opens the keys and the files that the flags name.
+func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgress) (cfg recovery.Config, err error) {
 	cfg = recovery.Config{
 		DataDir:  opts.dataDir,
 		Backup:   backup.Dir(opts.backup),
@@ -195,8 +195,8 @@ func (p *stepProgress) finish() {
 	}
 }
 
-// confirm shows what the recovery loses. It returns an error unless the user agrees, or has given --yes.
-func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report) error {
+// confirmRecovery shows what the recovery loses. It returns an error unless the user agrees, or has given --yes.
+func (opts *recoverOptions) confirmRecovery(cmd *cobra.Command, report *recovery.Report) error {
 	if report.Resumed {
 		cli.Note(cmd, "Region %s has already been recovered in %s. Its ledger and new keys are unchanged.",
 			report.Region, opts.dataDir)
@@ -220,7 +220,7 @@ func (opts *recoverOptions) confirm(cmd *cobra.Command, report *recovery.Report)
 			"read docs/cluster/federation.md#too-many-regions-cannot-vote first: recovery cannot be undone.",
 			federation.DecisionQuorum(report.Regions), report.Regions)
 	}
-	for _, warning := range opts.warnings(report) {
+	for _, warning := range opts.listWarnings(report) {
 		cli.Note(cmd, "WARNING: %s", warning)
 	}
 
@@ -256,8 +256,8 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 	return w.Flush()
 }
 
-// warnings returns the reasons not to recover the region like this.
-func (opts *recoverOptions) warnings(report *recovery.Report) (warnings []string) {
+// listWarnings returns the reasons not to recover the region like this.
+func (opts *recoverOptions) listWarnings(report *recovery.Report) (warnings []string) {
 	if report.Intact {
 		warnings = append(warnings, report.Survivor+" is the region's only voter. If this is its current disk, "+
 			"start the node instead. Continue only if the disk is an older copy.")
@@ -326,7 +326,7 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 	}
 
 	start := "bizra node"
-	if option.Given(cmd, "data-dir") {
+	if option.IsGiven(cmd, "data-dir") {
 		start += " --data-dir " + format.Shell(opts.dataDir)
 	}
 	if report.First > 0 && opts.backup != "" {

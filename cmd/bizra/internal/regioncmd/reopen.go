@@ -79,7 +79,7 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	cli.Note(cmd, reopenChecklist, status.Region)
 	unattended := usage.Errorf("nothing changed: confirm with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Have you reapplied all of these changes?", unattended); !agreed {
-		return cli.Declined(cmd, err)
+		return cli.DeclinedError(cmd, err)
 	}
-	return opts.AsOperator(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
+	return opts.SubmitAsOperator(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
 }

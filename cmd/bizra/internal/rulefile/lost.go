@@ -26,7 +26,7 @@ func ConfirmLoss(cmd *cobra.Command, yes bool, what string, lost bool) (bool, er
 // NoteChanges tells the user which rules a new constitution lacks, and reports whether there are any.
 func NoteChanges(cmd *cobra.Command, path string, was, next *constitution.Constitution) bool {
 	lost := NoteLost(cmd, path, was.Rules, next.Rules)
-	if lost && len(rulesBeside(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
+	if lost && len(missingRuleNames(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
 		cli.Note(cmd, "To keep all built-in rules, add this line to the file:  extends: default")
 	}
 	for _, key := range was.Finders {
@@ -44,7 +44,7 @@ func NoteChanges(cmd *cobra.Command, path string, was, next *constitution.Consti
 // NoteLost lists the rules of was that next lacks, and reports whether there are any. where names the source of next.
 func NoteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
 	const shownMax = 3
-	lost := rulesBeside(was, next)
+	lost := missingRuleNames(was, next)
 	if len(lost) == 0 {
 		return false
 	}
@@ -58,8 +58,8 @@ func NoteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
 	return true
 }
 
-// rulesBeside returns the names of the rules that are not among others.
-func rulesBeside(rules, others []effect.Rule) (names []string) {
+// missingRuleNames returns the names of the rules that are not among others.
+func missingRuleNames(rules, others []effect.Rule) (names []string) {
 	for _, rule := range rules {
 		if !slices.ContainsFunc(others, func(o effect.Rule) bool { return o.Name == rule.Name }) {
 			names = append(names, rule.Name)

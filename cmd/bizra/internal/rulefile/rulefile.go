@@ -76,12 +76,12 @@ func DefaultConstitution() *constitution.Constitution { return cli.Must(constitu
 // NoteWarnings prints the warnings about a file to standard error.
 func NoteWarnings(cmd *cobra.Command, path string, file *lint.File) {
 	for _, warning := range file.Warnings {
-		cli.Note(cmd, "%s: warning: %s", Position(path, warning), terminal.Escape(warning.Message))
+		cli.Note(cmd, "%s: warning: %s", FormatPosition(path, warning), terminal.Escape(warning.Message))
 	}
 }
 
-// Position writes a place in the form that editors understand.
-func Position(path string, problem constitution.Problem) string {
+// FormatPosition writes a place in the form that editors understand.
+func FormatPosition(path string, problem constitution.Problem) string {
 	if problem.Line > 0 {
 		path = fmt.Sprintf("%s:%d:%d", path, problem.Line, problem.Column)
 	}

@@ -171,7 +171,7 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	chosen := &next.Constitution
 	lost := rulefile.NoteChanges(cmd, change.path, &was, chosen)
 	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
-		return cli.Declined(cmd, err)
+		return cli.DeclinedError(cmd, err)
 	}
 	if !isDev && chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
 		cli.Note(cmd,
@@ -194,8 +194,8 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 		cli.Note(cmd, "%s is already active", change.path)
 		return nil
 	}
-	if agreed, err := opts.agreesToReplace(cmd, change.path, change.active.Region, layer); !agreed {
-		return cli.Declined(cmd, err)
+	if agreed, err := opts.confirmReplace(cmd, change.path, change.active.Region, layer); !agreed {
+		return cli.DeclinedError(cmd, err)
 	}
 
 	operator, err := opts.Operator(cmd, change.region)
@@ -211,8 +211,8 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 	return signing.ShowReceipt(cmd, receipt, "the region now adds %s", format.Count(len(layer.Rules), "rule", "rules"))
 }
 
-// agreesToReplace shows how a layer changes, and asks if rules end. was may be nil.
-func (opts *constitutionApplyOptions) agreesToReplace(
+// confirmReplace shows how a layer changes, and asks if rules end. was may be nil.
+func (opts *constitutionApplyOptions) confirmReplace(
 	cmd *cobra.Command, path string, was, next *constitution.Layer,
 ) (bool, error) {
 	was = constitution.Stack(was)
@@ -236,8 +236,8 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 	}
 
 	rulefile.NoteWarnings(cmd, path, file)
-	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
-		return cli.Declined(cmd, err)
+	if agreed, err := opts.confirmReplace(cmd, path, policy.Person, file.Layer); !agreed {
+		return cli.DeclinedError(cmd, err)
 	}
 	cfg := workstation.InstallConfig(cmd, homedir.Dir(home.Dir), opts.yes)
 	if err := install.SetPersonalRules(cfg, home, file.Text); err != nil {
@@ -251,7 +251,7 @@ func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path st
 	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
 		lost := rulefile.NoteLost(cmd, path, was.Rules, file.Layer.Rules)
 		if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, path, lost); !agreed {
-			return cli.Declined(cmd, err)
+			return cli.DeclinedError(cmd, err)
 		}
 	}
 

@@ -37,7 +37,7 @@ type lintReport struct {
 	Warnings   constitution.Problems `json:"warnings,omitempty"`
 }
 
-func (opts *checkOptions) lint(cmd *cobra.Command, path string) error {
+func (opts *checkOptions) lintFile(cmd *cobra.Command, path string) error {
 	report := &lintReport{File: path, Layer: opts.layer(), Problems: constitution.Problems{}}
 	file, err := opts.readLayer(cmd, path)
 	if errors.As(err, &report.Problems) {
@@ -63,7 +63,7 @@ func (opts *checkOptions) lint(cmd *cobra.Command, path string) error {
 
 func (r *lintReport) writeTo(w io.Writer) {
 	for _, problem := range r.Problems {
-		fmt.Fprintf(w, "%s: %s\n", rulefile.Position(r.File, problem), terminal.Escape(problem.Message))
+		fmt.Fprintf(w, "%s: %s\n", rulefile.FormatPosition(r.File, problem), terminal.Escape(problem.Message))
 	}
 
 	rules := format.Count(r.Rules, "rule", "rules")
@@ -75,7 +75,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 	writeModelBudget(w, r.Budget)
 }
 
-func (opts *checkOptions) testCases(cmd *cobra.Command, path string) error {
+func (opts *checkOptions) runTestCases(cmd *cobra.Command, path string) error {
 	file, err := opts.readLayer(cmd, path)
 	if err != nil {
 		return err
@@ -87,12 +87,12 @@ func (opts *checkOptions) testCases(cmd *cobra.Command, path string) error {
 		return fmt.Errorf("read test cases from %s: %w", opts.cases, err)
 	}
 
-	folder, err := os.Getwd()
+	dir, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	report, err := file.Test(cases, folder, own)
+	report, err := file.Test(cases, dir, own)
 	if err != nil {
 		return err
 	}

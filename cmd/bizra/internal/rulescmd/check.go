@@ -30,7 +30,7 @@ import (
 )
 
 type checkOptions struct {
-	judgeOptions
+	evaluationOptions
 	signing.ScoreOptions
 
 	proof           string
@@ -90,7 +90,7 @@ and 3 if the call is denied or requires approval.`,
 	cmd.Flags().StringVar(&opts.proof, "proof", "", "`file` containing a proof to evaluate, or - for standard input")
 	cmd.Flags().StringVar(&opts.cases, "cases", "", "`path` to a file or directory of test cases for --constitution")
 	opts.AddScoreFlags(cmd)
-	opts.addJudgeFlags(cmd)
+	opts.addEvaluationFlags(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if _, lacksValue := errors.AsType[*pflag.ValueRequiredError](err); lacksValue {
 			return usage.Errorf("%w", err)
@@ -111,7 +111,7 @@ func (opts *checkOptions) checkArguments(cmd *cobra.Command, args []string) erro
 		return usage.Errorf("--args requires --tool NAME")
 	case opts.tool != "" && (opts.proof != "" || len(args) > 0):
 		return usage.Errorf(`--tool cannot be used with a command or proof: pass arguments as --args '{"amount": 20}'`)
-	case option.Given(cmd, "cases") && !opts.checksFile(cmd, args):
+	case option.IsGiven(cmd, "cases") && !opts.checksFile(cmd, args):
 		return usage.Errorf("--cases requires --constitution, and cannot be combined with a call or an agent")
 	case opts.proof != "" || opts.tool != "" || opts.checksFile(cmd, args):
 		return cli.ExactArgs()(cmd, args)
@@ -133,10 +133,10 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 	switch {
 	case opts.proof != "":
 		return opts.checkProof(cmd)
-	case option.Given(cmd, "cases"):
-		return opts.testCases(cmd, opts.constitution)
+	case option.IsGiven(cmd, "cases"):
+		return opts.runTestCases(cmd, opts.constitution)
 	case opts.checksFile(cmd, args):
-		return opts.lint(cmd, opts.constitution)
+		return opts.lintFile(cmd, opts.constitution)
 	}
 
 	call := &constitution.Case{Command: strings.Join(args, ""), Tool: opts.tool, At: time.Now()}
@@ -147,22 +147,22 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 
-	policy, err := opts.policy(cmd)
+	policy, err := opts.loadPolicy(cmd)
 	if err != nil {
 		return err
 	}
-	who, err := opts.agent(cmd, policy)
+	who, err := opts.resolveAgent(cmd, policy)
 	if err != nil {
 		return err
 	}
 	call.Who = *who
 
-	folder, err := os.Getwd()
+	dir, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	ruled, err := lint.NewSimulation(policy, folder, own).Evaluate(call)
+	ruled, err := lint.NewSimulation(policy, dir, own).Evaluate(call)
 	if err != nil {
 		return err
 	}

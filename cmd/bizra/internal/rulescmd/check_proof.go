@@ -88,7 +88,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	}
 
 	opts.who.Agent = cmp.Or(opts.who.Agent, claims.Sender)
-	if claims.Who, err = opts.agent(cmd, rules.Policy()); err != nil {
+	if claims.Who, err = opts.resolveAgent(cmd, rules.Policy()); err != nil {
 		return err
 	}
 
@@ -126,7 +126,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 		return cli.ErrDeniedSilently
 	}
 	if !decision.Passed() {
-		return fmt.Errorf("the proof would be %w by %s", cli.ErrDenied, decider(&decision))
+		return fmt.Errorf("the proof would be %w by %s", cli.ErrDenied, decidingGateOrRule(&decision))
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.Active) (*cl
 	return proof, claims, nil
 }
 
-func decider(v *fsm.Prediction) string {
+func decidingGateOrRule(v *fsm.Prediction) string {
 	switch {
 	case v.DecidedBy != fsm.GateFate:
 		return string(v.DecidedBy)
@@ -205,7 +205,7 @@ func writeDecision(w io.Writer, decision *fsm.Prediction, claims fsm.Claims, lim
 		fmt.Fprintf(w, "\nThe proof would be %s.\n", outcome.Status(pci.Success, decision.Verdict()))
 	} else {
 		fmt.Fprintf(w, "\nThe proof would be %s by %s. To pass:\n",
-			cmp.Or(decision.Verdict(), outcome.Denied), decider(decision))
+			cmp.Or(decision.Verdict(), outcome.Denied), decidingGateOrRule(decision))
 		for _, s := range decision.ToPass() {
 			fmt.Fprintf(w, "  - %s\n", s)
 		}

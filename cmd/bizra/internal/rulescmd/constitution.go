@@ -70,7 +70,7 @@ prints the region's rules as of that entry.`,
 }
 
 func (opts *constitutionShowOptions) run(cmd *cobra.Command, args []string) error {
-	text, err := opts.canonical(cmd, args)
+	text, err := opts.canonicalLayer(cmd, args)
 	switch {
 	case err != nil:
 	case cli.WantsJSON(cmd):
@@ -93,8 +93,8 @@ func (opts *constitutionShowOptions) run(cmd *cobra.Command, args []string) erro
 	return err
 }
 
-// canonical returns the chosen layer in its canonical form.
-func (opts *constitutionShowOptions) canonical(cmd *cobra.Command, args []string) ([]byte, error) {
+// canonicalLayer returns the chosen layer in its canonical form.
+func (opts *constitutionShowOptions) canonicalLayer(cmd *cobra.Command, args []string) ([]byte, error) {
 	switch {
 	case len(args) > 0:
 		return opts.earlierLayer(cmd, args[0])
@@ -103,7 +103,7 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command, args []string
 	case opts.builtIn:
 		return rulefile.DefaultConstitution().Canonical(), nil
 	case opts.layer() == effect.PersonLayer:
-		policy, err := policyHere()
+		policy, err := localPolicy()
 		if err != nil {
 			return nil, err
 		}

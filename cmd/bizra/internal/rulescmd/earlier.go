@@ -48,7 +48,7 @@ func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version st
 		return nil, usage.Errorf("invalid version %q: must be 6 to 64 digits of a constitution hash, "+
 			"or a federation document version", version)
 	}
-	documents, err := allDocuments(cmd.Context(), region)
+	documents, err := fetchAllDocuments(cmd.Context(), region)
 	if err != nil {
 		return nil, err
 	}
@@ -62,9 +62,9 @@ func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version st
 	return found.Constitution.Canonical(), nil
 }
 
-// allDocuments returns the federation documents that a node has, latest first. Each is checked against the digest in
+// fetchAllDocuments returns the federation documents that a node has, latest first. Each is checked against the digest in
 // the next one.
-func allDocuments(ctx context.Context, region *client.Client) ([]*federation.Document, error) {
+func fetchAllDocuments(ctx context.Context, region *client.Client) ([]*federation.Document, error) {
 	doc, _, err := operate.ActiveDocument(ctx, region)
 	if err != nil {
 		return nil, err

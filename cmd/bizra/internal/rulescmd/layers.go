@@ -68,8 +68,8 @@ func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.Active, error) {
 	return lint.Fetch(cmd.Context(), region)
 }
 
-// policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
-func policyHere() (*settings.Policy, error) {
+// localPolicy returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
+func localPolicy() (*settings.Policy, error) {
 	home, err := target.HomeIfSetUp()
 	if home == nil {
 		return settings.DefaultPolicy(), err
@@ -81,7 +81,7 @@ func policyHere() (*settings.Policy, error) {
 func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, error) {
 	switch {
 	case opts.isLocal():
-		return policyHere()
+		return localPolicy()
 	case opts.layer() != effect.RegionLayer:
 		return &settings.Policy{}, nil
 	case !opts.hasRegion():
@@ -105,15 +105,15 @@ func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*lint.File
 	return rulefile.Read(cmd, path, opts.layer(), below)
 }
 
-// judgeOptions say by which rules, and as which agent, a command judges calls that do not run.
-type judgeOptions struct {
+// evaluationOptions say by which rules, and as which agent, a command judges calls that do not run.
+type evaluationOptions struct {
 	layerOptions
 
 	constitution string
 	who          effect.Who
 }
 
-func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
+func (opts *evaluationOptions) addEvaluationFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&opts.constitution, "constitution", "", "`file` containing the rules to test (default: "+
 		"the active rules)")
@@ -137,9 +137,9 @@ func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
 	})
 }
 
-// policy returns the rules in --constitution, or else the active ones. This machine's agents are judged by its own
+// loadPolicy returns the rules in --constitution, or else the active ones. This machine's agents are judged by its own
 // copy, which needs no network.
-func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
+func (opts *evaluationOptions) loadPolicy(cmd *cobra.Command) (*settings.Policy, error) {
 	if opts.constitution != "" {
 		file, err := opts.readLayer(cmd, opts.constitution)
 		if err != nil {
@@ -148,7 +148,7 @@ func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 		return file.Policy, nil
 	}
 	if !opts.WantsRegion() {
-		return policyHere()
+		return localPolicy()
 	}
 
 	asksAboutOthers := opts.describesAgent() || len(opts.NamedNodes()) > 0
@@ -164,13 +164,13 @@ func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 	return rules.Policy(), nil
 }
 
-func (opts *judgeOptions) describesAgent() bool {
+func (opts *evaluationOptions) describesAgent() bool {
 	return opts.who.Agent != "" || opts.who.Owner != "" || len(opts.who.Teams) > 0
 }
 
-// agent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
+// resolveAgent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
 // without an owner and teams, and only if a rule depends on them.
-func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
+func (opts *evaluationOptions) resolveAgent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
 	if home, _ := target.HomeIfSetUp(); home != nil && !opts.describesAgent() {
 		return lint.LocalAgent(home), nil
 	}

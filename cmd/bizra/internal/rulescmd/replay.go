@@ -26,11 +26,11 @@ import (
 )
 
 type replayOptions struct {
-	judgeOptions
+	evaluationOptions
 
-	folder string
-	list   bool
-	since  string
+	dir   string
+	list  bool
+	since string
 }
 
 // NewCmdReplay returns `bizra replay`.
@@ -64,22 +64,22 @@ audit mode ("trial: true").`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.folder, "dir", "", "evaluate the transcripts as if their project were in "+
+	cmd.Flags().StringVar(&opts.dir, "dir", "", "evaluate the transcripts as if their project were in "+
 		"this directory")
 	cmd.Flags().BoolVar(&opts.list, "list", false, "list every approval prompt and denial, with the full command")
 	cmd.Flags().StringVar(&opts.since, "since", "",
 		"replay the region's calls since this `time`, such as 2h, 7d or a date; requires --constitution")
-	opts.addJudgeFlags(cmd)
+	opts.addEvaluationFlags(cmd)
 	return cmd
 }
 
 func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 	switch {
-	case !option.Given(cmd, "since"):
+	case !option.IsGiven(cmd, "since"):
 		return opts.replayTranscripts(cmd, paths)
 	case opts.constitution == "":
 		return usage.Errorf("--since requires --constitution FILE")
-	case len(paths) > 0 || opts.folder != "" || opts.list || opts.describesAgent():
+	case len(paths) > 0 || opts.dir != "" || opts.list || opts.describesAgent():
 		return usage.Errorf("--since cannot be combined with transcripts, --dir, --list, --agent, --owner or --teams")
 	default:
 		return opts.dryRun(cmd, opts.constitution)
@@ -87,23 +87,23 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 }
 
 func (opts *replayOptions) replayTranscripts(cmd *cobra.Command, paths []string) error {
-	active, err := opts.policy(cmd)
+	active, err := opts.loadPolicy(cmd)
 	if err != nil {
 		return err
 	}
 
 	history := hook.History{Evaluator: policy.NewEvaluator(active), List: opts.list}
-	if history.Who, err = opts.agent(cmd, active); err != nil {
+	if history.Who, err = opts.resolveAgent(cmd, active); err != nil {
 		return err
 	}
 
 	history.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
-	if folder := opts.folder; folder != "" {
-		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
+	if dir := opts.dir; dir != "" {
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() || len(paths) == 0 {
 			return usage.Errorf("--dir requires an existing directory and its project's transcripts, as in " +
 				"`bizra replay --dir shop old/*.jsonl`")
 		}
-		history.Checkout, _ = filepath.Abs(folder) // Stat has found it
+		history.Checkout, _ = filepath.Abs(dir) // Stat has found it
 	}
 
 	if len(paths) == 0 {
@@ -111,12 +111,12 @@ func (opts *replayOptions) replayTranscripts(cmd *cobra.Command, paths []string)
 		if err != nil {
 			return err
 		}
-		paths = slices.DeleteFunc(agentcli.TranscriptDirs(env), func(folder string) bool {
-			return !cli.FileExists(folder)
+		paths = slices.DeleteFunc(agentcli.TranscriptDirs(env), func(dir string) bool {
+			return !cli.FileExists(dir)
 		})
 	}
 
-	files, err := hook.Transcripts(paths)
+	files, err := hook.FindTranscripts(paths)
 	if err != nil {
 		return err
 	}

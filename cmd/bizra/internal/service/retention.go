@@ -13,8 +13,8 @@ import (
 
 const trimInterval = time.Hour
 
-// keep returns how long this machine keeps records. A setting that cannot be used deletes nothing.
-func (s *Service) keep() retention.Keep {
+// retentionPeriod returns how long this machine keeps records. A setting that cannot be used deletes nothing.
+func (s *Service) retentionPeriod() retention.Keep {
 	keep, err := retention.ParseKeep(s.home.Config.Keep)
 	if err == nil {
 		err = keep.CheckArchive(s.home.Config.Archive)
@@ -26,8 +26,8 @@ func (s *Service) keep() retention.Keep {
 	return keep
 }
 
-// trim deletes the old records that no voter prunes. On a team's workstation, these include the calls in the index.
-func (s *Service) trim(ctx context.Context, days int, hasTeam bool) error {
+// deleteOldRecords deletes the old records that no voter prunes. On a team's workstation, these include the calls in the index.
+func (s *Service) deleteOldRecords(ctx context.Context, days int, hasTeam bool) error {
 	for {
 		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)
 		if hasTeam {

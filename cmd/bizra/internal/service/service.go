@@ -53,7 +53,7 @@ type Service struct {
 	home      *homedir.Home
 	governor  *govern.Governor // set before recording is
 	index     *callindex.Index
-	voter     *node.Node  // owned by keepVoter while that runs; nil with a team
+	voter     *node.Node  // owned by superviseVoter while that runs; nil with a team
 	region    string      // name of the region that gets the records
 	recording atomic.Bool // the service answers hooks and submits their records
 	closers   closers.List
@@ -103,7 +103,7 @@ func (s *Service) lock(context.Context) error {
 }
 
 func (s *Service) noteStart(context.Context) error {
-	if err := shortenLog(s.cfg.Dir.Path(homedir.ServiceLog)); err != nil {
+	if err := rotateLog(s.cfg.Dir.Path(homedir.ServiceLog)); err != nil {
 		s.cfg.Log.Warn("failed to truncate the log file", "error", err)
 	}
 	return durable.RemoveIfExists(s.cfg.Dir.Path(homedir.Stopped))
@@ -134,7 +134,7 @@ func (s *Service) openIndex(ctx context.Context) error {
 	s.closers.Add(release)
 
 	// Pruning may begin before the export does, and must know that calls wait for it.
-	if to, err := calllog.Receiver(s.home); err != nil || to.URL != "" {
+	if to, err := calllog.ReadReceiver(s.home); err != nil || to.URL != "" {
 		if err := x.TrackUnsent(ctx); err != nil {
 			return err
 		}
@@ -167,8 +167,8 @@ func (s *Service) startLedger(ctx context.Context) error {
 		return err
 	}
 
-	if keep := s.keep(); keep > 0 {
-		s.run(func(ctx context.Context) error { return s.trim(ctx, int(keep), t != nil) })
+	if keep := s.retentionPeriod(); keep > 0 {
+		s.run(func(ctx context.Context) error { return s.deleteOldRecords(ctx, int(keep), t != nil) })
 	}
 	if t == nil {
 		s.region = homedir.LocalRegion
@@ -193,7 +193,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 	cfg := node.Config{
 		DataDir: s.cfg.Dir.Path(homedir.Region),
 		Alone:   true,
-		Keep:    s.keep(),
+		Keep:    s.retentionPeriod(),
 		Archive: s.home.Config.Archive,
 		HTTP:    s.cfg.Dir.URL(),
 		Version: s.cfg.Version,
@@ -203,7 +203,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 	cfg.API.Open = true // only this user can reach the socket
 	cfg.API.CallIndex = s.index
 	var err error
-	if cfg.Embeddings, err = s.embeddings(); err != nil {
+	if cfg.Embeddings, err = s.embeddingsEndpoint(); err != nil {
 		s.cfg.Log.Warn("recall is falling back to keyword ranking", "error", err)
 	}
 
@@ -219,15 +219,15 @@ func (s *Service) startVoter(ctx context.Context) error {
 
 	s.voter = n
 	s.closers.Add(s.closeVoter)
-	s.run(func(ctx context.Context) error { return s.keepVoter(ctx, cfg) })
+	s.run(func(ctx context.Context) error { return s.superviseVoter(ctx, cfg) })
 	return node.AwaitReady(ctx, n)
 }
 
 const roomInterval = 2 * time.Second // between two looks at a full disk
 
-// keepVoter returns an error if the voter stops, unless a full disk is the cause. Then it starts the voter again when
+// superviseVoter returns an error if the voter stops, unless a full disk is the cause. Then it starts the voter again when
 // there is room. The service must outlast that, because only its memory has the calls that it denies meanwhile.
-func (s *Service) keepVoter(ctx context.Context, cfg node.Config) error {
+func (s *Service) superviseVoter(ctx context.Context, cfg node.Config) error {
 	for {
 		select {
 		case <-s.voter.Failed():
@@ -265,8 +265,8 @@ func (s *Service) closeVoter() error {
 	return voter.Close()
 }
 
-// embeddings returns the endpoint that the signed models.yaml names for memories, or nil.
-func (s *Service) embeddings() (*memoryindex.Endpoint, error) {
+// embeddingsEndpoint returns the endpoint that the signed models.yaml names for memories, or nil.
+func (s *Service) embeddingsEndpoint() (*memoryindex.Endpoint, error) {
 	c, err := s.home.Models()
 	if err != nil || c.Embeddings == "" {
 		return nil, err
@@ -283,7 +283,7 @@ func (s *Service) embeddings() (*memoryindex.Endpoint, error) {
 	return &memoryindex.Endpoint{
 		URL:    b.Endpoint("embeddings", "/v1/embeddings"),
 		Model:  model,
-		Client: &http.Client{Transport: b.Preparing("embeddings", http.DefaultTransport)},
+		Client: &http.Client{Transport: b.PreparingTransport("embeddings", http.DefaultTransport)},
 	}, nil
 }
 
@@ -376,8 +376,8 @@ func (s *Service) Close() error { return s.closers.Close() }
 
 const logBytesMax = 8 << 20
 
-// shortenLog moves a long log to another file, which it replaces. Only services without systemd write such a log.
-func shortenLog(path string) error {
+// rotateLog moves a long log to another file, which it replaces. Only services without systemd write such a log.
+func rotateLog(path string) error {
 	info, err := os.Stat(path)
 	if err != nil || info.Size() < logBytesMax {
 		return nil //nolint:nilerr // there is no log

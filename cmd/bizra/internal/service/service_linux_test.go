@@ -144,16 +144,16 @@ func TestService_SurvivesFullDisk(t *testing.T) {
 	makeRoom := fillDisk(t)
 	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(homedir.NodeSocket) })
 
-	answers := map[string]outcome.Verdict{}
+	verdicts := map[string]outcome.Verdict{}
 	for denied := 0; denied < 5; {
-		command := fmt.Sprint("go test ./p", len(answers))
-		answers[command] = outcome.Allowed
-		answer := sendHookEvent(t, dir, fmt.Sprint("call", len(answers)), command)
-		if strings.Contains(answer, "deny") {
-			answers[command] = outcome.Denied
+		command := fmt.Sprint("go test ./p", len(verdicts))
+		verdicts[command] = outcome.Allowed
+		response := sendHookEvent(t, dir, fmt.Sprint("call", len(verdicts)), command)
+		if strings.Contains(response, "deny") {
+			verdicts[command] = outcome.Denied
 			denied++
-			if !strings.Contains(answer, "free up disk space") {
-				t.Errorf("on a full disk, the agent is told %s, want the advice to free up disk space", answer)
+			if !strings.Contains(response, "free up disk space") {
+				t.Errorf("on a full disk, the agent is told %s, want the advice to free up disk space", response)
 			}
 		}
 	}
@@ -174,9 +174,9 @@ func TestService_SurvivesFullDisk(t *testing.T) {
 			logged[c.Command] = outcome.Denied
 		}
 	}
-	for command, answer := range answers {
-		if logged[command] != answer {
-			t.Errorf("the log says %q about `%s`, want %q as the agent got", logged[command], command, answer)
+	for command, response := range verdicts {
+		if logged[command] != response {
+			t.Errorf("the log says %q about `%s`, want %q as the agent got", logged[command], command, response)
 		}
 	}
 }

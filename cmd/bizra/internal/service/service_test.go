@@ -93,8 +93,8 @@ func TestService_RecordsCallsAcrossRestart(t *testing.T) {
 
 	for n := 1; n <= 2; n++ {
 		s := startService(t, dir)
-		if answer := sendHookEvent(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
-			t.Fatalf("the service answers %s, want a denial", answer)
+		if response := sendHookEvent(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(response, "deny") {
+			t.Fatalf("the service answers %s, want a denial", response)
 		}
 
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
@@ -237,7 +237,7 @@ func checkOtherQueries(t *testing.T, log *calllog.Log) {
 	if _, err := log.Scores(ctx, since, until, time.Second); err == nil || !strings.Contains(err.Error(), "a multiple of") {
 		t.Errorf("with a wrong step, the error is %v, want that of the index", err)
 	}
-	if n, err := log.Unsent(ctx); err != nil || n == 0 {
+	if n, err := log.CountUnsent(ctx); err != nil || n == 0 {
 		t.Errorf("%d calls wait for a receiver (%v), want the call", n, err)
 	}
 	if _, err := log.Get(ctx, "zzzzzzzz"); !errors.Is(err, wire.ErrNotFound) {
@@ -256,7 +256,7 @@ func TestShortenLog_RotatesLongLog(t *testing.T) {
 	defer log.Close()
 
 	for _, text := range []string{strings.Repeat("a", logBytesMax-1), "b", "next"} {
-		if _, err := log.WriteString(text); err != nil || shortenLog(path) != nil {
+		if _, err := log.WriteString(text); err != nil || rotateLog(path) != nil {
 			t.Fatalf("the log cannot be written (%v) or shortened", err)
 		}
 	}

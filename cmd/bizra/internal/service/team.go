@@ -65,8 +65,8 @@ func CheckTeamSigned(dir homedir.Dir) error {
 // Title returns the names of the region and its federation.
 func (t *Team) Title() string { return t.Region + " of " + t.Document.Name }
 
-// KeyName returns the name of the directory with the agents' keys for this region.
-func (t *Team) KeyName() string { return t.Document.Name + "." + t.Region + "." + t.InvitationID }
+// KeyDirName returns the name of the directory with the agents' keys for this region.
+func (t *Team) KeyDirName() string { return t.Document.Name + "." + t.Region + "." + t.InvitationID }
 
 // PreviewTeam returns the team to which an invitation leads, without redeeming the invitation. Call [Team.Join] before
 // you save it.
@@ -85,7 +85,7 @@ func PreviewTeam(ctx context.Context, inv *connect.Invitation, version string) (
 func (t *Team) Join(ctx context.Context, dir homedir.Dir, version string) error {
 	keyFile := settings.TeamKeyFile(t.InvitationID)
 	hadKey := dir.Has(keyFile)
-	key, err := t.key(dir)
+	key, err := t.loadOrCreateKey(dir)
 	if err != nil {
 		return err
 	}
@@ -117,8 +117,8 @@ func (t *Team) AddAddress(ctx context.Context, address, version string) error {
 	return nil
 }
 
-// key returns the workstation's key in the team, and creates it if there is none.
-func (t *Team) key(dir homedir.Dir) (*pci.PrivateKey, error) {
+// loadOrCreateKey returns the workstation's key in the team, and creates it if there is none.
+func (t *Team) loadOrCreateKey(dir homedir.Dir) (*pci.PrivateKey, error) {
 	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.InvitationID)))
 	if err != nil {
 		return nil, fmt.Errorf("load this machine's key: %w", err)

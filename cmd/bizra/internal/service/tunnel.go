@@ -22,7 +22,7 @@ func (t *Team) OpenTunnel(
 	dir homedir.Dir, version string, log *slog.Logger,
 ) (proxy http.Handler, stop func() error, err error) {
 	profile := t.Profile
-	if profile.Key, err = t.key(dir); err != nil {
+	if profile.Key, err = t.loadOrCreateKey(dir); err != nil {
 		return nil, nil, err
 	}
 

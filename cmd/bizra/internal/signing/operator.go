@@ -55,7 +55,7 @@ func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client)
 				"restoring an earlier backup would undo it.")
 		}
 	}
-	o = &operate.Operator{Client: region, Logf: cli.Noter(cmd), Accepted: adviseBackup}
+	o = &operate.Operator{Client: region, Logf: cli.NoteFunc(cmd), Accepted: adviseBackup}
 	o.Confirm = func(ctx context.Context, digest [32]byte) error {
 		mine, err := target.Login(cmd)
 		if mine == nil {
@@ -71,8 +71,8 @@ func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client)
 	return o, err
 }
 
-// AsOperator submits an action of the operator in --operator-key, and prints the result.
-func (opts *OperatorOptions) AsOperator(
+// SubmitAsOperator submits an action of the operator in --operator-key, and prints the result.
+func (opts *OperatorOptions) SubmitAsOperator(
 	cmd *cobra.Command, region *client.Client, a operate.Action, format string, args ...any,
 ) error {
 	o, err := opts.Operator(cmd, region)
@@ -99,7 +99,7 @@ const cosignerHelp = "another operator's key `file`, or the signature from the c
 func ExplainCosigning(cmd *cobra.Command, err error) error {
 	if errors.Is(err, operate.ErrCosignature) {
 		return fmt.Errorf("--cosigner: %w: run the exact command that the other operator sent you%s",
-			err, sameFile(cmd))
+			err, sameFileAdvice(cmd))
 	}
 	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
 		// If this operator has a login, the other one is likely to have one too.
@@ -112,7 +112,7 @@ func ExplainCosigning(cmd *cobra.Command, err error) error {
 		return &CosignError{
 			fmt.Sprintf("Region %s of %s requires %d operator signatures for this change and has %d. Nothing has "+
 				"changed yet. Another operator must run this command by %s%s:\n\n  %s",
-				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
+				u.Region, u.Federation, u.Needed, u.Have, formatDeadline(u.Signed), sameFileAdvice(cmd),
 				format.Command(command)),
 		}
 	}
@@ -148,20 +148,20 @@ func (opts *OperatorOptions) Cosigners() (signed *federation.Cosigners, keys []p
 		if signed.Expired(time.Now().UnixMilli()) {
 			return nil, nil, fmt.Errorf(
 				"--cosigner: the other operators' signatures expired at %s: start over without them",
-				shownUntil(signed))
+				formatDeadline(signed))
 		}
 	}
 
 	return signed, keys, nil
 }
 
-// shownUntil returns the time with its zone, because the next operator may be in another one.
-func shownUntil(c *federation.Cosigners) string {
+// formatDeadline returns the time with its zone, because the next operator may be in another one.
+func formatDeadline(c *federation.Cosigners) string {
 	return time.UnixMilli(c.AtMillis + federation.CosignedMillisMax).Format("2006-01-02 15:04 MST")
 }
 
-// sameFile says that the other operator needs the same document or the same keys, if the command reads any.
-func sameFile(cmd *cobra.Command) string {
+// sameFileAdvice says that the other operator needs the same document or the same keys, if the command reads any.
+func sameFileAdvice(cmd *cobra.Command) string {
 	if keys := cmd.Flags().Lookup("new-keys"); keys != nil && keys.Changed {
 		return ", with the same keys in " + keys.Value.String()
 	}
@@ -220,11 +220,11 @@ func (opts *OperatorOptions) DefaultToApprover(login string) error {
 	return err
 }
 
-// HandOver returns the error that gives commands to the next operator. how continues "must run this".
-func HandOver(u *operate.MissingSignaturesError, how string, commands ...string) error {
+// HandOverError returns the error that gives commands to the next operator. how continues "must run this".
+func HandOverError(u *operate.MissingSignaturesError, how string, commands ...string) error {
 	return &CosignError{fmt.Sprintf(
 		"Region %s of %s requires %d operator signatures for this change and has %d. Another operator must run this "+
 			"command by %s%s:\n\n  %s",
-		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how,
+		u.Region, u.Federation, u.Needed, u.Have, formatDeadline(u.Signed), how,
 		format.Command(strings.Join(commands, "\n  ")))}
 }

@@ -55,7 +55,7 @@ func Propose(
 	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
 		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
 		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
-		if advice := DevApprovals(cmd, was, next, proposal.Approved); advice != "" {
+		if advice := DevApprovalAdvice(cmd, was, next, proposal.Approved); advice != "" {
 			text = missing + " " + advice
 		}
 	}
@@ -70,9 +70,9 @@ func Propose(
 		proposal.Receipt.Region, next.Version, text)
 }
 
-// DevApprovals tells the user of `bizra dev` how to add the approvals that a document still needs. It returns "" for
+// DevApprovalAdvice tells the user of `bizra dev` how to add the approvals that a document still needs. It returns "" for
 // other users, or if next is nil.
-func DevApprovals(cmd *cobra.Command, was, next *federation.Document, approved []string) string {
+func DevApprovalAdvice(cmd *cobra.Command, was, next *federation.Document, approved []string) string {
 	chosen := target.ChoiceOf(cmd)
 	if chosen.DevLogin == "" || next == nil {
 		return ""

@@ -43,7 +43,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 		fmt.Fprintf(w, "region\t%s, at %s\n", status.Region, strings.Join(status.Nodes, ", "))
 	}
 
-	fmt.Fprintf(w, "decisions\t%s\n", counts(status.Decisions))
+	fmt.Fprintf(w, "decisions\t%s\n", formatCounts(status.Decisions))
 	if status.P99Micros > 0 {
 		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (p99)\n",
 			float64(status.P50Micros)/1e3, float64(status.P99Micros)/1e3)
@@ -65,7 +65,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 	}
 }
 
-func counts(of map[string]int) string {
+func formatCounts(of map[string]int) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(of)) {
 		parts = append(parts, fmt.Sprintf("%d %s", of[name], name))

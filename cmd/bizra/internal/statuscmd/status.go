@@ -96,7 +96,7 @@ func showRegion(cmd *cobra.Command, region *client.Client, _ []string) error {
 // showStopped reports on a machine where no node responds, and that has no region of its own.
 func showStopped(cmd *cobra.Command, dir homedir.Dir, unreachable error) error {
 	if _, err := os.Stat(servicedir.DefaultDataDir(dir)); err == nil {
-		return target.NotRunning(servicedir.DefaultDataDir(dir))
+		return target.NotRunningError(servicedir.DefaultDataDir(dir))
 	}
 
 	switch home, err := target.HomeIfSetUp(); {

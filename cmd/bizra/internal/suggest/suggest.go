@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 )
 
-// Guesses returns what to say about commands that people expect and bizra does not have. The keys are command lines
+// HintsForMissingCommands returns what to say about commands that people expect and bizra does not have. The keys are command lines
 // without "bizra", separated by "|". ID is replaced by the argument that the user gave.
-func Guesses() map[string]string {
+func HintsForMissingCommands() map[string]string {
 	return map[string]string{
 		"sim|simulate|simulator|simulation": "the simulator is a separate binary: `bizra-sim --nodes 10000`",
 		"deny|reject|refuse":                "`bizra approve ID --deny` denies a pending call",
@@ -52,8 +52,8 @@ func Guesses() map[string]string {
 	}
 }
 
-// Renamed returns the commands that took the place of earlier ones, both without "bizra".
-func Renamed() map[string]string {
+// RenamedCommands returns the commands that took the place of earlier ones, both without "bizra".
+func RenamedCommands() map[string]string {
 	return map[string]string{
 		"agent register":       "access register ID=KEY",
 		"agent revoke":         "access revoke",
@@ -105,18 +105,18 @@ func Renamed() map[string]string {
 	}
 }
 
-// Instead suggests what to run instead of a subcommand that does not exist, or returns "".
-func Instead(c *cobra.Command, args []string) string {
+// Alternative suggests what to run instead of a subcommand that does not exist, or returns "".
+func Alternative(c *cobra.Command, args []string) string {
 	typed := strings.TrimPrefix(c.CommandPath()+" "+args[0], "bizra ")
-	successor := Renamed()[typed]
+	successor := RenamedCommands()[typed]
 	if len(args) > 1 {
-		successor = cmp.Or(Renamed()[typed+" "+args[1]], successor)
+		successor = cmp.Or(RenamedCommands()[typed+" "+args[1]], successor)
 	}
 	if successor != "" {
 		return "; use `bizra " + successor + "`"
 	}
 
-	for names, advice := range Guesses() {
+	for names, advice := range HintsForMissingCommands() {
 		if slices.Contains(strings.Split(names, "|"), typed) {
 			if len(args) > 1 {
 				advice = strings.ReplaceAll(advice, "ID", format.Shell(terminal.Escape(args[1])))

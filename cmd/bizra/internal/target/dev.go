@@ -168,9 +168,9 @@ func isOnThisMachine(node string) bool {
 	return err == nil && address.Port() != "" && netutil.IsLocal(address.Host)
 }
 
-// offerDev adds the --context of a running `bizra dev` to err, if the command used another region by default. That
+// suggestDevContext adds the --context of a running `bizra dev` to err, if the command used another region by default. That
 // happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
-func (opts *Options) offerDev(err error) error {
+func (opts *Options) suggestDevContext(err error) error {
 	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
 	if err == nil || hasChosen || opts.hasToken() || errors.Is(err, cli.ErrDenied) {
 		return err
@@ -183,9 +183,9 @@ func (opts *Options) offerDev(err error) error {
 	return fmt.Errorf("%w\nThis command did not use `bizra dev`. To use it, add `--context %s`", err, format.Path(path))
 }
 
-// explainedToDevLogin says what to do if the `bizra dev` of a login has stopped. It then has removed the login, unless
+// explainDevLoginError says what to do if the `bizra dev` of a login has stopped. It then has removed the login, unless
 // it was killed.
-func explainedToDevLogin(path string, err error) error {
+func explainDevLoginError(path string, err error) error {
 	_, isDown := errors.AsType[*connect.NoVoterError](err)
 	if !isDown && !errors.Is(err, login.ErrNotFound) {
 		return err

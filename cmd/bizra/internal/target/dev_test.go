@@ -59,10 +59,10 @@ func TestOfferDev_OmitsHintIfCommandHasToken(t *testing.T) {
 	createLogin(t, newDevDir(t))
 	failure := errors.New("no such session")
 
-	if err := new(Options).offerDev(failure); !strings.Contains(err.Error(), "--context") {
+	if err := new(Options).suggestDevContext(failure); !strings.Contains(err.Error(), "--context") {
 		t.Errorf("without a token, got the error %q, want a hint with --context", err)
 	}
-	if err := (&Options{Token: "secret"}).offerDev(failure); err.Error() != failure.Error() {
+	if err := (&Options{Token: "secret"}).suggestDevContext(failure); err.Error() != failure.Error() {
 		t.Errorf("with a token, got the error %q, want %q", err, failure)
 	}
 }

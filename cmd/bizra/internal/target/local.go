@@ -104,7 +104,7 @@ func HasRunDev() bool {
 
 // CheckAnyRegion says what to start if nothing selects a region, and no node is at the default address.
 func (opts *Options) CheckAnyRegion(cmd *cobra.Command) error {
-	if opts.WantsRegion() || opts.hasOtherRegion() || opts.Responds(cmd) {
+	if opts.WantsRegion() || opts.hasOtherRegion() || opts.IsListening(cmd) {
 		return nil
 	}
 	return explainNoLocalNode([]string{NodeDefault}, errNoNode)

@@ -32,7 +32,7 @@ func TestExplained_SaysWhatThisUserCanStart(t *testing.T) {
 			check.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
 			check.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 
-			got := new(Options).explained(&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}).Error()
+			got := new(Options).explainUnreachable(&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}).Error()
 			if strings.Contains(got, "`bizra up`") != c.wantUp || strings.Contains(got, "`bizra dev`") != c.wantDev {
 				t.Errorf("got %q, want advice on `bizra up`: %v, on `bizra dev`: %v", got, c.wantUp, c.wantDev)
 			}

@@ -60,8 +60,8 @@ func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// Responds reports whether something listens at the address of the command's node. It tries only once.
-func (opts *Options) Responds(cmd *cobra.Command) bool {
+// IsListening reports whether something listens at the address of the command's node. It tries only once.
+func (opts *Options) IsListening(cmd *cobra.Command) bool {
 	// Another node at the default address must not answer for this machine's server.
 	if stoppedServer() != nil {
 		return false
@@ -120,9 +120,9 @@ func checkCurrent(ctx context.Context, region *client.Client) error {
 // confirmTimeout is longer than an election.
 const confirmTimeout = 10 * time.Second
 
-// EachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
+// ForEachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
 // returns the zero cursor.
-func EachPage[Cursor comparable](
+func ForEachPage[Cursor comparable](
 	limit int, from Cursor, read func(from Cursor, limit int) (next Cursor, err error),
 ) (err error) {
 	var end Cursor

@@ -81,7 +81,7 @@ func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
 		// This is decided once, so that the node and the keys still match if `bizra dev` starts or stops meanwhile.
 		opts.DevLogin = opts.findDevLogin(cmd.Context())
 		openedBy(cmd).devLogin = opts.DevLogin
-		return opts.offerDev(opts.explained(run(cmd, args)))
+		return opts.suggestDevContext(opts.explainUnreachable(run(cmd, args)))
 	}
 }
 
@@ -125,9 +125,9 @@ func serverDataDirs() []string {
 	return []string{datadir.PackagedDir}
 }
 
-// rejection returns why the node behind a socket stays down, or nil. If the user has named no node, it also looks at
+// findStartRejection returns why the node behind a socket stays down, or nil. If the user has named no node, it also looks at
 // the server of this machine.
-func (opts *Options) rejection(address net.Addr) error {
+func (opts *Options) findStartRejection(address net.Addr) error {
 	var dirs []string
 	if socket, ok := address.(*net.UnixAddr); ok {
 		dirs = append(dirs, filepath.Dir(socket.Name))
@@ -155,14 +155,14 @@ func stoppedServer() error {
 			return fmt.Errorf("no node is responding: %w", err)
 		}
 		if cli.FileExists(filepath.Join(dir, datadir.FileNode)) {
-			return NotRunning(dir)
+			return NotRunningError(dir)
 		}
 	}
 	return nil
 }
 
-// NotRunning returns the error for a stopped server with a data directory.
-func NotRunning(dir string) error {
+// NotRunningError returns the error for a stopped server with a data directory.
+func NotRunningError(dir string) error {
 	advice := "rerun the `bizra node` command you used to start it"
 	if dir == datadir.PackagedDir {
 		advice = "start its service"
@@ -210,7 +210,7 @@ func IsMultiaddr(nodes []string) bool { return strings.HasPrefix(nodes[0], "/") 
 
 // Dial returns a client for the command's region. It is never closed, because the process ends with the command.
 func (opts *Options) Dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
-	return opts.DialWith(cmd, client.Config{RetriesMax: retriesMax, Stale: opts.Stale, OnPause: sayOnce(cmd)})
+	return opts.DialWith(cmd, client.Config{RetriesMax: retriesMax, Stale: opts.Stale, OnPause: noteWaitOnce(cmd)})
 }
 
 // DialWith is [Options.Dial] for other limits. It adds the nodes and the credentials to cfg.
@@ -320,8 +320,8 @@ func (opts *Options) DialChecked(cmd *cobra.Command) (*client.Client, error) {
 	return opts.Dial(cmd, SubmitRetriesMax)
 }
 
-// sayOnce tells the user once why a command waits, if it takes longer than an election.
-func sayOnce(cmd *cobra.Command) func(error, time.Duration) {
+// noteWaitOnce tells the user once why a command waits, if it takes longer than an election.
+func noteWaitOnce(cmd *cobra.Command) func(error, time.Duration) {
 	var once sync.Once
 	return func(why error, pause time.Duration) {
 		if pause >= noticeablePause {
@@ -330,8 +330,8 @@ func sayOnce(cmd *cobra.Command) func(error, time.Duration) {
 	}
 }
 
-// explained adds advice to the error of a command that could not reach its node.
-func (opts *Options) explained(err error) error {
+// explainUnreachable adds advice to the error of a command that could not reach its node.
+func (opts *Options) explainUnreachable(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -350,10 +350,10 @@ func (opts *Options) explained(err error) error {
 		return errors.New("this works only for agents that bizra guards on this machine, and there are none")
 	}
 	if opts.UsesLogin() && opts.DevLogin != "" {
-		return explainedToDevLogin(opts.DevLogin, err)
+		return explainDevLoginError(opts.DevLogin, err)
 	}
 	if opts.UsesLogin() {
-		return explainedToLogin(opts.ContextName(), err)
+		return explainLoginError(opts.ContextName(), err)
 	}
 
 	op, ok := errors.AsType[*net.OpError](err)
@@ -367,7 +367,7 @@ func (opts *Options) explained(err error) error {
 		nodes = []string{fmt.Sprint(op.Addr)}
 	}
 
-	if rejected := opts.rejection(op.Addr); rejected != nil {
+	if rejected := opts.findStartRejection(op.Addr); rejected != nil {
 		return fmt.Errorf("no node is responding: %w", rejected)
 	}
 
@@ -383,8 +383,8 @@ func (opts *Options) explained(err error) error {
 		"or specify another with --node or BIZRA_NODE (%w)", strings.Join(nodes, ", "), op)
 }
 
-// explainedToLogin says what to do if a login reaches no voter.
-func explainedToLogin(name string, err error) error {
+// explainLoginError says what to do if a login reaches no voter.
+func explainLoginError(name string, err error) error {
 	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
 		return fmt.Errorf("no voter in context %s is responding: check that the voters are running and reachable "+
 			"from this machine. If they have all moved, run `bizra login --node MULTIADDR` with a new address "+

@@ -24,12 +24,12 @@ func WithHome(
 }
 
 // UseDataDir makes --data-dir, if given, this process's $BIZRA_HOME. It returns the working directory.
-func UseDataDir(home string) (folder string, err error) {
-	folder, err = os.Getwd()
+func UseDataDir(home string) (dir string, err error) {
+	dir, err = os.Getwd()
 	if err != nil || home == "" {
-		return folder, err
+		return dir, err
 	}
-	return folder, os.Setenv(userhome.Env, home)
+	return dir, os.Setenv(userhome.Env, home)
 }
 
 // HomeIfSetUp opens this machine's home. It returns nil without an error if the user has not run `bizra up`.

@@ -101,7 +101,7 @@ func Wrap(text string, width int) []string {
 		if r == ' ' {
 			fits++
 		}
-		if used+columns(r) > fits && i > start {
+		if used+runeWidth(r) > fits && i > start {
 			end := i
 			if space > start {
 				end = space
@@ -111,12 +111,12 @@ func Wrap(text string, width int) []string {
 			// The beginning of the current word moves to the new line.
 			used = 0
 			for _, moved := range text[end:i] {
-				used += columns(moved)
+				used += runeWidth(moved)
 			}
 			start = end
 		}
 
-		used += columns(r)
+		used += runeWidth(r)
 		if r == ' ' {
 			space = i + 1
 		}
@@ -125,7 +125,7 @@ func Wrap(text string, width int) []string {
 	return append(lines, text[start:])
 }
 
-func columns(r rune) int {
+func runeWidth(r rune) int {
 	if r >= wideFrom {
 		return 2
 	}

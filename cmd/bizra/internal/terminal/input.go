@@ -44,13 +44,13 @@ func (in input) Read(p []byte) (int, error) {
 	}
 }
 
-const answerBytesMax = 1 << 10
+const lineBytesMax = 1 << 10
 
 // ReadLine reads one line, byte by byte, because the next line may answer the next question.
 func ReadLine(r io.Reader) (string, error) {
 	var line []byte
 	b := make([]byte, 1)
-	for len(line) < answerBytesMax {
+	for len(line) < lineBytesMax {
 		n, err := r.Read(b)
 		if n == 1 && b[0] == '\n' {
 			return string(line), nil
@@ -65,7 +65,7 @@ func ReadLine(r io.Reader) (string, error) {
 		}
 	}
 
-	return "", fmt.Errorf("input exceeds the limit of %d bytes", answerBytesMax)
+	return "", fmt.Errorf("input exceeds the limit of %d bytes", lineBytesMax)
 }
 
 // IsTerminal reports whether r reads from a terminal.

@@ -22,17 +22,17 @@ func Layout(text string, width int) string {
 
 		prose := text[:at[0]]
 		rows := text[at[0]:at[1]]
-		out.WriteString(Fold(aligned(prose), width))
-		out.WriteString(stacked(rows, width))
+		out.WriteString(Fold(alignColumns(prose), width))
+		out.WriteString(stackWideColumns(rows, width))
 		text = text[at[1]:]
 	}
-	return out.String() + Fold(aligned(text), width)
+	return out.String() + Fold(alignColumns(text), width)
 }
 
 // tableLines matches the names of columns, and the rows below them.
 var tableLines = regexp.MustCompile(`(?m)^[A-Z ]+(\t[A-Z ]+){2,}\n(.*\t.*\n)+`)
 
-func aligned(text string) string {
+func alignColumns(text string) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, len(ColumnGap), ' ', 0)
 	_, _ = io.WriteString(w, text) // a builder never fails
@@ -40,15 +40,15 @@ func aligned(text string) string {
 	return b.String()
 }
 
-// stacked aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys,
+// stackWideColumns aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys,
 // digests and addresses stay whole, and can be copied.
-func stacked(text string, width int) string {
+func stackWideColumns(text string, width int) string {
 	var rows [][]string
 	for line := range strings.Lines(text) {
 		row := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		rows = append(rows, row)
 		if len(row) != len(rows[0]) {
-			return aligned(text)
+			return alignColumns(text)
 		}
 	}
 

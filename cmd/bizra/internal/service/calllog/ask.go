@@ -72,9 +72,9 @@ func open(
 // ErrNoResponse indicates a service that owns the index and does not respond in time.
 var ErrNoResponse = errors.New("the service is not responding")
 
-// ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
+// runQuery asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
 // busy.
-func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
+func (l *Log) runQuery(ctx context.Context, q *Query) (Response, error) {
 	dir := homedir.Dir(l.Home.Dir)
 	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, durable.Shared)
@@ -90,7 +90,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
 			return Response{}, err
 		}
 
-		a, err := askService(ctx, dir, q, within)
+		a, err := queryService(ctx, dir, q, within)
 		if !errors.Is(err, ErrNoResponse) {
 			return a, err
 		}
@@ -102,19 +102,19 @@ func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
 
 const problemBytesMax = 4 << 10
 
-// askService sends a query once. If it may succeed later, the error matches [ErrNoResponse].
-func askService(ctx context.Context, dir homedir.Dir, query *Query, deadline time.Time) (answer Response, err error) {
+// queryService sends a query once. If it may succeed later, the error matches [ErrNoResponse].
+func queryService(ctx context.Context, dir homedir.Dir, query *Query, deadline time.Time) (response Response, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
 	body, err := json.Marshal(query)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
 
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://bizra"+Route, bytes.NewReader(body))
 	if err != nil {
-		return answer, err
+		return response, err
 	}
 
 	socket := &http.Transport{
@@ -126,25 +126,25 @@ func askService(ctx context.Context, dir homedir.Dir, query *Query, deadline tim
 
 	res, err := socket.RoundTrip(request)
 	if err != nil {
-		return answer, fmt.Errorf("%w (%w)", ErrNoResponse, err)
+		return response, fmt.Errorf("%w (%w)", ErrNoResponse, err)
 	}
 	defer res.Body.Close()
 
 	if res.StatusCode == http.StatusOK {
-		if err := json.NewDecoder(res.Body).Decode(&answer); err != nil {
+		if err := json.NewDecoder(res.Body).Decode(&response); err != nil {
 			return Response{}, fmt.Errorf("%w (%w)", ErrNoResponse, err)
 		}
-		return answer, nil
+		return response, nil
 	}
 
 	// If the body cannot be read, the status says enough.
 	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 	switch problem = bytes.TrimSpace(problem); res.StatusCode {
 	case http.StatusNotFound:
-		return answer, fmt.Errorf("call %.40q: %w", query.ID, callindex.ErrNotFound)
+		return response, fmt.Errorf("call %.40q: %w", query.ID, callindex.ErrNotFound)
 	case http.StatusServiceUnavailable:
-		return answer, fmt.Errorf("%w (%s)", ErrNoResponse, problem)
+		return response, fmt.Errorf("%w (%s)", ErrNoResponse, problem)
 	}
 
-	return answer, errors.New(cmp.Or(string(problem), res.Status))
+	return response, errors.New(cmp.Or(string(problem), res.Status))
 }

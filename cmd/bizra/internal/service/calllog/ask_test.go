@@ -76,9 +76,9 @@ func TestLog_IsReadableOnFullDisk(t *testing.T) {
 	makeRoom := check.LimitFileSize(t, 0)
 	defer makeRoom()
 
-	answer, err := Search(t.Context(), index, log.Home, &Query{Kind: kindList})
-	if err != nil || len(answer.Page.Calls) != 1 {
-		t.Errorf("the service lists %+v (%v), want the call", answer.Page, err)
+	response, err := Search(t.Context(), index, log.Home, &Query{Kind: kindList})
+	if err != nil || len(response.Page.Calls) != 1 {
+		t.Errorf("the service lists %+v (%v), want the call", response.Page, err)
 	}
 
 	_ = release()

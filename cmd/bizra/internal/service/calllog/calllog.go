@@ -103,7 +103,7 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 	if err := writer.Add(at, row); err != nil {
 		return err
 	}
-	return join(writer, row, line)
+	return joinLedgerVerdict(writer, row, line)
 }
 
 // waitMax is how long a request waits unless a rule says otherwise. Only the region knows when it really expires.
@@ -140,18 +140,18 @@ func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
 func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
 	row := writer.FindRecord(line.ID)
 	if line.Awaits != "" {
-		return writer.Change(row, func(row *callindex.Row) { addAnswer(&row.Call, line) })
+		return writer.Change(row, func(row *callindex.Row) { addRequestOutcome(&row.Call, line) })
 	}
 
 	err := writer.Change(row, func(row *callindex.Row) { addReport(&row.Call, line) })
 	if err != nil || row == nil {
 		return err
 	}
-	return join(writer, row, line)
+	return joinLedgerVerdict(writer, row, line)
 }
 
-// addAnswer adds what has become of a call's request.
-func addAnswer(call *wire.Call, line *store.LogLine) {
+// addRequestOutcome adds what has become of a call's request.
+func addRequestOutcome(call *wire.Call, line *store.LogLine) {
 	if call.RequestState == "" {
 		return
 	}
@@ -168,8 +168,8 @@ func addAnswer(call *wire.Call, line *store.LogLine) {
 	}
 }
 
-// join gives a call the verdict of its first ledger entry, if the line has that.
-func join(writer *callindex.Writer, row *callindex.Row, line *store.LogLine) error {
+// joinLedgerVerdict gives a call the verdict of its first ledger entry, if the line has that.
+func joinLedgerVerdict(writer *callindex.Writer, row *callindex.Row, line *store.LogLine) error {
 	at := slices.IndexFunc(line.Proofs, func(proof store.Proof) bool { return proof.Verdict != "" })
 	if at < 0 || row.Entry != nil || line.Proofs[at].Index == nil {
 		return nil
@@ -190,7 +190,7 @@ func join(writer *callindex.Writer, row *callindex.Row, line *store.LogLine) err
 	// An approver on another machine leaves no line in this log, but the call that uses the approval does.
 	if proof.Verdict == outcome.Allowed && proof.Request != 0 {
 		held := writer.FindRequest(proof.Request, row.Request)
-		if err := writer.Change(held, func(held *callindex.Row) { addAnswer(&held.Call, line) }); err != nil {
+		if err := writer.Change(held, func(held *callindex.Row) { addRequestOutcome(&held.Call, line) }); err != nil {
 			return err
 		}
 	}

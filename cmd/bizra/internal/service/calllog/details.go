@@ -116,7 +116,7 @@ func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 	own := found.Checkpoint.Region()
 	d.AttestedBy = append([]string{own}, found.Cosigners...)
 	d.Attested = len(found.Cosigners) > 0
-	d.compare(found.Entry, doc)
+	d.compareWithProof(found.Entry, doc)
 }
 
 // isPruned reports whether the call's entry lies before the first one that the region has.
@@ -125,8 +125,8 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 	return err == nil && call.Entry != nil && *call.Entry < status.Ledger.First
 }
 
-// compare checks the log of this machine against the proof in a verified entry.
-func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
+// compareWithProof checks the log of this machine against the proof in a verified entry.
+func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document) {
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", currently active"
 	if hash != now.PolicyHash() {

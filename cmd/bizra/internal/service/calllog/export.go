@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// Receiver returns the receiver of calls. It has no URL if calls are not sent.
-func Receiver(home *homedir.Home) (to otlp.Receiver, err error) {
+// ReadReceiver returns the receiver of calls. It has no URL if calls are not sent.
+func ReadReceiver(home *homedir.Home) (to otlp.Receiver, err error) {
 	text, err := os.ReadFile(homedir.Dir(home.Dir).Path(settings.FileReceiver))
 	if err == nil && !home.Accepts(settings.SettingReceiver, settings.ReceiverSetting(text)) {
 		return to, nil // `bizra status` shows the unsigned change
@@ -42,7 +42,7 @@ func parseReceiver(data []byte) (to otlp.Receiver, err error) {
 // Export sends the calls of this machine's agents until the context ends. It does nothing if there is no receiver.
 // It sets cfg.Receiver and cfg.Update.
 func Export(ctx context.Context, x *callindex.Index, home *homedir.Home, cfg otlp.Config) (err error) {
-	cfg.Receiver, err = Receiver(home)
+	cfg.Receiver, err = ReadReceiver(home)
 	if err != nil || cfg.Receiver.URL == "" {
 		return err
 	}

@@ -45,14 +45,14 @@ type Response struct {
 // more with a new one.
 func Search(
 	ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query,
-) (answer Response, err error) {
+) (response Response, err error) {
 	for range 2 {
 		err = UpdateIndex(ctx, index, home)
 		if err == nil {
-			answer, err = search(ctx, index, query)
+			response, err = search(ctx, index, query)
 		}
 		// A call that only the ledger has may have been made after the log was read.
-		if !errors.Is(err, callindex.ErrDamaged) && !slices.ContainsFunc(answer.Page.Calls, onlyInLedger) {
+		if !errors.Is(err, callindex.ErrDamaged) && !slices.ContainsFunc(response.Page.Calls, isOnlyInLedger) {
 			break
 		}
 	}
@@ -60,7 +60,7 @@ func Search(
 	if callindex.IsDiskError(err) {
 		return searchInMemory(ctx, home, query)
 	}
-	return answer, err
+	return response, err
 }
 
 // searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
@@ -82,32 +82,32 @@ func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response
 	return search(ctx, index, q)
 }
 
-func search(ctx context.Context, index *callindex.Index, query *Query) (answer Response, err error) {
+func search(ctx context.Context, index *callindex.Index, query *Query) (response Response, err error) {
 	switch query.Kind {
 	case kindList:
 		if query.Calls.Limit < 0 || query.Calls.Limit > wire.PageItemsMax {
-			return answer, fmt.Errorf("cannot list %d calls: the maximum page size is %d",
+			return response, fmt.Errorf("cannot list %d calls: the maximum page size is %d",
 				query.Calls.Limit, wire.PageItemsMax)
 		}
-		answer.Page, err = valueOf(index.List(ctx, query.Calls))
+		response.Page, err = valueOf(index.List(ctx, query.Calls))
 	case kindGet:
-		answer.Call, err = valueOf(index.Get(ctx, query.ID))
+		response.Call, err = valueOf(index.Get(ctx, query.ID))
 	case kindAgents:
-		answer.Agents, err = index.Agents(ctx, query.Calls)
+		response.Agents, err = index.Agents(ctx, query.Calls)
 	case kindCounts:
-		answer.Counts, err = index.Counts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
+		response.Counts, err = index.Counts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindScores:
-		answer.Scores, err = index.Scores(ctx, query.Calls.Since, query.Calls.Until, query.Step)
+		response.Scores, err = index.Scores(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindUnsent:
 		err = index.TrackUnsent(ctx)
 		if err == nil { // the service may not have begun to export
-			answer.Unsent, err = index.CountUnsent(ctx)
+			response.Unsent, err = index.CountUnsent(ctx)
 		}
 	default:
 		err = fmt.Errorf("unknown call index query %.40q: run `bizra up` to update the service to this version",
 			query.Kind)
 	}
-	return answer, err
+	return response, err
 }
 
 func valueOf[T any](p *T, err error) (value T, _ error) {
@@ -117,6 +117,6 @@ func valueOf[T any](p *T, err error) (value T, _ error) {
 	return value, err
 }
 
-func onlyInLedger(c wire.Call) bool {
+func isOnlyInLedger(c wire.Call) bool {
 	return c.Entry != nil && c.ID == strconv.FormatInt(*c.Entry, 10)
 }

@@ -23,32 +23,32 @@ type Log struct {
 
 // List lists the calls that a query selects.
 func (l *Log) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindList, Calls: q})
+	a, err := l.runQuery(ctx, &Query{Kind: kindList, Calls: q})
 	if err != nil {
 		return nil, err
 	}
 	for i := range a.Page.Calls {
-		nameEntry(&a.Page.Calls[i])
+		renameEntryID(&a.Page.Calls[i])
 	}
 	return &a.Page, nil
 }
 
 // Get returns a call by an id from [Log.List]. The error matches [wire.ErrNotFound] if there is none.
 func (l *Log) Get(ctx context.Context, id string) (*wire.Call, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindGet, ID: strings.TrimPrefix(id, EntryPrefix)})
+	a, err := l.runQuery(ctx, &Query{Kind: kindGet, ID: strings.TrimPrefix(id, EntryPrefix)})
 	if err != nil {
 		return nil, err
 	}
-	nameEntry(&a.Call)
+	renameEntryID(&a.Call)
 	return &a.Call, nil
 }
 
 // EntryPrefix begins the id of a call that only the ledger has. The index of its entry follows.
 const EntryPrefix = "entry-"
 
-// nameEntry renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
-func nameEntry(c *wire.Call) {
-	if onlyInLedger(*c) {
+// renameEntryID renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
+func renameEntryID(c *wire.Call) {
+	if isOnlyInLedger(*c) {
 		c.ID = EntryPrefix + c.ID
 	}
 }
@@ -76,24 +76,24 @@ func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 
 // Agents lists the agents whose calls a query selects.
 func (l *Log) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindAgents, Calls: q})
+	a, err := l.runQuery(ctx, &Query{Kind: kindAgents, Calls: q})
 	return a.Agents, err
 }
 
 // Counts counts the calls between two times; see [callindex.Index.Counts].
 func (l *Log) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindCounts, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
+	a, err := l.runQuery(ctx, &Query{Kind: kindCounts, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
 	return a.Counts, err
 }
 
 // Scores returns average scores between two times; see [callindex.Index.Scores].
 func (l *Log) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindScores, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
+	a, err := l.runQuery(ctx, &Query{Kind: kindScores, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
 	return a.Scores, err
 }
 
-// Unsent returns the number of pending approvals for the [Receiver].
-func (l *Log) Unsent(ctx context.Context) (int64, error) {
-	a, err := l.ask(ctx, &Query{Kind: kindUnsent})
+// CountUnsent returns the number of pending approvals for the [ReadReceiver].
+func (l *Log) CountUnsent(ctx context.Context) (int64, error) {
+	a, err := l.runQuery(ctx, &Query{Kind: kindUnsent})
 	return a.Unsent, err
 }

@@ -38,8 +38,8 @@ func TestMatch_ReadsPrunedCallFromArchive(t *testing.T) {
 		open := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")
 		head := must(region.Submit(ctx, open.Canonical())).Head
 
-		sealed := l.Home.SaltedDigest(text)
-		input := map[string]any{"digest": sealed.Digest, "ref": sealed.Ref}
+		salted := l.Home.SaltedDigest(text)
+		input := map[string]any{"digest": salted.Digest, "ref": salted.Ref}
 		step := agent.Sign("session.transition", map[string]any{"session": session, "to": "active", "input": input}, head)
 		return must(region.Submit(ctx, step.Canonical()))
 	}

@@ -117,15 +117,15 @@ func listAcrossRestores(
 		}
 
 		restored(restore)
-		query.After, err = lastKept(ctx, from, query.After, restore.Continues)
+		query.After, err = lastSurvivingCall(ctx, from, query.After, restore.Continues)
 		if err != nil {
 			return nil, err
 		}
 	}
 }
 
-// lastKept returns the number of the newest call that is not after a number, and whose entry has survived a restore.
-func lastKept(ctx context.Context, from Source, number, kept int64) (int64, error) {
+// lastSurvivingCall returns the number of the newest call that is not after a number, and whose entry has survived a restore.
+func lastSurvivingCall(ctx context.Context, from Source, number, kept int64) (int64, error) {
 	for before := number + 1; before != 0; {
 		page, err := from.List(ctx, wire.CallQuery{Before: before})
 		if err != nil {

@@ -25,7 +25,7 @@ func TestLastKept_WaitsForLaggingIndex(t *testing.T) {
 			{Calls: []wire.Call{{Number: 7, Entry: &entry}}},
 		}
 
-		got, err := lastKept(t.Context(), &source, 9, entry+1)
+		got, err := lastSurvivingCall(t.Context(), &source, 9, entry+1)
 		if err != nil || got != 7 {
 			t.Errorf("got call %d (%v), want 7, the newest of the complete index", got, err)
 		}

@@ -23,8 +23,8 @@ import (
 // fileSetupKey is the operator key of a region without an approver. It is deleted once the agents are registered.
 const fileSetupKey = "setup.key"
 
-// keepSetupKey stores the operator key of a new region in its data directory, unless the approver is its operator.
-func keepSetupKey(created *setup.Federation, dir string) error {
+// saveSetupKey stores the operator key of a new region in its data directory, unless the approver is its operator.
+func saveSetupKey(created *setup.Federation, dir string) error {
 	for _, key := range created.Keys {
 		if created.Document.Regions[0].IsOperator(key.Public()) {
 			return key.Save(filepath.Join(dir, fileSetupKey))

@@ -27,7 +27,7 @@ type HookCheck struct {
 // CheckHooks starts agent CLIs in directories, and checks whether they run the hook there. Without names, it checks all
 // CLIs of the user. It calls begin before each check, one call at a time. The results are sorted by directory.
 func CheckHooks(
-	ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string),
+	ctx context.Context, cfg Config, names, dirs []string, begin func(cli, dir string),
 ) ([]HookCheck, error) {
 	hook, clis, err := cfg.settingsOf(names)
 	if err != nil {
@@ -43,17 +43,17 @@ func CheckHooks(
 	}
 
 	var results []HookCheck
-	for _, folder := range folders {
-		if folder, err = absoluteFolder(folder); err != nil {
+	for _, dir := range dirs {
+		if dir, err = absoluteDir(dir); err != nil {
 			return nil, err
 		}
 
 		for _, c := range clis {
-			results = append(results, HookCheck{Dir: folder, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, folder)})
+			results = append(results, HookCheck{Dir: dir, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, dir)})
 		}
 	}
 
-	ctx, cancel := within(ctx, checksTimeout)
+	ctx, cancel := withTimeout(ctx, checksTimeout)
 	defer cancel()
 
 	var checks sync.WaitGroup
@@ -61,7 +61,7 @@ func CheckHooks(
 	for i, c := range clis {
 		checks.Go(func() {
 			// A CLI locks its own files, so its folders are checked one after the other.
-			for j := range folders {
+			for j := range dirs {
 				r := &results[j*len(clis)+i]
 				if ctx.Err() == nil {
 					beginning.Lock()
@@ -77,14 +77,14 @@ func CheckHooks(
 	return results, nil
 }
 
-// absoluteFolder returns the absolute path of a folder that the user has named, or a usage error if it is none.
-func absoluteFolder(folder string) (string, error) {
-	info, err := os.Stat(folder)
-	if err != nil && agentcli.Lookup(folder) != nil {
-		return "", usage.Errorf("%s is not a directory: to check only that agent CLI, use --cli %s", folder, folder)
+// absoluteDir returns the absolute path of a folder that the user has named, or a usage error if it is none.
+func absoluteDir(dir string) (string, error) {
+	info, err := os.Stat(dir)
+	if err != nil && agentcli.Lookup(dir) != nil {
+		return "", usage.Errorf("%s is not a directory: to check only that agent CLI, use --cli %s", dir, dir)
 	}
 	if err != nil || !info.IsDir() {
-		return "", usage.Errorf("%s is not a directory", folder)
+		return "", usage.Errorf("%s is not a directory", dir)
 	}
-	return filepath.Abs(folder)
+	return filepath.Abs(dir)
 }

@@ -16,8 +16,8 @@ const (
 	deliveryStuck = 24 * time.Hour   // a workstation may be offline for a journey
 )
 
-// Delivery checks whether the records of this machine reach their region.
-func (s *Status) Delivery(now time.Time) wire.Finding {
+// CheckDelivery checks whether the records of this machine reach their region.
+func (s *Status) CheckDelivery(now time.Time) wire.Finding {
 	finding := func(code string, severity wire.Severity, text, advice string) wire.Finding {
 		text = strings.ReplaceAll(text, "\n", "; ")
 		return wire.Finding{Code: code, Severity: severity, Subject: "records", Text: text, Advice: advice}

@@ -35,7 +35,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 				"if the region no longer needs it, run `bizra login --remove %[1]s` first", name)
 		}
 	}
-	if agreed, err := cfg.agreesToDown(purge); !agreed {
+	if agreed, err := cfg.confirmDown(purge); !agreed {
 		return false, err
 	}
 
@@ -64,9 +64,9 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	return true, nil
 }
 
-// agreesToDown shows what [Down] would do, and asks the user. It does not ask if nothing is set up.
-func (h Config) agreesToDown(purge bool) (bool, error) {
-	effects, err := h.unguarded()
+// confirmDown shows what [Down] would do, and asks the user. It does not ask if nothing is set up.
+func (h Config) confirmDown(purge bool) (bool, error) {
+	effects, err := h.describeHookRemovals()
 	if err != nil {
 		return false, err
 	}
@@ -78,7 +78,7 @@ func (h Config) agreesToDown(purge bool) (bool, error) {
 			"restores the commands of wrapped MCP servers")
 	}
 	if purge && h.Dir.Has() {
-		effects = append(effects, h.purged()...)
+		effects = append(effects, h.describePurge()...)
 	}
 
 	if len(effects) == 0 {
@@ -87,8 +87,8 @@ func (h Config) agreesToDown(purge bool) (bool, error) {
 	return h.User.Preview("Continue?", "This command:\n  %s", strings.Join(effects, "\n  "))
 }
 
-// unguarded describes the removal of the hook, for each agent CLI that has it.
-func (h Config) unguarded() (effects []string, err error) {
+// describeHookRemovals describes the removal of the hook, for each agent CLI that has it.
+func (h Config) describeHookRemovals() (effects []string, err error) {
 	in, err := h.hookIn()
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (h Config) unguarded() (effects []string, err error) {
 
 	for _, c := range agentcli.All() {
 		plan, err := c.PlanUninstall(in)
-		if err != nil || plan.Empty() {
+		if err != nil || plan.IsEmpty() {
 			continue // removeHooks reports the error
 		}
 
@@ -109,8 +109,8 @@ func (h Config) unguarded() (effects []string, err error) {
 	return effects, nil
 }
 
-// purged describes what deleting the directory loses.
-func (h Config) purged() []string {
+// describePurge describes what deleting the directory loses.
+func (h Config) describePurge() []string {
 	effects := []string{
 		fmt.Sprintf("permanently deletes %v, including all records and keys", h.Dir),
 		"deletes the hook binary, so any remaining project or managed hook will block every tool call " +

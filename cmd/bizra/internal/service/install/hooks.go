@@ -39,11 +39,11 @@ func (h Config) findGoverned(ctx context.Context) ([]governed, error) {
 		return nil, err
 	}
 
-	folder, _ := os.Getwd() // if it was deleted, only the user's settings count
+	dir, _ := os.Getwd() // if it was deleted, only the user's settings count
 	var found []governed
 	for _, c := range agentcli.Find(in.Env) {
 		plan, err := c.PlanInstall(ctx, in)
-		found = append(found, governed{c, plan, err, probe.Switch(c, in.Env, folder)})
+		found = append(found, governed{c, plan, err, probe.FindDisablingSetting(c, in.Env, dir)})
 	}
 	return found, nil
 }

@@ -67,13 +67,13 @@ func (h Config) open(ctx context.Context) (*installation, error) {
 	return &installation{h, g, manager, c}, errors.Join(err1, err2, err3)
 }
 
-func within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+func withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 }
 
 // start starts the service, or restarts it, and waits until it is ready.
 func (h *installation) start(ctx context.Context, restart bool) error {
-	ctx, cancel := within(ctx, serviceStartTimeout)
+	ctx, cancel := withTimeout(ctx, serviceStartTimeout)
 	defer cancel()
 
 	if err := h.manager.Start(ctx, restart); err != nil {
@@ -89,7 +89,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 		if joined != nil {
 			_, err := h.client.Policy(ctx)
 			// Even a problem shows that the service runs. The region may be unreachable for now.
-			if _, answered := errors.AsType[*wire.Problem](err); answered {
+			if _, responded := errors.AsType[*wire.Problem](err); responded {
 				return nil
 			}
 			return err

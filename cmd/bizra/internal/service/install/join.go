@@ -36,7 +36,7 @@ const (
 
 // teamMove is a change of the region that gets the records.
 type teamMove struct {
-	from    string        // see [service.Team.KeyName]
+	from    string        // see [service.Team.KeyDirName]
 	to      *service.Team // nil for the region of this machine
 	name    string        // of this machine afterward; "" keeps it
 	ownName string        // of this machine in its own region; "" if it has that name now
@@ -49,7 +49,7 @@ func (u *upRun) planTeam(ctx context.Context) error {
 	if readErr != nil { // joining and leaving are the ways out of a damaged file
 		move.from = unknownRegion
 	} else if now != nil {
-		move.from = now.KeyName()
+		move.from = now.KeyDirName()
 		move.name = now.OwnName
 		move.ownName = now.OwnName
 	}
@@ -116,21 +116,21 @@ func (u *upRun) planByAddress(ctx context.Context, now *service.Team) error {
 	return nil
 }
 
-// agreesToMove asks the user about the records that wait for a former team, and about rules that would end. It also
+// confirmMove asks the user about the records that wait for a former team, and about rules that would end. It also
 // asks for the passphrase, so that a wrong one spends no line.
-func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
+func (u *upRun) confirmMove(ctx context.Context) (agreed bool, err error) {
 	if u.move == nil {
 		return true, nil
 	}
 	if !u.Dir.Has(settings.FileConfig) {
-		return u.agreesToRules(settings.DefaultPolicy())
+		return u.confirmRules(settings.DefaultPolicy())
 	}
 
 	if err := u.repairAndOpen(ctx); err != nil {
 		return false, err
 	}
 	if u.move.from != homedir.LocalRegion {
-		if agreed, err := u.agreesToDivert(ctx, "the team's region", u.move.target()); err != nil || !agreed {
+		if agreed, err := u.confirmDivert(ctx, "the team's region", u.move.describeTarget()); err != nil || !agreed {
 			return false, err
 		}
 	}
@@ -139,7 +139,7 @@ func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if agreed, err := u.agreesToRules(rules); err != nil || !agreed {
+	if agreed, err := u.confirmRules(rules); err != nil || !agreed {
 		return false, err
 	}
 
@@ -147,22 +147,22 @@ func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
 	return err == nil, err
 }
 
-func (u *upRun) agreesToRules(now *settings.Policy) (bool, error) {
+func (u *upRun) confirmRules(now *settings.Policy) (bool, error) {
 	if u.move.to == nil {
 		return true, nil
 	}
-	return u.User.AgreeToJoin(u.move.target(), now.Rules, u.move.to.Document.Constitution.Rules)
+	return u.User.AgreeToJoin(u.move.describeTarget(), now.Rules, u.move.to.Document.Constitution.Rules)
 }
 
-func (m *teamMove) target() string {
+func (m *teamMove) describeTarget() string {
 	if m.to == nil {
 		return "this machine's ledger"
 	}
 	return "region " + m.to.Title()
 }
 
-// makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
-func (u *upRun) makeFolder(ctx context.Context) error {
+// createHomeDir creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
+func (u *upRun) createHomeDir(ctx context.Context) error {
 	isNew := !u.Dir.Has()
 	if err := durable.MkdirAll(string(u.Dir), homedir.DirMode); err != nil {
 		return fmt.Errorf("create the bizra home directory: %w: set %s to a writable directory", err, userhome.Env)
@@ -188,7 +188,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	keyName := homedir.LocalRegion
 	save := func() error { return os.Remove(u.Dir.Path(settings.FileTeam)) }
 	if move.to != nil {
-		keyName = move.to.KeyName()
+		keyName = move.to.KeyDirName()
 		move.to.OwnName = cmp.Or(move.ownName, u.home.Config.Name)
 		save = func() error { return move.to.Save(u.Dir) }
 	}
@@ -208,7 +208,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 
 	if unsent > 0 {
 		u.User.Note("%s could not be submitted earlier and will be sent to %s.",
-			format.Count(unsent, "record", "records"), move.target())
+			format.Count(unsent, "record", "records"), move.describeTarget())
 	}
 	if move.from == homedir.LocalRegion && u.hadRegion {
 		u.User.Note("Existing memories and proofs remain in this machine's local ledger. To access them again, " +
@@ -225,14 +225,14 @@ func (u *upRun) addAddress(ctx context.Context) error {
 	return errors.Join(u.readdressed.Save(u.Dir), u.start(ctx, false))
 }
 
-// agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
+// confirmDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
 // refuses this machine, because it would never take them.
-func (h *installation) agreesToDivert(ctx context.Context, from, to string) (bool, error) {
+func (h *installation) confirmDivert(ctx context.Context, from, to string) (bool, error) {
 	if _, err := h.client.Status(ctx); errors.Is(err, wire.ErrAccessEnded) {
 		return true, nil
 	}
 
-	ctx, cancel := within(ctx, lastFlushTimeout)
+	ctx, cancel := withTimeout(ctx, lastFlushTimeout)
 	defer cancel()
 
 	_, _ = govern.New(h.home).Flush(ctx) // the status says what is left

@@ -58,7 +58,7 @@ func (h Config) unwrapMCP() error {
 // offerMemory reports whether the user wants the memory tools. It asks only when a CLI gets the hook. [UpOptions.Yes]
 // is no consent.
 func (u *upRun) offerMemory() (bool, error) {
-	getsHook := func(c governed) bool { return !c.install.Empty() }
+	getsHook := func(c governed) bool { return !c.install.IsEmpty() }
 	if u.Memory || !u.Terminal || u.Yes || !slices.ContainsFunc(u.clis, getsHook) {
 		return u.Memory, nil
 	}

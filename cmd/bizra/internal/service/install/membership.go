@@ -22,9 +22,9 @@ type Membership struct {
 	NoApproval string `json:"approvals_off,omitempty"` // see [Status.NoApproval]
 }
 
-// membership offers the user's approver key to the team if that is due, and asks the region about this machine. It
+// checkMembership offers the user's approver key to the team if that is due, and asks the region about this machine. It
 // returns nil without a team.
-func (u *upRun) membership(ctx context.Context) (*Membership, error) {
+func (u *upRun) checkMembership(ctx context.Context) (*Membership, error) {
 	joined, err := service.ReadTeam(u.Dir)
 	if err != nil || joined == nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (u *upRun) membership(ctx context.Context) (*Membership, error) {
 	if err := u.offerApprover(ctx, joined); err != nil {
 		u.User.Note("Your approver key was not sent: %v", err)
 	}
-	result.NoApproval, err = u.whyNoApproval(ctx, joined)
+	result.NoApproval, err = u.explainUnusableApprover(ctx, joined)
 	return result, err
 }
 
@@ -70,9 +70,9 @@ func (u *upRun) offerApprover(ctx context.Context, joined *service.Team) error {
 	return joined.Save(u.Dir)
 }
 
-// whyNoApproval says why the user's approver key does not count in a team, and what to do. It returns "" if the key
+// explainUnusableApprover says why the user's approver key does not count in a team, and what to do. It returns "" if the key
 // counts, if there is none, or if the region does not answer.
-func (h *installation) whyNoApproval(ctx context.Context, joined *service.Team) (string, error) {
+func (h *installation) explainUnusableApprover(ctx context.Context, joined *service.Team) (string, error) {
 	public, found, err := h.Dir.Approver()
 	if joined == nil || !found {
 		return "", err

@@ -62,7 +62,7 @@ func SetMode(cfg Config, home *homedir.Home, mode string) error {
 		return change()
 	}
 
-	err := cfg.changeSigned(home, change, settings.SettingMode)
+	err := cfg.changeAndSign(home, change, settings.SettingMode)
 	if err == nil && home.Config.Mode != mode {
 		cfg.User.Note("The mode is still enforce because other changes are unsigned. Run `bizra status` to list them.")
 	}
@@ -76,7 +76,7 @@ func SetReceiver(ctx context.Context, cfg Config, home *homedir.Home, to *otlp.R
 	if to == nil {
 		err = errors.Join(durable.RemoveIfExists(path), home.Withdraw(settings.SettingReceiver))
 	} else if err = usage.Mark(to.Validate()); err == nil {
-		err = cfg.changeSigned(home, func() error {
+		err = cfg.changeAndSign(home, func() error {
 			text, err := json.Marshal(to)
 			if err != nil {
 				return err
@@ -113,9 +113,9 @@ func (h Config) settingsKey(home *homedir.Home) (pci.Signer, error) {
 	return key, nil
 }
 
-// changeSigned makes a change of the named settings and signs it. It asks for the passphrase before it changes
+// changeAndSign makes a change of the named settings and signs it. It asks for the passphrase before it changes
 // anything.
-func (h Config) changeSigned(home *homedir.Home, change func() error, names ...string) error {
+func (h Config) changeAndSign(home *homedir.Home, change func() error, names ...string) error {
 	key, err := h.settingsKey(home)
 	if err != nil {
 		return err
@@ -165,13 +165,13 @@ func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) erro
 		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
 	save := func() error { return errors.Join(durable.Replace(path, text), home.Reload()) }
-	return cfg.changeSigned(home, save, settings.SettingModels)
+	return cfg.changeAndSign(home, save, settings.SettingModels)
 }
 
 // SetPersonalRules replaces the person's layer of rules with a valid text. The user signs it, so that no agent can
 // remove a rule.
 func SetPersonalRules(cfg Config, home *homedir.Home, text []byte) error {
-	return cfg.changeSigned(home, func() error {
+	return cfg.changeAndSign(home, func() error {
 		return errors.Join(durable.Replace(home.Path(settings.FileRules), text), home.Reload())
 	}, settings.SettingOwnRules)
 }

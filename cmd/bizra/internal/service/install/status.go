@@ -114,7 +114,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		case c.fault != nil:
 			status.SettingsErrors = append(status.SettingsErrors, c.fault.Error())
 			fallthrough
-		case !c.install.Empty():
+		case !c.install.IsEmpty():
 			status.Unguarded = append(status.Unguarded, c.Title)
 		case c.off != "":
 			status.HooksDisabled = append(status.HooksDisabled, c.Title+" in this directory: "+c.off)
@@ -138,10 +138,10 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	if status.PID != 0 {
-		status.askNode(ctx, inst.client)
+		status.readLedgerSize(ctx, inst.client)
 	}
 	if status.PID != 0 && status.Problem == "" {
-		if status.NoApproval, err = inst.whyNoApproval(ctx, joined); err != nil {
+		if status.NoApproval, err = inst.explainUnusableApprover(ctx, joined); err != nil {
 			return nil, err
 		}
 	}
@@ -150,8 +150,8 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	return status, err
 }
 
-// askNode reads the size of the ledger from the node.
-func (s *Status) askNode(ctx context.Context, c *client.Client) {
+// readLedgerSize reads the size of the ledger from the node.
+func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 	n, err := c.Status(ctx)
 	switch {
 	case err != nil && s.DiskFull && !s.Joined:
@@ -199,7 +199,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 	s.Unsigned = of.Unsigned
 	s.Unproven = of.Unproven
 
-	to, err := calllog.Receiver(home)
+	to, err := calllog.ReadReceiver(home)
 	s.Receiver = to.URL
 	if err != nil {
 		s.SettingsErrors = append(s.SettingsErrors, err.Error())

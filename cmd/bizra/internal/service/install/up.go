@@ -103,13 +103,13 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if err := run.planTeam(ctx); err != nil {
 		return nil, err
 	}
-	if agreed, err := run.ask(); err != nil || !agreed {
+	if agreed, err := run.confirmChanges(); err != nil || !agreed {
 		return nil, err
 	}
-	if agreed, err := run.agreesToMove(ctx); err != nil || !agreed {
+	if agreed, err := run.confirmMove(ctx); err != nil || !agreed {
 		return nil, err
 	}
-	if agreed, err := run.agreesToRetention(); err != nil || !agreed {
+	if agreed, err := run.confirmRetention(); err != nil || !agreed {
 		return nil, err
 	}
 	if run.Memory, err = run.offerMemory(); err != nil {
@@ -122,7 +122,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	}
 
 	steps := []func(context.Context) error{
-		run.makeFolder, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
+		run.createHomeDir, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -132,7 +132,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
 		return nil, err
 	}
-	return run.result(ctx)
+	return run.buildResult(ctx)
 }
 
 // changeSettings installs the hooks and the memory tools, and wraps the MCP servers of some clients.
@@ -190,11 +190,11 @@ func (u *upRun) repair() error {
 	return err
 }
 
-// ask shows which settings will change, and reports whether the user agrees. It does not ask if none will.
-func (u *upRun) ask() (bool, error) {
+// confirmChanges shows which settings will change, and reports whether the user agrees. It does not ask if none will.
+func (u *upRun) confirmChanges() (bool, error) {
 	var text strings.Builder
 	for _, c := range u.clis {
-		if c.install.Empty() {
+		if c.install.IsEmpty() {
 			continue
 		}
 		var files []string
@@ -224,10 +224,10 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 		if u.home.Protected() {
 			return settings.ErrOtherApprover
 		}
-		if agreed, err := u.agreeToNewLedger(); err != nil || !agreed {
+		if agreed, err := u.confirmNewLedger(); err != nil || !agreed {
 			return err
 		}
-		if err := u.makeApprover(u.Dir.Path(settings.FileApprover)); err != nil {
+		if err := u.createApproverKey(u.Dir.Path(settings.FileApprover)); err != nil {
 			return err
 		}
 	}
@@ -238,8 +238,8 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 	return u.bootstrapRegion()
 }
 
-// agreeToNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
-func (u *upRun) agreeToNewLedger() (bool, error) {
+// confirmNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
+func (u *upRun) confirmNewLedger() (bool, error) {
 	if !servicedir.HasRegion(u.Dir) {
 		return true, nil
 	}
@@ -253,8 +253,8 @@ func (u *upRun) agreeToNewLedger() (bool, error) {
 
 const passphraseTries = 3
 
-// makeApprover asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
-func (u *upRun) makeApprover(path string) error {
+// createApproverKey asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
+func (u *upRun) createApproverKey(path string) error {
 	u.User.Note("Choose a passphrase for approving calls.\nYour agents run under your account, " +
 		"so without a passphrase they could approve their own calls or disable the guard.")
 	for range passphraseTries {
@@ -281,14 +281,14 @@ func (u *upRun) makeApprover(path string) error {
 			return err
 		}
 		u.approver = key
-		return u.signFirst(key)
+		return u.signInitialSettings(key)
 	}
 
 	return errors.New("no passphrase was set: run `bizra up` again, and leave the passphrase empty to decide later")
 }
 
-// signFirst signs the settings with a new key, and shows those that differ from the defaults.
-func (u *upRun) signFirst(key pci.Signer) error {
+// signInitialSettings signs the settings with a new key, and shows those that differ from the defaults.
+func (u *upRun) signInitialSettings(key pci.Signer) error {
 	rules, err := u.home.Policy()
 	if err != nil {
 		return err
@@ -327,7 +327,7 @@ func (u *upRun) configureHooks() error {
 	nodesSigned := u.home.Accepts(settings.SettingNodes, u.Dir.URL())
 	modeSigned := next.Mode != settings.Observe || u.home.Accepts(settings.SettingMode, settings.Observe)
 	if !nodesSigned || !modeSigned {
-		return u.changeSigned(u.home, change, settings.SettingNodes, settings.SettingMode)
+		return u.changeAndSign(u.home, change, settings.SettingNodes, settings.SettingMode)
 	}
 
 	u.User.NoteChanges("unsigned, so not active", unsigned)
@@ -347,8 +347,8 @@ func (u *upRun) checkRetention() error {
 	return usage.Mark(keep.CheckArchive(u.Archive))
 }
 
-// agreesToRetention asks the user if --keep or --archive makes the service delete records that it would have kept.
-func (u *upRun) agreesToRetention() (bool, error) {
+// confirmRetention asks the user if --keep or --archive makes the service delete records that it would have kept.
+func (u *upRun) confirmRetention() (bool, error) {
 	if !u.hadRegion || (u.Keep == "" && u.Archive == "") {
 		return true, nil
 	}
@@ -391,7 +391,7 @@ func (u *upRun) setRetention() (changed bool, err error) {
 			c.Archive = archive
 		})
 	}
-	return true, u.changeSigned(u.home, change, settings.SettingKeep, settings.SettingArchive)
+	return true, u.changeAndSign(u.home, change, settings.SettingKeep, settings.SettingArchive)
 }
 
 // bootstrapRegion creates the data directory of a region with this machine as the only voter. The approver is its
@@ -412,7 +412,7 @@ func (h Config) bootstrapRegion() error {
 	}
 
 	next := h.Dir.Path(homedir.Region + ".new")
-	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstDataDir(next), keepSetupKey(f, next))
+	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstDataDir(next), saveSetupKey(f, next))
 	if err == nil {
 		err = os.Rename(next, h.Dir.Path(homedir.Region))
 	}
@@ -497,7 +497,7 @@ func (u *upRun) startService(ctx context.Context) error {
 	}
 }
 
-func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
+func (u *upRun) buildResult(ctx context.Context) (r *UpResult, err error) {
 	r = &UpResult{
 		Home:      string(u.Dir),
 		Service:   u.manager.Name(),
@@ -508,7 +508,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		Protected: u.home.Protected(),
 		Changed:   u.changed,
 		Memory:    u.Memory,
-		Sends:     sentInputs(u.home),
+		Sends:     describeSentInputs(u.home),
 		Keep:      u.home.Config.Keep,
 		Archive:   u.home.Config.Archive,
 	}
@@ -533,19 +533,19 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		return nil, err
 	}
 
-	if r.Team, err = u.membership(ctx); err != nil {
+	if r.Team, err = u.checkMembership(ctx); err != nil {
 		return nil, err
 	}
 
 	// With a team, the setting does not cover a ledger, so history_days does not count.
 	if r.Team == nil && r.Keep != "" {
-		u.raiseKeep(ctx, r)
+		u.reportActualRetention(ctx, r)
 	}
 	return r, nil
 }
 
-// sentInputs says in a few words which inputs of calls the region gets.
-func sentInputs(home *homedir.Home) string {
+// describeSentInputs says in a few words which inputs of calls the region gets.
+func describeSentInputs(home *homedir.Home) string {
 	policy, _ := home.PolicyOrDefault() // `bizra status` reports the error
 	switch {
 	case policy.SendsInput:
@@ -559,8 +559,8 @@ func sentInputs(home *homedir.Home) string {
 	}
 }
 
-// raiseKeep puts the days that the node really keeps into the result, if they are more than the setting.
-func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
+// reportActualRetention puts the days that the node really keeps into the result, if they are more than the setting.
+func (u *upRun) reportActualRetention(ctx context.Context, r *UpResult) {
 	status, err := u.client.Status(ctx)
 	if err != nil {
 		r.Advice = append(r.Advice, "the node did not report its retention period: check it with `bizra status`")

@@ -58,7 +58,7 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case known && key == "":
 		a.pages.ServeHTTP(w, r)
-	case known, r.URL.Path == "/" && a.use(key):
+	case known, r.URL.Path == "/" && a.redeemKey(key):
 		http.SetCookie(w, &http.Cookie{ //nolint:gosec // there is no TLS on loopback
 			Name: a.cookie, Value: a.secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
 		})
@@ -71,8 +71,8 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// use reports whether a key is the one in the address. The key works only once.
-func (a *browserAccess) use(key string) bool {
+// redeemKey reports whether a key is the one in the address. The key works only once.
+func (a *browserAccess) redeemKey(key string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.key == "" || subtle.ConstantTimeCompare([]byte(key), []byte(a.key)) != 1 {

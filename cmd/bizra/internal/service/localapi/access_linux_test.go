@@ -108,7 +108,7 @@ func TestOwnListener_RejectsOtherUsersOverUnixSocket(t *testing.T) {
 	peer := cmp.Or(os.Geteuid(), 65534) // not root, who may always ask
 	for owner, want := range map[int]bool{peer: true, peer - 1: false} {
 		dialAs(t, peer, l.Addr().String())
-		c, err := ownListener{&onceListener{Listener: l}, peerIs(owner)}.Accept()
+		c, err := ownListener{&onceListener{Listener: l}, requirePeerUser(owner)}.Accept()
 		if err == nil {
 			c.Close()
 		}

@@ -30,30 +30,30 @@ const (
 
 // RegionApprover returns an approver whose key is in a file. With "" for the path, it can only list.
 func RegionApprover(region *client.Client, keyPath string) *operate.Approver {
-	desk := &operate.Approver{Region: region}
+	approver := &operate.Approver{Region: region}
 	if keyPath == "" {
-		return desk
+		return approver
 	}
 
 	// Without the public key, the region cannot select this person's calls. Open reports what is wrong with the file.
 	if public, err := keyfile.PublicKey(keyPath); err == nil {
-		desk.Public = &public
+		approver.Public = &public
 	}
-	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return keyfile.Open(keyPath, ask) }
-	return desk
+	approver.Open = func(ask operate.Passphrase) (pci.Signer, error) { return keyfile.Open(keyPath, ask) }
+	return approver
 }
 
 // LocalApprover is [RegionApprover] for the region of this machine's agents. It shows their calls with unmasked
 // arguments.
 func LocalApprover(home *homedir.Home, keyPath, userAgent string) *operate.Approver {
 	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
-	desk := RegionApprover(home.Connect(quick), keyPath)
-	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
-	desk.Workstation = machine{home}
+	approver := RegionApprover(home.Connect(quick), keyPath)
+	approver.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
+	approver.Workstation = machine{home}
 	if keyPath == home.ApproverPath() {
-		desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApproverKey(keyPath, ask) }
+		approver.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApproverKey(keyPath, ask) }
 	}
-	return desk
+	return approver
 }
 
 // OpenApproverKey opens the approver key of a home. It must have a passphrase, because the home's agents run as the
@@ -188,16 +188,16 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 
 // Decided implements [operate.Workstation].
 func (m machine) Decided(call *operate.PendingCall, signer string, approved bool) {
-	approval.NewManager(m.home).LogDecision(namedBy(call), signer, approved)
+	approval.NewManager(m.home).LogDecision(callIDsOf(call), signer, approved)
 }
 
 // Withdraw implements [operate.Workstation].
 func (m machine) Withdraw(ctx context.Context, call *operate.PendingCall) error {
-	return approval.NewManager(m.home).Withdraw(ctx, namedBy(call))
+	return approval.NewManager(m.home).Withdraw(ctx, callIDsOf(call))
 }
 
-// namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
-func namedBy(call *operate.PendingCall) *approval.Request {
+// callIDsOf returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
+func callIDsOf(call *operate.PendingCall) *approval.Request {
 	return &approval.Request{ID: wire.ShortID(call.Call), Call: call.Call, AgentID: call.AgentID}
 }
 

@@ -25,11 +25,11 @@ type Searcher func(context.Context, *calllog.Query) (calllog.Response, error)
 // socket's permissions are not the only protection: the kernel must confirm that a connection is from this user or from
 // root.
 func ServeCalls(ctx context.Context, l net.Listener, search Searcher, log *slog.Logger) error {
-	return Serve(ctx, ownListener{l, peerIs(os.Geteuid())}, callsHandler(ctx, search), log)
+	return Serve(ctx, ownListener{l, requirePeerUser(os.Geteuid())}, callsHandler(ctx, search), log)
 }
 
-// peerIs returns a check that a connection to a Unix socket is from a user or from root.
-func peerIs(user int) func(net.Conn) bool {
+// requirePeerUser returns a check that a connection to a Unix socket is from a user or from root.
+func requirePeerUser(user int) func(net.Conn) bool {
 	return func(c net.Conn) (is bool) {
 		socket, ok := c.(*net.UnixConn)
 		if !ok {

@@ -42,8 +42,8 @@ func TestServeCalls_RejectsUnknownUser(t *testing.T) {
 	}
 	defer c.Close()
 
-	if answer, err := io.ReadAll(c); string(answer) != notOwn {
-		t.Errorf("a stranger gets %q (%v), want a refusal", answer, err)
+	if response, err := io.ReadAll(c); string(response) != notOwn {
+		t.Errorf("a stranger gets %q (%v), want a refusal", response, err)
 	}
 }
 

@@ -60,7 +60,7 @@ func personRules(home *homedir.Home) []effect.Rule {
 // backendsOf returns a value for [ui.Config.Backends]. An open page is made again and again, so it reuses the result
 // for a while.
 func backendsOf(home *homedir.Home) func(context.Context) ([]ui.Backend, error) {
-	registry := models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).To})
+	registry := models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).TransportTo})
 	var mu sync.Mutex
 	var list []ui.Backend
 	var asked time.Time
