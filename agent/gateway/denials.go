@@ -9,19 +9,19 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 )
 
-// Most clients answer a call of [dialect.DeniedTool] with an error, and the model goes on. The OpenAI Agents SDK raises
-// an exception instead. So the gateway plays that part for it: the client never sees a denied call, and the model sees
-// the call with the reason as its result.
+// Most clients respond to a call of [dialect.DeniedTool] with an error, and the model goes on. The OpenAI Agents SDK
+// raises an exception instead. So the gateway plays that part for it: the client never sees a denied call, and the
+// model sees the call with the reason as its result.
 
 const (
-	roundsMax      = 8       // answers in a row that have only denied calls
+	roundsMax      = 8       // responses in a row that have only denied calls
 	hiddenBytesMax = 8 << 20 // with more, the gateway forgets all; a model may then try a denied call again
 )
 
 // failsOnUnknownTools reports whether a client is the OpenAI Agents SDK. One that lies gets no denied call either way.
 func failsOnUnknownTools(userAgent string) bool { return strings.HasPrefix(userAgent, "Agents/") }
 
-// serveWithHiddenDenials answers a request.
+// serveWithHiddenDenials responds to a request.
 func (g *gateway) serveWithHiddenDenials(ex *exchange) {
 	isTurn := ex.r.URL.Path == ex.api.Path()
 	if !isTurn || !failsOnUnknownTools(ex.r.UserAgent()) || !ex.request.CanHideDenials() {

@@ -20,7 +20,7 @@ import (
 
 const errorBytesMax = 1 << 20 // of a backend's error
 
-// failure says why a target gave no answer. The client has received nothing yet.
+// failure says why a target gave no response. The client has received nothing yet.
 type failure struct {
 	status int
 	reason string      // without a key, and without text of the backend
@@ -37,7 +37,7 @@ func (g *gateway) findTargets(ex *exchange) ([]models.Target, error) {
 	return g.registry.Route(ex.r.Context(), string(ex.api), ex.request.Model)
 }
 
-// refuseRoute answers a request that has no target.
+// refuseRoute responds to a request that has no target.
 func (x *exchange) refuseRoute(err error) {
 	switch {
 	case errors.Is(err, models.ErrUnknownModel):
@@ -49,7 +49,7 @@ func (x *exchange) refuseRoute(err error) {
 	}
 }
 
-// tryTargets tries the targets of a request in their order, until one begins to answer.
+// tryTargets tries the targets of a request in their order, until one begins to respond.
 func (g *gateway) tryTargets(ex *exchange) {
 	targets, err := g.findTargets(ex)
 	if err != nil {
@@ -65,7 +65,7 @@ func (g *gateway) tryTargets(ex *exchange) {
 	g.reportResults(ex)
 	defer ex.reporting.Wait()
 
-	// A pinned request continues what a backend has stored or signed. It goes only to the backend that answered last,
+	// A pinned request continues what a backend has stored or signed. It goes only to the backend that responded last,
 	// or else to the first.
 	if ex.request.Pinned {
 		earlier := g.sessions.pinnedBackend(ex.session, ex.request.Model)
@@ -101,7 +101,7 @@ func (g *gateway) tryTargets(ex *exchange) {
 	reportFailure(ex, shown, targets[0].Skipped, reasons)
 }
 
-// reportFailure answers a request that no target has answered. unusable are the choices of its alias that led to no
+// reportFailure responds to a request that no target has served. unusable are the choices of its alias that led to no
 // model, and reasons say why each target failed.
 func reportFailure(ex *exchange, shown *failure, unusable []models.Skipped, reasons []string) {
 	ex.w.Header().Del(HeaderProof)
@@ -126,8 +126,8 @@ func (x *exchange) writeResponse(status int, h http.Header, body []byte) {
 	_, _ = x.w.Write(body) // the client may be gone
 }
 
-// tryTarget evaluates, sends and records a request to one target. It returns nil if the client has received an answer, or a
-// part of one.
+// tryTarget evaluates, sends and records a request to one target. It returns nil if the client has received a response,
+// or a part of one.
 func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 	request := ex.request.WithModel(t.Model)
 	out, keys, err := g.buildBackendRequest(ex, t, request)
@@ -148,7 +148,7 @@ func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
 	failed := g.send(ex, t, out, request, &response)
-	if ex.free != "" { // a stored answer repeats the counts that were recorded when it was made
+	if ex.free != "" { // a stored response repeats the counts that were recorded when it was made
 		response = modelcall.Response{Body: response.Body, Interrupted: response.Interrupted}
 	}
 	g.addReceipt(out.Context(), t, &response)
@@ -223,7 +223,7 @@ func describeModelCall(ex *exchange, t *models.Target, request *dialect.Request)
 	return call
 }
 
-// send sends a request and relays its answer, which it describes in recorded.
+// send sends a request and relays its response, which it describes in recorded.
 func (g *gateway) send(
 	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *modelcall.Response,
 ) *failure {
@@ -270,7 +270,7 @@ func (g *gateway) send(
 		BadArguments: a.InvalidCalls > 0,
 	}
 
-	// Once the client has a part of the answer, no other target can be tried.
+	// Once the client has a part of the response, no other target can be tried.
 	if a.Started || err == nil {
 		ex.started = ex.started || a.Started
 		return nil
@@ -297,7 +297,7 @@ func readFailure(response *http.Response, t *models.Target, api dialect.API) *fa
 	return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
 }
 
-// passUnparsed passes on a reply that is not a model's answer.
+// passUnparsed passes on a reply that is not a model's response.
 func (x *exchange) passUnparsed(response *http.Response, recorded *modelcall.Response) *failure {
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
 	if err != nil || len(body) > bodyBytesMax {
@@ -310,8 +310,8 @@ func (x *exchange) passUnparsed(response *http.Response, recorded *modelcall.Res
 	return nil
 }
 
-// buildBackendRequest returns the request to a backend, and the credentials in it. Headers pass only if they are listed, because
-// any other may be a credential.
+// buildBackendRequest returns the request to a backend, and the credentials in it. Headers pass only if they are
+// listed, because any other may be a credential.
 func (g *gateway) buildBackendRequest(
 	ex *exchange, t *models.Target, request *dialect.Request,
 ) (out *http.Request, keys []string, err error) {
@@ -334,8 +334,8 @@ func (g *gateway) buildBackendRequest(
 			"create a token with `bizra access token --role models --name %s --passthrough %s`",
 			ex.token.Agent, t.Backend.Name)
 	case t.Backend.Key == models.Passthrough:
-		out.Header = filterHeaders(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-", "Chatgpt-",
-			"Originator", "Session", "Version", "X-")
+		out.Header = filterHeaders(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-",
+			"Chatgpt-", "Originator", "Session", "Version", "X-")
 	}
 
 	out.Header.Set("Content-Type", "application/json")
@@ -371,7 +371,8 @@ func filterQuery(query url.Values) string {
 // keyBytesMin is the length below which a key is a placeholder, such as "none". Masking it would garble errors.
 const keyBytesMin = 8
 
-// filterHeaders returns the headers whose names begin with one of some texts, except those that contain a token of the gateway.
+// filterHeaders returns the headers whose names begin with one of some texts, except those that contain a token of the
+// gateway.
 func filterHeaders(h http.Header, starts ...string) http.Header {
 	kept := http.Header{}
 	for name, values := range h {

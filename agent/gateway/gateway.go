@@ -35,7 +35,7 @@ const (
 	HeaderSession = "Bizra-Session" // the client's name of its conversation
 	HeaderContext = "Bizra-Context" // facts of the application for conditions, as a JSON object
 	HeaderBackend = "Bizra-Backend" // the backend for a request that names no model
-	HeaderProof   = "Bizra-Proof"   // the id of the answer's record
+	HeaderProof   = "Bizra-Proof"   // the id of the response's record
 )
 
 // Limits. There is none on the wait for a backend: only the client ends it.
@@ -48,7 +48,7 @@ const (
 	bodiesBytesMax  = 256 << 20 // of all requests; further ones wait
 	headerTimeout   = 10 * time.Second
 	uploadTimeout   = time.Minute
-	// writeTimeout is for each part of an answer. A refusal leaves only after the rest of the request.
+	// writeTimeout is for each part of a response. A refusal leaves only after the rest of the request.
 	writeTimeout = 2 * uploadTimeout
 
 	// One token leaves a quarter to the others.
@@ -98,7 +98,7 @@ func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 	}
 }
 
-// exchange is one request of a client, and its answer.
+// exchange is one request of a client, and its response.
 type exchange struct {
 	operation
 	w       http.ResponseWriter
@@ -108,13 +108,13 @@ type exchange struct {
 	session string
 	facts   pci.Value // see [policy.Call.Context]
 	request *dialect.Request
-	started bool // a withheld answer has begun the stream, so an error must be an event
+	started bool // a withheld response has begun the stream, so an error must be an event
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
 	learn     func() error   // calls [gateway.reportNewTexts] once
 }
 
-// timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place
+// timedWriter gives up on a client that does not read. Its response would otherwise stay unrecorded, and keep its place
 // for ever.
 type timedWriter struct{ http.ResponseWriter }
 
@@ -125,7 +125,7 @@ func (w timedWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// refuse answers with an error in the format of the client's API.
+// refuse responds with an error in the format of the client's API.
 func (x *exchange) refuse(status int, format string, args ...any) {
 	if x.started {
 		dialect.WriteErrorEvent(x.w, x.api, "bizra: "+fmt.Sprintf(format, args...))
@@ -240,7 +240,7 @@ func (x *exchange) acquireQuota(q quota) bool {
 	return free
 }
 
-// receiveBody reads the body of a request, and keeps its share of the memory until the answer is recorded.
+// receiveBody reads the body of a request, and keeps its share of the memory until the response is recorded.
 func (g *gateway) receiveBody(ex *exchange) {
 	// A body that is compressed or of unknown length reserves the maximum, and returns the rest after the read.
 	size := int64(0)
@@ -336,7 +336,7 @@ func decode(h http.Header, body io.Reader) (io.ReadCloser, error) {
 	return nil, errors.New("unsupported Content-Encoding: must be gzip, zstd or none")
 }
 
-// listModels answers with the names that a client can ask for.
+// listModels responds with the names that a client can ask for.
 func (g *gateway) listModels(x *exchange) {
 	names, err := g.registry.Names(x.r.Context())
 	if err != nil {
@@ -354,7 +354,7 @@ func (g *gateway) listModels(x *exchange) {
 	_ = json.NewEncoder(x.w).Encode(page) // the client may be gone
 }
 
-// showModel answers whether a client can ask for a name.
+// showModel reports whether a client can ask for a name.
 func (g *gateway) showModel(x *exchange, name string) {
 	if _, err := g.registry.Route(x.r.Context(), "", name); err != nil {
 		x.refuseRoute(err)

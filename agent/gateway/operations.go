@@ -27,12 +27,13 @@ type operation struct {
 	free string
 	// noModel says that the gateway does not read the body. [HeaderBackend] then chooses the backend.
 	noModel bool
-	// noCalls says that the reply is not a model's answer, so it passes unread.
+	// noCalls says that the reply is not a model's response, so it passes unread.
 	noCalls bool
 }
 
-// listOperations returns all that the gateway forwards. Batches and the items of a conversation are missing, because they
-// would show tool calls that were denied or never evaluated. Lists are missing, because clients share a backend's key.
+// listOperations returns all that the gateway forwards. Batches and the items of a conversation are missing, because
+// they would show tool calls that were denied or never evaluated. Lists are missing, because clients share a backend's
+// key.
 func listOperations() []operation {
 	return []operation{
 		{pattern: "POST /v1/chat/completions", api: dialect.Chat},

@@ -27,8 +27,8 @@ func (x *exchange) keyOf(tool string, content []byte) textKey {
 	return textKey(digest.Sum(nil))
 }
 
-// reportNewTexts tells the governor the prompts and results of a request. Each request repeats the conversation, so it skips
-// those that it has told before.
+// reportNewTexts tells the governor the prompts and results of a request. Each request repeats the conversation, so it
+// skips those that it has told before.
 func (g *gateway) reportNewTexts(x *exchange, request *dialect.Request) error {
 	ctx := context.WithoutCancel(x.r.Context())
 	for _, text := range request.History() {

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// The region takes no attachment above [attachment.TextBytesMax], so the newest longer receipts stay on this machine.
+// The region takes no attachment above [attachment.TextBytesMax], so the latest longer receipts stay on this machine.
 const (
 	dirReceipts = "receipts"
 	receiptsMax = 100
@@ -45,8 +45,8 @@ func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, er
 	}), err
 }
 
-// addReceipt settles the call of a peer. It adds the receipt to the record of the answer, or says that it is missing or
-// false. ctx is that of the request to the peer.
+// addReceipt settles the call of a peer. It adds the receipt to the record of the response, or says that it is missing
+// or false. ctx is that of the request to the peer.
 func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *modelcall.Response) {
 	call := pool.CallOf(ctx)
 	if call == nil {
@@ -72,8 +72,9 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *modelcall
 	}
 }
 
-// clampUsage lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
-// at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
+// clampUsage lowers a peer's counts to what is possible, or one response could use up the budget of the day. A token
+// has at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of
+// output.
 func clampUsage(a *modelcall.Response, inputMax, outputMax int64) {
 	a.Extras = dialect.Extras{} // a peer sells only plain tokens
 	inputMax += pool.TemplateTokensMax

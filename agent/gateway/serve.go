@@ -37,7 +37,7 @@ const (
 )
 
 // Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows
-// models.yaml. If it is in use, Run keeps trying, and [Check] says so. When Run returns, every answer is recorded.
+// models.yaml. If it is in use, Run keeps trying, and [Check] says so. When Run returns, every response is recorded.
 func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log *slog.Logger) {
 	gw := newGateway(home, governor)
 	state := filepath.Join(home.Dir, fileState)
@@ -122,7 +122,7 @@ func updateStateFile(file, reported, address, problem string) string {
 }
 
 func (g *gateway) hasTokens() bool {
-	files, _ := os.ReadDir(filepath.Join(g.home.Dir, dirTokens)) // there is no folder before the first token
+	files, _ := os.ReadDir(filepath.Join(g.home.Dir, dirTokens)) // there is no directory before the first token
 	return len(files) > 0
 }
 
@@ -136,7 +136,7 @@ func (g *gateway) address() string {
 	return ""
 }
 
-// serve serves a listener until stop is called, which interrupts the answers and waits until they are recorded.
+// serve serves a listener until stop is called, which interrupts the responses and waits until they are recorded.
 func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (stop func()) {
 	ctx, interrupt := context.WithCancel(ctx)
 	conns := netutil.NewConnLimit(connectionsMax, func() {})

@@ -28,7 +28,7 @@ type sessions struct {
 	mu   sync.Mutex
 	open map[sessionKey]sessionUse
 
-	// fellBack has, by session and model, the backend that answered last, unless it was the first choice.
+	// fellBack has, by session and model, the backend that responded last, unless it was the first choice.
 	fellBack lru.Cache[[2]string, string]
 }
 

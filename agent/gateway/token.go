@@ -29,7 +29,7 @@ const (
 type Token struct {
 	ID          string    `json:"id"`                    // start of the secret's digest
 	Agent       string    `json:"agent"`                 // see [policy.Call]
-	Dir         string    `json:"folder"`                // tool calls are judged as if they ran there
+	Dir         string    `json:"folder"`                // tool calls are evaluated as if they ran there
 	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
 	Created     time.Time `json:"created"`
 
@@ -45,7 +45,7 @@ func digestOf(secret string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
+// AddToken stores a token for the agent and the directory of t, completes t, and returns the secret. Only its digest is
 // stored.
 func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 	if t.Dir, err = filepath.Abs(t.Dir); err != nil {
@@ -88,7 +88,7 @@ func readToken(home, digest string) *Token {
 
 // ListTokens returns the valid tokens of a home, the oldest first.
 func ListTokens(home string) []*Token {
-	files, _ := os.ReadDir(filepath.Join(home, dirTokens)) // there is no folder before the first token
+	files, _ := os.ReadDir(filepath.Join(home, dirTokens)) // there is no directory before the first token
 	tokens := []*Token{}
 	for _, f := range files {
 		if t := readToken(home, f.Name()); t != nil {
@@ -99,7 +99,7 @@ func ListTokens(home string) []*Token {
 	return tokens
 }
 
-// RevokeToken deletes a token. Answers that have begun continue.
+// RevokeToken deletes a token. Responses that have begun continue.
 func RevokeToken(home, id string) error {
 	defer wakeGateway(home)
 

@@ -29,7 +29,7 @@ func (x *exchange) toolCall(id string) policy.Call {
 	}
 }
 
-// reportResults records the results of the calls in the model's last answer. It does so while the backend works,
+// reportResults records the results of the calls in the model's last response. It does so while the backend works,
 // because it waits for the disk. The caller must wait for x.reporting.
 func (g *gateway) reportResults(x *exchange) {
 	request := x.request
@@ -37,7 +37,7 @@ func (g *gateway) reportResults(x *exchange) {
 
 	// Without tools, a request is often an agent's own chore: its "user" may be a web page that is to be summarized.
 	if request.HasTools() {
-		x.reporting.Go(func() { _ = x.learn() }) // the judge reports the error
+		x.reporting.Go(func() { _ = x.learn() }) // the evaluator reports the error
 	}
 
 	if len(x.request.Results) == 0 {
@@ -54,12 +54,12 @@ func (g *gateway) reportResults(x *exchange) {
 	})
 }
 
-// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and evaluating takes
+// argumentsBytesMax limits the arguments of all calls in a response. No model writes that much, and evaluating takes
 // many times their size in memory.
 const argumentsBytesMax = 2 << 20
 
-// newEvaluator returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
-// signed approval.
+// newEvaluator returns the evaluator of a response's tool calls. It cannot ask a person, so such a call is denied until
+// it has a signed approval.
 func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 	return func(calls []dialect.ToolCall) []string {
 		x.reporting.Wait()                          // a new call may have the id of an earlier one

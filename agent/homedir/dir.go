@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Dir is the folder with all of a user's bizra files. Package govern has its own files in it.
+// Dir is the directory with all of a user's bizra files. Package govern has its own files in it.
 type Dir string
 
 // Names in a [Dir].
@@ -32,7 +32,7 @@ const (
 	Stopped     = "stopped" // created by `bizra down`, removed by the service when it starts
 )
 
-// The permissions of a user's folders and files.
+// The permissions of a user's directories and files.
 const (
 	DirMode  = 0o700
 	FileMode = 0o600
@@ -44,7 +44,7 @@ const DevDir = ".bizra-dev"
 // LocalRegion is the name of this machine's own region.
 const LocalRegion = "local"
 
-// Find returns the folder of this user, which need not exist.
+// Find returns the directory of this user, which need not exist.
 func Find() (Dir, error) {
 	dir, err := userhome.Dir()
 	return Dir(dir), err
@@ -53,12 +53,12 @@ func Find() (Dir, error) {
 // ErrNotSetUp indicates that the user has never run `bizra up`.
 var ErrNotSetUp = errors.New("the guard on this machine is not set up: run `bizra up`")
 
-// Path returns the path of a file in the folder.
+// Path returns the path of a file in the directory.
 func (d Dir) Path(names ...string) string {
 	return filepath.Join(append([]string{string(d)}, names...)...)
 }
 
-// Has reports whether a file exists in the folder. Without names, it reports whether the folder exists.
+// Has reports whether a file exists in the directory. Without names, it reports whether the directory exists.
 func (d Dir) Has(names ...string) bool {
 	_, err := os.Stat(d.Path(names...))
 	return err == nil
@@ -109,7 +109,7 @@ const (
 	freeFilesMin = 64
 )
 
-// DiskFull reports whether the folder's file system has next to no free bytes or inodes. It writes nothing.
+// DiskFull reports whether the directory's file system has next to no free bytes or inodes. It writes nothing.
 func (d Dir) DiskFull() bool {
 	var disk syscall.Statfs_t
 	if err := syscall.Statfs(string(d), &disk); err != nil {

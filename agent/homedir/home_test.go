@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestOpen_ConcurrentFirstUseSharesKeys opens a new home in many goroutines at once, as CLIs do. All must find the same secret and keys.
+// TestOpen_ConcurrentFirstUseSharesKeys opens a new home in many goroutines at once, as CLIs do. All must find the same
+// secret and keys.
 func TestOpen_ConcurrentFirstUseSharesKeys(t *testing.T) {
 	dir := t.TempDir() + "/home"
 	var wg sync.WaitGroup

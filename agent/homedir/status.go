@@ -20,7 +20,7 @@ type Status struct {
 	Unsent    []outbox.Unsent   `json:"unsent"`             // records in the outbox, oldest first
 	Rejected  int               `json:"rejected"`           // copies of records that the region did not take in full
 	Denied    map[string]string `json:"denied,omitempty"`   // why all calls of an agent are denied, by agent_id
-	Decisions map[string]int    `json:"decisions"`          // of the newest 1000 calls, as are the fields below
+	Decisions map[string]int    `json:"decisions"`          // of the latest 1000 calls, as are the fields below
 	Errors    int               `json:"errors"`
 	P50Micros int64             `json:"decision_p50_us"`
 	P99Micros int64             `json:"decision_p99_us"`

@@ -27,8 +27,8 @@ func replaceFile(path string, data []byte, synced bool) error {
 	return createWithDir(path, func() error { return durable.Swap(path, data, FileMode, synced) })
 }
 
-// createWithDir calls create, which creates a file. If somebody has deleted the file's folder, createWithDir makes it and tries
-// again.
+// createWithDir calls create, which creates a file. If somebody has deleted the file's directory, createWithDir makes
+// it and tries again.
 func createWithDir(path string, create func() error) error {
 	err := create()
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -88,7 +88,7 @@ func ReadBounded(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		// Reading a pipe would block until the CLI goes on without an answer.
+		// Reading a pipe would block until the CLI goes on without a response.
 		return nil, fmt.Errorf("%w: %s is not a regular file", errUnusable, path)
 	}
 	if info.Size() > BytesMax {

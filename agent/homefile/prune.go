@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// KeepDays deletes the old files of a folder. It keeps the newest day on which a file was written, and the given number
-// of earlier ones. Days without files do not count, so a clock's jump costs one day.
+// KeepDays deletes the old files of a directory. It keeps the latest day on which a file was written, and the given
+// number of earlier ones. Days without files do not count, so a clock's jump costs one day.
 func KeepDays(dir string, days int) error {
 	dirInfo, err := os.Lstat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil || !dirInfo.IsDir() { // a link could lead to any of the user's folders
+	if err != nil || !dirInfo.IsDir() { // a link could lead to any of the user's directories
 		return err
 	}
 

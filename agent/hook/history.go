@@ -40,11 +40,11 @@ type History struct {
 	Evaluator *policy.Evaluator
 	Who       *effect.Who    // the agent that made the calls; see [effect.Call]
 	Own       string         // see [policy.Environment]
-	Checkout  string         // if set, the absolute path of a folder that is read in place of the transcripts' project
+	Checkout  string         // if set, the absolute path of a directory to read instead of the transcripts' project
 	List      bool           // report every interruption
 	Progress  func(done int) // receives the number of files that are read
 
-	starts map[string]bool // folders in which sessions began
+	starts map[string]bool // directories in which sessions began
 
 	mu         sync.Mutex
 	seen       map[[16]byte]bool // digests of the calls' ids
@@ -67,7 +67,7 @@ type Report struct {
 	BreakerTrips     int     `json:"breaker_trips"`
 	LowestReputation float64 `json:"lowest_reputation"`
 
-	// Missing counts the calls in each folder that does not exist. They were evaluated without files.
+	// Missing counts the calls in each directory that does not exist. They were evaluated without files.
 	Missing       map[string]int `json:"missing_folders"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
@@ -95,7 +95,7 @@ func latestFirst(a, b Interruption) int {
 	return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID))
 }
 
-// FindTranscripts returns the files among the paths, and the files *.jsonl in the folders among them.
+// FindTranscripts returns the files among the paths, and the files *.jsonl in the directories among them.
 func FindTranscripts(paths []string) (files []string, err error) {
 	for _, root := range paths {
 		if isDir(root) {
@@ -192,7 +192,7 @@ func (h *History) replayBreaker() {
 	}
 }
 
-// countConduct notes what a judged call means for the budget of its turn, and for the reputation.
+// countConduct notes what an evaluated call means for the budget of its turn, and for the reputation.
 func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -307,8 +307,9 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 	}
 }
 
-// projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
-// in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
+// projectOf returns the directory for which the checkout is read, or "". That is a worktree, or the nearest directory
+// above in which a session began. If the checkout shows that this is a subdirectory of another such one, it is the
+// outer one.
 func (h *History) projectOf(dir, home string) (root string) {
 	for at := dir; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")

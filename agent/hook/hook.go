@@ -37,7 +37,7 @@ type Options struct {
 	// Caller is the hook's process. If it does not name the CLI, Run recognizes the CLI by the event.
 	Caller relay.Caller
 	In     io.Reader // the event
-	Out    io.Writer // the answer
+	Out    io.Writer // the response
 	Err    io.Writer
 }
 
@@ -79,9 +79,11 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 	return agentcli.ExitFailed
 }
 
-// handleEvent passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
-// a warning.
-func (o *Options) handleEvent(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Response {
+// handleEvent passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record
+// becomes a warning.
+func (o *Options) handleEvent(
+	ctx context.Context, event *agentcli.Event, versions *agentcli.Versions,
+) *agentcli.Response {
 	reply := &agentcli.Response{}
 	isEmptyPrompt := event.Kind == agentcli.Prompt && event.Prompt == ""
 	if event.Kind == agentcli.Other || isEmptyPrompt || event.Kind == agentcli.SubagentEnd {

@@ -38,8 +38,8 @@ type Replayed struct {
 	Problem string `json:"-"` // why the event cannot be read
 }
 
-// Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in
-// is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
+// Replay decides about recorded events. It needs no home, no node, and not the directories in the events. Each line of
+// in is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
 // empty. Without an id, it uses the line's number.
 //
 // Prompts and results are allowed, and count for the later calls of their session; see [injection.Replay].
@@ -70,7 +70,7 @@ const recentSessionsMax = 256
 
 // recentSessions has the sessions of a file.
 type recentSessions struct {
-	kept    []recentSession // the one with the newest event comes last
+	kept    []recentSession // the one with the latest event comes last
 	evicted map[string]bool // by [homefile.KeyOf]; these have a gap if they return
 }
 
@@ -150,7 +150,7 @@ func (r *Replayed) setRuling(ruled policy.Ruling) {
 	}
 }
 
-// recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or
+// recordedMachine returns the machine of a recorded event. The names of files are relative to the event's directory, or
 // begin with / or ~/.
 func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environment {
 	m := policy.Environment{Home: recordedHome(e)}
@@ -164,8 +164,8 @@ func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environm
 		return m
 	}
 
-	// Without the folder, the project is where the files have a .git, or the folder after which Claude Code named that
-	// of its transcripts.
+	// Without the directory, the project is where the files have a .git, or the directory after which Claude Code named
+	// that of its transcripts.
 	named := path.Base(path.Dir(paths.Unix(e.Transcript)))
 	for at := dir; path.IsAbs(at) && !paths.Under(m.Home, at) && m.Project == ""; at = path.Dir(at) {
 		if m.View.Has(at+"/.git") || strings.NewReplacer("/", "-", ".", "-", "_", "-").Replace(at) == named {
@@ -181,8 +181,8 @@ func isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// recordedHome returns the home folder of the user in a recorded event. CLIs store their transcripts in a hidden folder
-// there.
+// recordedHome returns the home directory of the user in a recorded event. CLIs store their transcripts in a hidden
+// directory there.
 func recordedHome(e *agentcli.Event) string {
 	if home, _, found := strings.Cut(paths.Unix(e.Transcript), "/."); found && path.IsAbs(home) {
 		return home
@@ -190,8 +190,8 @@ func recordedHome(e *agentcli.Event) string {
 	return cmp.Or(homeAbove(e.Directory), "/root")
 }
 
-// homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not
-// show it.
+// homeAbove returns the home that contains a directory of this or another machine, or "" if the directory's path does
+// not show it.
 func homeAbove(dir string) string {
 	dir = paths.Unix(dir)
 	if home, _ := os.UserHomeDir(); len(home) > 1 && paths.Under(dir, paths.Unix(home)) {

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// These are below the folder of the waiting calls, which the guard lets no agent read.
+// These are below the directory of the waiting calls, which the guard lets no agent read.
 const (
 	dirWaiting  = "waiting"
 	dirHeld     = dirWaiting + "/excerpts"
@@ -129,7 +129,7 @@ func (e Excerpts) readAll(dir string, ageMax time.Duration) []*Excerpt {
 	return all
 }
 
-// prune deletes the damaged and the expired excerpts of a folder, and all but the newest keep.
+// prune deletes the damaged and the expired excerpts of a directory, and all but the latest keep.
 func (e Excerpts) prune(dir string, ageMax time.Duration, keep int) {
 	paths := e.settings.Glob(dir, "*.json")
 	times := map[string]time.Time{}

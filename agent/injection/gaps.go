@@ -30,8 +30,8 @@ type gaps struct {
 
 // NoteGapIn is [Tracker.NoteGap] for a process that has not opened the home in a directory.
 func NoteGapIn(dir, conversation string) error {
-	for _, gapsDir := range []string{dirWaiting, dirGaps} {
-		_ = os.Mkdir(filepath.Join(dir, gapsDir), homefile.DirMode) // it may exist; the write reports other faults
+	for _, subdir := range []string{dirWaiting, dirGaps} {
+		_ = os.Mkdir(filepath.Join(dir, subdir), homefile.DirMode) // it may exist; the write reports other faults
 	}
 	return os.WriteFile(filepath.Join(dir, dirGaps, homefile.KeyOf(conversation)), nil, homefile.FileMode)
 }

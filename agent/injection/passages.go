@@ -59,8 +59,8 @@ func (t *Tracker) KeepExcerpt(conversation string, line *store.LogLine, at time.
 	return false
 }
 
-// matchPassages looks for reported passages in a result. It raises the lesson's alarm for one that causes questions,
-// and returns a warning for any.
+// matchPassages looks for reported passages in a result. It raises the observation's alarm for one that causes
+// questions, and returns a warning for any.
 func (t *Tracker) matchPassages(observation *origin.Observation) (warning string) {
 	text := strings.Join(slices.Concat(observation.Parts.Prose, observation.Parts.Fields), "\n")
 	passage, found := t.passages.Match(t.home.Settings, text)

@@ -21,7 +21,7 @@ const (
 	maskedBytes    = 16 << 10 // on each side of a target; more than a private key has
 )
 
-// Recent has the prose of the newest outside results. The zero value is empty. It is safe for concurrent use.
+// Recent has the prose of the latest outside results. The zero value is empty. It is safe for concurrent use.
 type Recent struct {
 	mu      sync.Mutex
 	results []result // oldest first

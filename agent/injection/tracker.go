@@ -80,7 +80,7 @@ func (t *Tracker) storeObservation(ctx context.Context, conversation string, obs
 // updateMemory changes the memory of a conversation. If that fails, the conversation has a gap.
 func (t *Tracker) updateMemory(ctx context.Context, conversation string, do func(*origin.Memory)) error {
 	err := t.home.Store.Update(ctx, func(tx *store.Tx) error {
-		updateMemoryIn(tx, t.home.Settings, conversation, do)
+		editMemory(tx, t.home.Settings, conversation, do)
 		return nil
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func (t *Tracker) updateMemory(ctx context.Context, conversation string, do func
 	return err
 }
 
-func updateMemoryIn(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
+func editMemory(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
 	do(memoryOf(tx, active, conversation))
 	tx.Origins(homefile.KeyOf(conversation)).Used(time.Now())
 }
@@ -148,5 +148,5 @@ func NoisyTargetsIn(active *settings.Settings, conversation string, rating *orig
 
 // Accept makes the targets count as signal from now on.
 func (n *NoisyTargets) Accept(tx *store.Tx, active *settings.Settings) {
-	updateMemoryIn(tx, active, n.Conversation, func(memory *origin.Memory) { memory.Learn(origin.FromApproval(n.Hashes)) })
+	editMemory(tx, active, n.Conversation, func(memory *origin.Memory) { memory.Learn(origin.FromApproval(n.Hashes)) })
 }

@@ -84,8 +84,8 @@ func TestApproval_TimeLimitedRunsRepeatedCalls(t *testing.T) {
 	governtest.MustHold(t, h, governtest.BashBefore("s1", "t4", governtest.AskedCommand+" HEAD~1"))
 }
 
-// TestApproval_RunsOneOfConcurrentEqualCalls repeats an approved call many times at once, and again after the files of the approval
-// were put back.
+// TestApproval_RunsOneOfConcurrentEqualCalls repeats an approved call many times at once, and again after the files of
+// the approval were put back.
 func TestApproval_RunsOneOfConcurrentEqualCalls(t *testing.T) {
 	check.E2E(t)
 
@@ -149,7 +149,8 @@ func TestApproval_RunsOnceOnAnyInstance(t *testing.T) {
 	}
 }
 
-// TestApproval_IsUsedOnceByRepeatsWithSameID repeats a waiting call with its id, as frameworks do that pause for a person.
+// TestApproval_IsUsedOnceByRepeatsWithSameID repeats a waiting call with its id, as frameworks do that pause for a
+// person.
 func TestApproval_IsUsedOnceByRepeatsWithSameID(t *testing.T) {
 	check.E2E(t)
 
@@ -296,7 +297,8 @@ func newSignedWorkstation(t *testing.T, n *nodetest.Node) *governtest.Home {
 	return home
 }
 
-// newVerifiedContainer returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
+// newVerifiedContainer returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not
+// follow.
 func newVerifiedContainer(t *testing.T, n *nodetest.Node) *governtest.Home {
 	t.Helper()
 	reported, err := governtest.NewHome(t, n.URL).Refresh(t.Context())
@@ -378,7 +380,7 @@ func TestApproval_PaymentNeedsInputButNoArguments(t *testing.T) {
 	governtest.WantVerdict(t, home, "the approved payment", governtest.NewCall(t, "refund_payment", "{}"), effect.Allow)
 }
 
-// TestClick_IsRecordedOnlyIfCallRan answers "ask" if a user is there, and records a click only if the call ran.
+// TestClick_IsRecordedOnlyIfCallRan responds with "ask" if a user is there, and records a click only if the call ran.
 func TestClick_IsRecordedOnlyIfCallRan(t *testing.T) {
 	check.E2E(t)
 

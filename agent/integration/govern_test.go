@@ -23,8 +23,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestBefore_LogsItsVerdictOnFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each time, the log must have
-// the answer that the agent got, and the next call must be whole. In the end, log and ledger must agree.
+// TestBefore_LogsItsVerdictOnFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each
+// time, the log must have the response that the agent got, and the next call must be whole. In the end, log and ledger
+// must agree.
 func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 	check.E2E(t)
 	if !check.InOwnProcess(t) {

@@ -27,7 +27,7 @@ type batchProxy struct {
 	t        *testing.T
 	node     *nodetest.Node
 	mu       sync.Mutex
-	next     func(lines [][]byte) (answer []byte) // handles the next batch; a nil answer is lost
+	next     func(lines [][]byte) (response []byte) // handles the next batch; a nil response is lost
 	requests int
 }
 

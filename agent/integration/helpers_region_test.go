@@ -149,7 +149,7 @@ func gapsOf(t *testing.T, h *governtest.Home) string {
 	return strings.Join(gaps, " ")
 }
 
-// listedCalls returns the verdicts and results of the calls that the region lists, newest first.
+// listedCalls returns the verdicts and results of the calls that the region lists, latest first.
 func listedCalls(t *testing.T, h *governtest.Home) string {
 	t.Helper()
 	c := h.Connect(client.Config{})

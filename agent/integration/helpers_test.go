@@ -105,7 +105,8 @@ func refundOf(t *testing.T, amount any) *policy.Call {
 	return governtest.NewCall(t, "refund", fmt.Sprintf(`{"amount":%v}`, amount))
 }
 
-// refundInConversation returns an SDK's refund of 150 in a new session. The conversation and the context's user may be "".
+// refundInConversation returns an SDK's refund of 150 in a new session. The conversation and the context's user may be
+// "".
 func refundInConversation(t *testing.T, conversation, user string) *policy.Call {
 	t.Helper()
 	call := refundOf(t, 150)

@@ -89,7 +89,8 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 	wantSameAsLog(t, h, proofs, 7, "answer")
 }
 
-// TestModelCall_HasOneResponseDespiteConcurrencyAndCrash checks that each request has exactly one answer in the ledger.
+// TestModelCall_HasOneResponseDespiteConcurrencyAndCrash checks that each request has exactly one response in the
+// ledger.
 func TestModelCall_HasOneResponseDespiteConcurrencyAndCrash(t *testing.T) {
 	check.E2E(t)
 
@@ -173,7 +174,7 @@ func TestModelCall_AttachmentsFollowRecordSetting(t *testing.T) {
 	//nolint:dupword // one value for each text
 	for _, test := range []struct {
 		record, prompt, receipt string
-		want                    string // what the attachments have of the prompt, the answer and the receipt
+		want                    string // what the attachments have of the prompt, the response and the receipt
 	}{
 		{settings.RecordDigest, "France", "", "false false false"},
 		{settings.RecordDigest, "France", longest, "false false true"},

@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestServe_SubmitsPromptlyAndResumesAfterOutage submits new records soon after a hook wakes it, and continues after the region was down.
+// TestServe_SubmitsPromptlyAndResumesAfterOutage submits new records soon after a hook wakes it, and continues after
+// the region was down.
 func TestServe_SubmitsPromptlyAndResumesAfterOutage(t *testing.T) {
 	check.E2E(t)
 
@@ -63,8 +64,8 @@ func TestServe_SubmitsPromptlyAndResumesAfterOutage(t *testing.T) {
 	}
 }
 
-// TestPause_LastsWhileQuotaIsExhausted checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
-// the next session says why.
+// TestPause_LastsWhileQuotaIsExhausted checks what happens when an agent has used up its quota: its calls are still
+// allowed, its records wait, and the next session says why.
 func TestPause_LastsWhileQuotaIsExhausted(t *testing.T) {
 	check.E2E(t)
 
@@ -127,7 +128,7 @@ func TestPause_EndsWithNewConstitution(t *testing.T) {
 func TestPause_DoesNotDelayOtherAgents(t *testing.T) {
 	check.E2E(t)
 
-	h := governtest.NewHome(t) // no node answers yet, so the records wait
+	h := governtest.NewHome(t) // no node responds yet, so the records wait
 	governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand))
 	governtest.RunHook(t, h, governtest.BashBefore("s1", "t2", governtest.DeniedCommand))
 	governtest.RunHookAs(t, h, agentcli.Codex, governtest.BashBefore("s2", "t3", governtest.DeniedCommand))

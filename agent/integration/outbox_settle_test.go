@@ -54,7 +54,7 @@ type refusal struct {
 	code    pci.Code
 	reasons string // separated by spaces; "" if the code comes without a reason
 	entry   bool   // the refusal gets a ledger entry
-	status  int    // of the answer, if the request fails as a whole
+	status  int    // of the response, if the request fails as a whole
 
 	// alone is the ending if only the record's own steps are refused. If every envelope is refused, isRecorded becomes
 	// waitsAndDeny.
@@ -121,7 +121,7 @@ var refusals = []refusal{
 	{status: http.StatusInternalServerError, alone: waitsAndRuns},
 }
 
-// refusingProxy is a proxy in front of a node that answers in its place.
+// refusingProxy is a proxy in front of a node that responses in its place.
 type refusingProxy struct {
 	t    *testing.T
 	node *nodetest.Node
@@ -265,8 +265,9 @@ func declaredReasons(t *testing.T) (reasons []string) {
 	return reasons
 }
 
-// TestRefusal_NeverLosesRecord lets a node refuse the record of a paid request in each way. The record must reach the ledger with
-// what it has spent, or stay in the outbox until the refusal ends. If it cannot end by itself, calls must be denied.
+// TestRefusal_NeverLosesRecord lets a node refuse the record of a paid request in each way. The record must reach the
+// ledger with what it has spent, or stay in the outbox until the refusal ends. If it cannot end by itself, calls must
+// be denied.
 func TestRefusal_NeverLosesRecord(t *testing.T) {
 	check.E2E(t)
 
@@ -295,8 +296,8 @@ func TestRefusal_NeverLosesRecord(t *testing.T) {
 	}
 }
 
-// TestRefusal_WithoutReceiptIsReportedAndRetried uses a node that refuses a record before the region decides about it. No record may be
-// lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
+// TestRefusal_WithoutReceiptIsReportedAndRetried uses a node that refuses a record before the region decides about it.
+// No record may be lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
 func TestRefusal_WithoutReceiptIsReportedAndRetried(t *testing.T) {
 	check.E2E(t)
 

@@ -51,12 +51,12 @@ func TestFlush_BatchesSessionsInOneRequest(t *testing.T) {
 	}
 }
 
-// failedLine returns an answer that decides nothing, and that the client does not repeat by itself.
+// failedLine returns a response that decides nothing, and that the client does not repeat by itself.
 func failedLine() []byte {
 	return []byte(problemLine(pci.RejectInternalError) + "\n")
 }
 
-// At every line of a batch: the node stops and the answer is lost, the rest arrives late, or only that line fails.
+// At every line of a batch: the node stops and the response is lost, the rest arrives late, or only that line fails.
 func TestFlush_RecordsOnceAfterLostResponse(t *testing.T) {
 	check.E2E(t)
 
@@ -232,7 +232,8 @@ func TestFlush_ResumesAfterQuotaMidChain(t *testing.T) {
 	}
 }
 
-// TestFlush_SignsStaleEnvelopeAgain checks that an envelope is signed again if the constitution or the session's head has changed.
+// TestFlush_SignsStaleEnvelopeAgain checks that an envelope is signed again if the constitution or the session's head
+// has changed.
 func TestFlush_SignsStaleEnvelopeAgain(t *testing.T) {
 	check.E2E(t)
 
@@ -294,7 +295,7 @@ func TestFlush_DetectsStoreDeletedMidRound(t *testing.T) {
 	wantSessions(t, n, 0, []string{"computing#0=done terminated", "computing#new!FATE_VIOLATION"}, "a deleted store")
 }
 
-// Somebody deletes the folders of a home that is in use.
+// Somebody deletes the directories of a home that is in use.
 func TestFlush_SurvivesDeletedDirectories(t *testing.T) {
 	check.E2E(t)
 
@@ -445,7 +446,8 @@ func TestFlush_DeletedRecordsLeaveGap(t *testing.T) {
 	}
 }
 
-// TestEnsureRegistered_RegistersAgentOnce approves a call of an agent that the region does not know, for example because it began a new ledger.
+// TestEnsureRegistered_RegistersAgentOnce approves a call of an agent that the region does not know, for example
+// because it began a new ledger.
 func TestEnsureRegistered_RegistersAgentOnce(t *testing.T) {
 	check.E2E(t)
 

@@ -169,7 +169,7 @@ func TestPolicies(t *testing.T) {
 				}
 			}
 
-			// A call about which the two disagree is recorded as suspended. So is a repeat after a final answer.
+			// A call about which the two disagree is recorded as suspended. So is a repeat after a final response.
 			governtest.Flush(t, run.Home)
 			recorded := summarize(readLedger(t, run.node))
 			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""

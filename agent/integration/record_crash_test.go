@@ -101,8 +101,8 @@ func runHookProcess(t *testing.T, h *governtest.Home, event string, at int) (out
 	return o.String(), false
 }
 
-// TestCrash_KilledHookRecordsOnce kills the hook at every point while it records a denial, a call and the end of a turn. Afterward,
-// nothing may be lost, doubled or reordered.
+// TestCrash_KilledHookRecordsOnce kills the hook at every point while it records a denial, a call and the end of a
+// turn. Afterward, nothing may be lost, doubled or reordered.
 func TestCrash_KilledHookRecordsOnce(t *testing.T) {
 	check.E2E(t)
 
@@ -146,8 +146,8 @@ func TestCrash_KilledHookRecordsOnce(t *testing.T) {
 	}
 }
 
-// TestCrash_KilledServiceSubmitsOnce kills the submitter at every point of a batch with several sessions, and of the scrubbing after
-// it.
+// TestCrash_KilledServiceSubmitsOnce kills the submitter at every point of a batch with several sessions, and of the
+// scrubbing after it.
 func TestCrash_KilledServiceSubmitsOnce(t *testing.T) {
 	check.E2E(t)
 
@@ -199,8 +199,8 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 	}
 }
 
-// TestCrash_ConcurrentHooksRecordOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each
-// call exactly once.
+// TestCrash_ConcurrentHooksRecordOnce runs many hook processes of several sessions at the same time, and kills some.
+// The ledger must have each call exactly once.
 func TestCrash_ConcurrentHooksRecordOnce(t *testing.T) {
 	check.E2E(t)
 
@@ -225,8 +225,8 @@ func TestCrash_ConcurrentHooksRecordOnce(t *testing.T) {
 	checkCalls(t, n, sessions, calls)
 }
 
-// TestCrash_DuplicateEventsRecordOnce sends each message from two processes at once. One is killed before or after its commit,
-// or while it submits. The log and the ledger must have each call exactly once.
+// TestCrash_DuplicateEventsRecordOnce sends each message from two processes at once. One is killed before or after its
+// commit, or while it submits. The log and the ledger must have each call exactly once.
 func TestCrash_DuplicateEventsRecordOnce(t *testing.T) {
 	check.E2E(t)
 

@@ -28,8 +28,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestRecord_TurnReachesLogAndLedger runs a turn with four calls: one denied, one successful, one failed, and one without a result.
-// Then it checks the ledger and the log.
+// TestRecord_TurnReachesLogAndLedger runs a turn with four calls: one denied, one successful, one failed, and one
+// without a result. Then it checks the ledger and the log.
 func TestRecord_TurnReachesLogAndLedger(t *testing.T) {
 	check.E2E(t)
 
@@ -335,7 +335,7 @@ func TestStoreOverdue_RecordsCallWithoutResultOnce(t *testing.T) {
 	}
 }
 
-// TestResolveRefused_RecordsRefusalFromTranscript answers "No" to the question of Claude Code, which sends no event then.
+// TestResolveRefused_RecordsRefusalFromTranscript says "No" to the question of Claude Code, which sends no event then.
 func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 	check.E2E(t)
 

@@ -54,7 +54,7 @@ func toolPrefix(server string) string {
 	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
 }
 
-// dispatchCall sends a call to the server, or answers it.
+// dispatchCall sends a call to the server, or responds in its place.
 func (p *proxy) dispatchCall(ctx context.Context, r *request) {
 	c, response := p.evaluateCall(ctx, r)
 	p.mu.Lock()
@@ -91,7 +91,7 @@ func (m *message) readToolAndInput() (name string, input pci.Value, err error) {
 	return m.params.At("name").String(), input, err
 }
 
-// evaluateCall returns the call if it may run, and otherwise the answer for the client.
+// evaluateCall returns the call if it may run, and otherwise the response for the client.
 func (p *proxy) evaluateCall(ctx context.Context, req *request) (*call, []byte) {
 	name, input, err := req.readToolAndInput()
 	if err != nil {
@@ -124,7 +124,7 @@ func (p *proxy) evaluateCall(ctx context.Context, req *request) (*call, []byte) 
 			return earlier, nil
 		case state.Kind() != pci.NullKind:
 			// The state could make the server run other arguments than these.
-			return nil, errorResponse(req.id, codeParams, "bizra found no call that matches this requestState and these "+
+			return nil, rpcError(req.id, codeParams, "bizra found no call that matches this requestState and these "+
 				"arguments. Retry the call without requestState.")
 		case asked && ours.At("action").String() != "accept":
 			return nil, denialResult(req, "The user declined this call.")
@@ -167,7 +167,7 @@ func (p *proxy) evaluateCall(ctx context.Context, req *request) (*call, []byte) 
 	return nil, approvalForm(req, d.Reason, d.Approval)
 }
 
-// approvalForm returns the answer that makes the client ask its user to approve a call. The user gets the
+// approvalForm returns the response that makes the client ask its user to approve a call. The user gets the
 // reason of the denial, but not the advice for the agent.
 func approvalForm(r *request, reason, approval string) []byte {
 	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, then accept this prompt.",
@@ -188,7 +188,7 @@ func approvalForm(r *request, reason, approval string) []byte {
 func denialResult(r *request, text string) []byte {
 	// Only a tool's result has isError, so a client that expects a task or a resource gets an error.
 	if hasField(r.params, "task") || r.method == methodRead {
-		return errorResponse(r.id, codeInvalid, text)
+		return rpcError(r.id, codeInvalid, text)
 	}
 	return encode(object{
 		"id": r.id,
@@ -200,8 +200,8 @@ func denialResult(r *request, text string) []byte {
 	})
 }
 
-// describe adds the id, the folders and the tool's definition to a new call. It returns an error if the server could
-// read other names than the guard.
+// describe adds the id, the directories and the tool's definition to a new call. It returns an error if the server
+// could read other names than the guard.
 func (p *proxy) describe(ctx context.Context, req *request, name string, pending *call) error {
 	var definition pci.Value
 	if req.method == methodCall {
@@ -216,7 +216,8 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 	}
 
 	_, err := policy.ParseInput(pending.Input.AppendCanonical(nil))
-	err = errors.Join(err, checkLookalike(fieldNames(pending.Input), fieldNames(pending.schema.At("properties"))...), req.ctx.Err())
+	err = errors.Join(err, checkLookalike(namesOf(pending.Input), namesOf(pending.schema.At("properties"))...),
+		req.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -238,8 +239,8 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 	return nil
 }
 
-// fetchDefinition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it
-// may never pass by.
+// fetchDefinition returns a tool's definition, or null if the server does not list it in time. Clients keep the list,
+// so it may never pass by.
 func (p *proxy) fetchDefinition(ctx context.Context, r *request, name string) pci.Value {
 	within, cancel := context.WithTimeout(r.ctx, listTimeout)
 	defer cancel()
@@ -269,7 +270,7 @@ func (p *proxy) fetchDefinition(ctx context.Context, r *request, name string) pc
 		own.own = true
 		p.forwardToServer(m)
 
-		// The lock is released for the wait, because handling the server's answer needs it.
+		// The lock is released for the wait, because handling the server's response needs it.
 		p.mu.Unlock()
 		select {
 		case <-own.ctx.Done():
@@ -299,8 +300,8 @@ func (p *proxy) storeToolsPage(page pci.Value, bytes int) {
 	}
 }
 
-// parkCall keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
-// without a result.
+// parkCall keeps a call if the response is not its result yet. The oldest calls make room, and the session's end
+// records them without a result.
 func (p *proxy) parkCall(r *request, reply pci.Value) bool {
 	c := r.call
 	switch kind := reply.At("resultType").String(); {
@@ -340,8 +341,8 @@ func (p *proxy) takeTask(id pci.Value) *call {
 	return p.takeParked(func(c *call) bool { return c.task == id && id != pci.Value{} })
 }
 
-// endedTaskResult returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a
-// completed task.
+// endedTaskResult returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that
+// of a completed task.
 func (p *proxy) endedTaskResult(id, task pci.Value) result {
 	switch status := task.At("status").String(); {
 	case status == "completed" && hasField(task, "result"):

@@ -108,7 +108,7 @@ func DirsIn(args []string) (dirs []string) {
 			_, arg, _ = strings.Cut(arg, "=")
 		}
 
-		// An argument may be a list of folders.
+		// An argument may be a list of directories.
 		for _, name := range slices.Compact(append([]string{arg}, strings.Split(arg, ",")...)) {
 			if info, err := os.Stat(AbsolutePath(name)); name != "" && err == nil && info.IsDir() {
 				dirs = append(dirs, AbsolutePath(name))
@@ -118,8 +118,8 @@ func DirsIn(args []string) (dirs []string) {
 	return dirs
 }
 
-// AbsolutePath returns the absolute form of a path in a client's settings, or "" if there is none. No shell has replaced
-// the ~ in it.
+// AbsolutePath returns the absolute form of a path in a client's settings, or "" if there is none. No shell has
+// replaced the ~ in it.
 func AbsolutePath(name string) string {
 	dir, _ := filepath.Abs(format.ExpandTilde(name))
 	return dir
@@ -128,7 +128,7 @@ func AbsolutePath(name string) string {
 var (
 	launcher = regexp.MustCompile(`^-|=|://|^[A-Z_]+$|` +
 		`(^|/)(npx|bunx?|pnpm|dlx|node|deno|uvx?|pipx|python[0-9.]*|docker|podman|go|run|env)$`)
-	// runner matches the programs that take a folder of code, beside those of launcher.
+	// runner matches the programs that take a directory of code, beside those of launcher.
 	runner = regexp.MustCompile(`(^|/)(tsx|ts-node|nodemon|vite-node)$`)
 	// movesToCode matches the programs whose --directory is that of the code, wherever it is in the command.
 	movesToCode = regexp.MustCompile(`(^|/)(uv|poetry|pnpm|make)$`)
@@ -143,8 +143,8 @@ var (
 
 func namesServer(arg string) bool { return !launcher.MatchString(arg) }
 
-// DirsGiven returns the directories that a command gives to the server to work in. Those in `node FOLDER` and
-// `uv --directory FOLDER` have the server's code, so they do not count. In doubt it leaves a folder out, and a write
+// DirsGiven returns the directories that a command gives to the server to work in. Those in `node DIR` and
+// `uv --directory DIR` have the server's code, so they do not count. In doubt it leaves a directory out, and a write
 // there asks a person.
 func DirsGiven(args []string) (given []string) {
 	server := slices.IndexFunc(args, func(arg string) bool { return namesServer(arg) && !runner.MatchString(arg) })
@@ -167,16 +167,16 @@ func DirsGiven(args []string) (given []string) {
 			given = append(given, dirs...)
 		}
 
-		// An option may have several folders. Any other value ends it.
+		// An option may have several directories. Any other value ends it.
 		if hasValue || (len(dirs) == 0 && !strings.HasPrefix(arg, "-")) {
 			gives = true
 		}
 	}
 
-	return slices.DeleteFunc(given, func(dir string) bool { return containsAnyFile(dir, code) || isLinkToElsewhere(dir) })
+	return slices.DeleteFunc(given, func(dir string) bool { return containsAnyFile(dir, code) || linksOutside(dir) })
 }
 
-// containsAnyFile reports whether one of the files exists in a folder, at any depth.
+// containsAnyFile reports whether one of the files exists in a directory, at any depth.
 func containsAnyFile(dir string, files []string) bool {
 	return slices.ContainsFunc(files, func(name string) bool {
 		_, err := os.Stat(AbsolutePath(name))
@@ -184,9 +184,9 @@ func containsAnyFile(dir string, files []string) bool {
 	})
 }
 
-// isLinkToElsewhere reports whether a folder in the working directory is a link to another place. A cloned repository could
-// have one with the name of any argument, such as "stdio".
-func isLinkToElsewhere(dir string) bool {
+// linksOutside reports whether a directory in the working directory is a link to another place. A cloned
+// repository could have one with the name of any argument, such as "stdio".
+func linksOutside(dir string) bool {
 	// The links in the home and above it are the user's own.
 	working := AbsolutePath(".")
 	name, inside := strings.CutPrefix(dir, working+"/")

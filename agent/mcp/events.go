@@ -18,7 +18,7 @@ const (
 	reconnectAfterMax = time.Minute
 )
 
-// stream receives the answer to one message, which may take several HTTP responses.
+// stream receives the JSON-RPC response to one message, which may take several HTTP responses.
 type stream struct {
 	receive func([]byte)
 	session string        // Mcp-Session-Id, before the revision 2026-07-28

@@ -70,7 +70,7 @@ type session struct {
 	in                  *io.PipeWriter
 	client, server, log lineQueue // what each has received
 	fromServer          func([]byte)
-	toolPages           []string // the answers to the proxy's own tools/list; without any, the test gets the request
+	toolPages           []string // the responses to the proxy's own tools/list; without any, the test gets the request
 	ended               chan error
 }
 

@@ -46,7 +46,7 @@ func newMemoryServer(version string, open func() (*memory.Store, error)) *memory
 	return server
 }
 
-// addTool adds a tool that answers with a text. The SDK checks the arguments against the tool's schema, and passes an
+// addTool adds a tool that responds with a text. The SDK checks the arguments against the tool's schema, and passes an
 // error of run to the model.
 func addTool[Args any](
 	server *memoryServer, tool *sdk.Tool, run func(context.Context, *memory.Store, Args) (string, error),

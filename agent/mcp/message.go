@@ -51,7 +51,7 @@ type message struct {
 	method     string // "" for a response
 
 	// The proxy sets the rest for a [Server].
-	ctx        context.Context //nolint:containedctx // of a request; it ends with the answer or a cancellation
+	ctx        context.Context //nolint:containedctx // of a request; it ends with the response or a cancellation
 	negotiated string          // the revision that initialize agreed on; "" if there was none
 	schema     pci.Value       // of the arguments of a tool call
 }
@@ -86,23 +86,23 @@ func parse(line []byte) (*message, error) {
 	case msg.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
 		return nil, errors.New("arguments must be an object")
 	case msg.method == methodCall:
-		err = checkLookalike(fieldNames(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
+		err = checkLookalike(namesOf(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	case msg.method == methodRead && (keyOf(msg.id) == "" || msg.params.At("uri").String() == ""):
 		return nil, errors.New("resources/read requires an id and a uri")
 	case msg.method == methodRead:
-		err = checkLookalike(fieldNames(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
+		err = checkLookalike(namesOf(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
 	}
 
 	return msg, errors.Join(err, checkLookalike([]string{msg.method}, methodCall, methodRead),
-		checkLookalike(fieldNames(all), "jsonrpc", "id", "method", "params", "result", "error"))
+		checkLookalike(namesOf(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 
 func hasInnerReturn(line []byte) bool {
 	return bytes.ContainsRune(bytes.TrimSuffix(line, []byte("\r")), '\r')
 }
 
-// checkLookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of
-// the names.
+// checkLookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for
+// another of the names.
 func checkLookalike(given []string, known ...string) error {
 	exact := map[string]bool{}
 	seen := map[string]string{}
@@ -121,8 +121,8 @@ func checkLookalike(given []string, known ...string) error {
 	return nil
 }
 
-// foldName removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a zero
-// byte.
+// foldName removes what some parsers ignore in a name: case, also that of ſ and ı, separators, and everything after a
+// zero byte.
 func foldName(name string) string {
 	name, _, _ = strings.Cut(name, "\x00")
 	name = strings.ToLower(strings.ToUpper(strings.TrimSpace(name)))
@@ -147,7 +147,7 @@ func hasField(v pci.Value, name string) bool {
 	return ok
 }
 
-func fieldNames(v pci.Value) (all []string) {
+func namesOf(v pci.Value) (all []string) {
 	for _, m := range v.Fields() {
 		all = append(all, m.Name)
 	}

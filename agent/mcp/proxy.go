@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	// requestsMax limits the requests without an answer, and the parked calls. Twice as many messages may wait for the
+	// requestsMax limits the requests without a response, and the parked calls. Twice as many messages may wait for the
 	// server to read them.
 	requestsMax     = 1000
 	heldBytesMax    = 256 << 20       // of each of these three
@@ -69,7 +69,7 @@ type proxy struct {
 	session     string
 	prefix      string // of the tools' names
 	stop        context.CancelCauseFunc
-	calls       chan *request              // to be judged, in order
+	calls       chan *request              // to be evaluated, in order
 	toServer    chan *message              // so that a server that does not read cannot hide the client's end
 	unreadBytes atomic.Int64               // in toServer
 	results     chan func(context.Context) // for [proxy.recordResults], in order
@@ -82,17 +82,17 @@ type proxy struct {
 	tools      map[string]tool
 	toolsBytes int
 	negotiated string
-	roots      []string // the folders that the client has given to the server
+	roots      []string // the directories that the client has given to the server
 }
 
-// request is a request that has no answer yet.
+// request is a request that has no response yet.
 type request struct {
 	*message
 	end    context.CancelFunc
 	sent   bool
 	call   *call     // of a call that was sent
-	own    bool      // the proxy asks, so the client does not get the answer
-	cursor pci.Value // of the next page, once a tools/list has its answer
+	own    bool      // the proxy asks, so the client does not get the response
+	cursor pci.Value // of the next page, once a tools/list has its response
 }
 
 // Run serves one client until it, the server or the context ends. A read of opts.In may still be pending then.
@@ -191,14 +191,14 @@ func (p *proxy) handleClientLine(ctx context.Context, line []byte) {
 	id, method, _ := parseLeniently(line)
 	p.mu.Lock()
 	if method == "" || p.open[keyOf(id)] != nil {
-		id = pci.Value{} // the client would take the error for the answer to another request
+		id = pci.Value{} // the client would take the error for the response to another request
 	}
 	p.mu.Unlock()
 	p.warn("rejected a message from the client: " + err.Error())
-	p.write(p.Out, errorResponse(id, codeInvalid, "bizra rejected this message: "+err.Error()))
+	p.write(p.Out, rpcError(id, codeInvalid, "bizra rejected this message: "+err.Error()))
 }
 
-// queueClientMessage queues a message of the client: a call for the judge, and any other for the server.
+// queueClientMessage queues a message of the client: a call for the evaluator, and any other for the server.
 func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 	var canceled *call
 	defer func() { p.queueResult(canceled, true, msg.params) }() // without the lock
@@ -209,7 +209,7 @@ func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 	if r := p.open[keyOf(msg.params.At("requestId"))]; msg.method == methodCancel && r != nil {
 		r.end()
 		canceled = r.call
-		if r.sent { // otherwise the judge's queue still holds it, so its bytes must count
+		if r.sent { // otherwise the evaluator's queue still holds it, so its bytes must count
 			p.untrackRequest(r)
 		}
 	}
@@ -244,8 +244,8 @@ func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 	return nil
 }
 
-// noteRoots keeps the folders in the client's answer to roots/list. Since the revision 2026-07-28, that answer is a
-// part of a request. It needs p.mu.
+// noteRoots keeps the directories in the client's response to roots/list. Since the revision 2026-07-28, that response
+// is a part of a request. It needs p.mu.
 func (p *proxy) noteRoots(msg *message) error {
 	roots, found := msg.all.At("result").Get("roots")
 	for _, response := range msg.params.At("inputResponses").Fields() {
@@ -271,7 +271,7 @@ func (p *proxy) noteRoots(msg *message) error {
 	return nil
 }
 
-// trackRequest, forget and forward need p.mu.
+// trackRequest, untrackRequest and forwardToServer need p.mu.
 func (p *proxy) trackRequest(ctx context.Context, m *message) *request {
 	r := &request{message: m}
 	m.ctx, r.end = context.WithCancel(ctx)
@@ -316,7 +316,7 @@ func (p *proxy) handleServerLine(line []byte) {
 		why := "rejected a message from the server: " + err.Error()
 		p.warn(why)
 		if method == "" && keyOf(id) != "" {
-			p.handleServerLine(errorResponse(id, codeInternal, "bizra "+why))
+			p.handleServerLine(rpcError(id, codeInternal, "bizra "+why))
 		}
 		return
 	}
@@ -332,8 +332,8 @@ func (p *proxy) handleServerLine(line []byte) {
 	}
 }
 
-// observeServerMessage notes what a message of the server means. It reports whether the client gets the message, and which call it
-// ends. It needs p.mu.
+// observeServerMessage notes what a message of the server means. It reports whether the client gets the message, and
+// which call it ends. It needs p.mu.
 func (p *proxy) observeServerMessage(msg *message) (pass bool, done result) {
 	req := p.open[keyOf(msg.id)]
 	reply := msg.all.At("result")
@@ -373,7 +373,7 @@ func (p *proxy) observeServerMessage(msg *message) (pass bool, done result) {
 	return !req.own, done
 }
 
-// parseLeniently reads a refused message leniently, to find out who waits for an answer.
+// parseLeniently reads a refused message leniently, to find out who waits for a response.
 func parseLeniently(line []byte) (id pci.Value, method string, isRPC bool) {
 	var m struct {
 		JSONRPC, Method string
@@ -393,7 +393,7 @@ func encode(fields object) []byte {
 	return line
 }
 
-func errorResponse(id pci.Value, code int, text string) []byte {
+func rpcError(id pci.Value, code int, text string) []byte {
 	return encode(object{"id": id, "error": object{"code": code, "message": text}})
 }
 

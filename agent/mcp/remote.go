@@ -117,7 +117,7 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 			// Since 2026-07-28, the end of the request's stream is the cancellation.
 		default:
 			within, cancel := context.WithTimeout(ctx, notifyTimeout)
-			// Nobody waits for an answer. The next request reports a fault.
+			// Nobody waits for a response. The next request reports a fault.
 			_ = s.roundTrip(within, http.MethodPost, m, s.newStream())
 			cancel()
 			if m.method == methodInitialized {
@@ -160,17 +160,17 @@ func (s *remote) listen(ctx context.Context, revision string) {
 	s.listeners.Go(func() { _ = s.followStream(ctx, &message{negotiated: revision}, from) })
 }
 
-// sendRequest sends a request, and makes sure that it gets an answer.
+// sendRequest sends a request, and makes sure that it gets a response.
 func (s *remote) sendRequest(ctx context.Context, msg *message) {
 	// Since the revision 2026-07-28, a client over HTTP must not call such a tool. Ours does not know that it is one.
 	if err := checkMirrored(msg.schema, map[string]bool{}); err != nil && msg.negotiated == "" {
-		s.receive(errorResponse(msg.id, codeParams, "bizra mcp: the server's schema for this tool is invalid: "+err.Error()))
+		s.receive(rpcError(msg.id, codeParams, "bizra mcp: the server's schema for this tool is invalid: "+err.Error()))
 		return
 	}
 
 	from := s.newStream()
 	if msg.method == methodInitialize {
-		// The session must be known before the client gets the answer and goes on.
+		// The session must be known before the client gets the response and goes on.
 		from.session = ""
 		from.receive = func(line []byte) {
 			s.session.Store(from.session)
@@ -191,7 +191,7 @@ func (s *remote) sendRequest(ctx context.Context, msg *message) {
 	}
 
 	if msg.ctx.Err() == nil {
-		s.receive(errorResponse(msg.id, codeInternal, "bizra mcp: "+cmp.Or(err, errNoResponse).Error()))
+		s.receive(rpcError(msg.id, codeInternal, "bizra mcp: "+cmp.Or(err, errNoResponse).Error()))
 	}
 }
 
@@ -263,14 +263,14 @@ func (s *remote) roundTrip(ctx context.Context, method string, msg *message, fro
 		return explainHTTPError(res, body, msg, from)
 	}
 
-	// Some servers answer a notification with a result that has no id. A client over HTTP would not read it.
+	// Some servers respond to a notification with a result that has no id. A client over HTTP would not read it.
 	if keyOf(msg.id) != "" {
 		from.receive(oneLine(body))
 	}
 	return nil
 }
 
-// explainHTTPError explains a response that is no success. If it has an error of JSON-RPC, that becomes the answer.
+// explainHTTPError explains an unsuccessful HTTP response. If that has a JSON-RPC error, the client gets it.
 func explainHTTPError(res *http.Response, body []byte, msg *message, from *stream) error {
 	host := res.Request.URL.Host
 	switch code := res.StatusCode; {

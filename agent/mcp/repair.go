@@ -51,8 +51,8 @@ func parseRepaired(line []byte) (*message, error) {
 	return msg, nil
 }
 
-// repairJSON returns a copy of a message in which the content of params, result and error is strict JSON. It drops no text,
-// because the guard traces targets to it.
+// repairJSON returns a copy of a message in which the content of params, result and error is strict JSON. It drops no
+// text, because the guard traces targets to it.
 func repairJSON(line []byte) []byte {
 	const (
 		envelopeDepth = 1

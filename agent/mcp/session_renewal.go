@@ -54,8 +54,8 @@ func (s *remote) hasEnded(ctx context.Context, session, revision string) bool {
 	return errors.Is(err, errSessionEnded)
 }
 
-// renewSession replaces a session that has ended, unless another request has done so. After an error, the next request tries
-// again.
+// renewSession replaces a session that has ended, unless another request has done so. After an error, the next request
+// tries again.
 func (s *remote) renewSession(ctx context.Context, ended, revision string) error {
 	within, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
@@ -100,7 +100,8 @@ func (s *remote) renewSession(ctx context.Context, ended, revision string) error
 	return nil
 }
 
-// resendRequest repeats a request under an id of the proxy's own. It returns the result, and the session that it belongs to.
+// resendRequest repeats a request under an id of the proxy's own. It returns the result, and the session that it
+// belongs to.
 func (s *remote) resendRequest(ctx context.Context, session string, original *message) (pci.Value, string, error) {
 	id := "bizra-" + rand.Text()
 	own, err := parse(encode(object{"id": id, "method": original.method, "params": original.params}))

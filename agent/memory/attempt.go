@@ -23,8 +23,8 @@ type attempt struct {
 	requests *approval.Manager
 }
 
-// evaluateNote has the governor evaluate a note, and gives the note its salt, its cleared conditions and its approval, if it
-// has one. The error says why the note may not be stored.
+// evaluateNote has the governor evaluate a note, and gives the note its salt, its cleared conditions and its approval,
+// if it has one. The error says why the note may not be stored.
 func (s *Store) evaluateNote(ctx context.Context, note *client.Note) (*attempt, error) {
 	// To the rules, a note is the tool memory with the arguments scope and text.
 	call := &policy.Call{Agent: s.agent, Session: "memories", Dir: s.dir, Tool: effect.MemoryTool}
@@ -72,7 +72,8 @@ func (a *attempt) mustWait() bool {
 	return a.ruled.Verdict == effect.Ask && !slices.ContainsFunc(a.ruled.Asking, asksTeam)
 }
 
-// requestApproval makes the note wait for a person. The error says why it cannot wait, for example because it was rejected.
+// requestApproval makes the note wait for a person. The error says why it cannot wait, for example because it was
+// rejected.
 func (a *attempt) requestApproval(ctx context.Context) (*Stored, error) {
 	if err := a.requests.SetMemoryPending(ctx, a.request, true); err != nil {
 		return nil, err

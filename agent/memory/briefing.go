@@ -32,8 +32,8 @@ type Briefing struct {
 	ForUser  string // those of the memories that the user has not seen yet
 }
 
-// Briefing returns the briefing for a new session. It waits only briefly for the region. An error means that the briefing
-// lacks the denied calls.
+// Briefing returns the briefing for a new session. It waits only briefly for the region. An error means that the
+// briefing lacks the denied calls.
 func (s *Store) Briefing(ctx context.Context) (Briefing, error) {
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()

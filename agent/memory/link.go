@@ -14,7 +14,7 @@ import (
 // dirMemory has the links and directories of projects, and the ids of the notes that the user has seen.
 const dirMemory = "memory"
 
-// projectName returns a name for the project that a folder is in. A git worktree belongs to the project of its
+// projectName returns a name for the project that a directory is in. A git worktree belongs to the project of its
 // repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
 func (s *Store) projectName(dir string) string {
 	return s.nameOfRepository(repositoryOf(dir))
@@ -22,23 +22,23 @@ func (s *Store) projectName(dir string) string {
 
 func (s *Store) nameOfRepository(path string) string { return s.home.KeyedDigest("project", path)[:32] }
 
-// saveProjectDir stores the folder of a project on this machine, for [Store.projectDir].
+// saveProjectDir stores the directory of a project on this machine, for [Store.projectDir].
 func (s *Store) saveProjectDir(dir string) error {
 	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(dir))+".folder")
 	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(dir), "/.git")))
 }
 
-// projectDir returns the folder of the project with a [Store.projectName], or "" if this machine has not kept it.
+// projectDir returns the directory of the project with a [Store.projectName], or "" if this machine has not kept it.
 func (s *Store) projectDir(name string) string {
 	dir, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".folder"))
 	return string(dir)
 }
 
-// repositoryOf returns the path of the .git of a folder's project. It need not exist.
+// repositoryOf returns the path of the .git of a directory's project. It need not exist.
 func repositoryOf(dir string) string {
 	git := filepath.Join(cmp.Or(settings.RealProject(dir), dir), ".git")
 
-	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any folder could claim that, so it must point back.
+	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any directory could claim that, so it must point back.
 	target := readGitPath(git)
 	worktrees := filepath.Dir(target)
 	if filepath.Base(worktrees) == "worktrees" && readGitPath(filepath.Join(target, "gitdir")) == git {
@@ -88,7 +88,7 @@ func (s *Store) setLink(project string, link projectLink) error {
 	return homefile.WriteJSON(s.linkPath(project), link, true)
 }
 
-// projectAt is [Store.projectName], but prefers a project that [Store.saveProjectDir] has seen in this very folder.
+// projectAt is [Store.projectName], but prefers a project that [Store.saveProjectDir] has seen in this very directory.
 // That project may have moved away.
 func (s *Store) projectAt(dir string) string {
 	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // "" if it is gone too

@@ -51,7 +51,7 @@ type Store struct {
 	person     bool
 }
 
-// New returns the memory of an agent that works in a folder. agent is a [policy.Call.Agent], such as "claude-code".
+// New returns the memory of an agent that works in a directory. agent is a [policy.Call.Agent], such as "claude-code".
 func New(home *homedir.Home, agent, dir string) *Store {
 	return &Store{home: home, governor: govern.New(home), agent: agent, dir: dir}
 }
@@ -83,7 +83,7 @@ type Stored struct {
 
 // Remember stores a note, or makes it wait for a person if a rule asks. It is safe to repeat after an error.
 func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
-	return withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*Stored, error) {
+	return callRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*Stored, error) {
 		note, err := s.completeNote(ctx, c, me, n)
 		if err != nil {
 			return nil, err
@@ -233,7 +233,7 @@ func (s *Store) completeNote(
 	return note, nil
 }
 
-// Recall returns memories, best first. An empty query lists the newest, and the limit 0 is the region's default.
+// Recall returns memories, best first. An empty query lists the latest, and the limit 0 is the region's default.
 // Without scopes, it searches this project, the person and all teams.
 func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...string) ([]wire.Memory, error) {
 	q := wire.MemoryQuery{Query: query, Limit: limit}
@@ -259,14 +259,14 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 // projects too.
 func (s *Store) Search(ctx context.Context, q wire.MemoryQuery) ([]wire.Memory, error) {
 	q.Query = secret.Mask(q.Query) // the region may send it to an embedding endpoint
-	return withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
+	return callRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
 		found, err := c.Recall(ctx, q, me.Key)
 		s.showProjectDirs(found)
 		return found, err
 	})
 }
 
-// showProjectDirs replaces the digest in the scope of a project with its folder, for the [Person].
+// showProjectDirs replaces the digest in the scope of a project with its directory, for the [Person].
 func (s *Store) showProjectDirs(list []wire.Memory) {
 	for i := range list {
 		s.showProjectDir(&list[i])
@@ -289,12 +289,12 @@ func (s *Store) History(ctx context.Context, id string) (*wire.MemoryHistory, er
 		}
 		return h, err
 	}
-	return withRegionClient(ctx, s, read)
+	return callRegion(ctx, s, read)
 }
 
 // Forget erases a memory that [Store.Recall] could find, or an earlier version of one. id may be a unique prefix.
 func (s *Store) Forget(ctx context.Context, id string) error {
-	_, err := withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*wire.Memory, error) {
+	_, err := callRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*wire.Memory, error) {
 		m, err := s.readHere(ctx, c, me, id)
 		if err != nil {
 			return nil, err
@@ -334,8 +334,9 @@ func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender
 
 func isHex(id string) bool { return strings.Trim(id, "0123456789abcdef") == "" }
 
-// withRegionClient calls do with a client of the region and the agent's key, after the region has got to know the agent.
-func withRegionClient[T any](
+// callRegion calls do with a client of the region and the agent's key, after the region has got to know the
+// agent.
+func callRegion[T any](
 	ctx context.Context, s *Store, do func(context.Context, *client.Client, client.Sender) (T, error),
 ) (result T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)

@@ -22,8 +22,8 @@ const exportLineBytesMax = 64 << 10
 // importedMax limits the memories of one file. A short line takes many times its size in RAM.
 const importedMax = 200_000
 
-// ListOwned returns all that the [Person] and their agents have stored and not forgotten, oldest first. Without scopes, it
-// looks in all. A memory of a revoked agent, or in a team that they have left, has no text.
+// ListOwned returns all that the [Person] and their agents have stored and not forgotten, oldest first. Without scopes,
+// it looks in all. A memory of a revoked agent, or in a team that they have left, has no text.
 func (s *Store) ListOwned(ctx context.Context, scopes ...string) (all []wire.Memory, err error) {
 	if !s.person {
 		return nil, errNotPerson
@@ -75,7 +75,7 @@ func (s *Store) ForgetAll(ctx context.Context, memories []wire.Memory) error {
 	}
 
 	for i, m := range memories {
-		_, err := withRegionClient(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (struct{}, error) {
+		_, err := callRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (struct{}, error) {
 			return struct{}{}, s.erase(ctx, c, me, &m)
 		})
 		if err != nil {

@@ -22,7 +22,7 @@ var (
 )
 
 // ProjectScopes returns the region's names of the scopes that this project reads. New memories go to the first. The
-// last is the folder's own, so a link hides nothing that was stored there.
+// last is the directory's own, so a link hides nothing that was stored there.
 func (s *Store) ProjectScopes() ([]string, error) {
 	if s.dir == "" {
 		return nil, errNoProjectDir
@@ -86,8 +86,8 @@ func (s *Store) dirOfScope(scope string) (dir string, ok bool) {
 	return filepath.Join(s.dir, path), strings.Contains(path, "/") || path == "." || path == ".."
 }
 
-// Link ties this project to team:NAME, or to another project by its name or folder. An empty target removes both ties.
-// It moves no memory; see [Store.ListLeftBehind].
+// Link ties this project to team:NAME, or to another project by its name or directory. An empty target removes both
+// ties. It moves no memory; see [Store.ListLeftBehind].
 func (s *Store) Link(ctx context.Context, target string) error {
 	switch {
 	case !s.person:
@@ -110,7 +110,7 @@ func (s *Store) Link(ctx context.Context, target string) error {
 		return err
 	}
 
-	_, err = withRegionClient(ctx, s, func(ctx context.Context, region *client.Client, me client.Sender) (struct{}, error) {
+	_, err = callRegion(ctx, s, func(ctx context.Context, region *client.Client, me client.Sender) (struct{}, error) {
 		return struct{}{}, s.checkMember(ctx, region, me.AgentID, added.Team)
 	})
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *Store) Link(ctx context.Context, target string) error {
 	return s.setLink(own, link)
 }
 
-// linkTo returns the link to a target. A folder passes on its own link.
+// linkTo returns the link to a target. A directory passes on its own link.
 func (s *Store) linkTo(target string) (link projectLink, err error) {
 	if memory.IsTeam(target) {
 		_, err := s.resolveScope(target)

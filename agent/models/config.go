@@ -82,7 +82,7 @@ type Backend struct {
 	PlainHTTP bool             `json:"plain_http,omitempty" yaml:"plain_http"`
 	Models    map[string]Model `json:"models,omitempty" yaml:"models"` // a name may end with *
 
-	// PayTo is the owner that is paid for a peer's answers. Without it, nothing is paid.
+	// PayTo is the owner that is paid for a peer's responses. Without it, nothing is paid.
 	PayTo string `json:"pay_to,omitempty" yaml:"pay_to"`
 	// CreditsPerMillion has the prices for a million tokens of input, and of output.
 	CreditsPerMillion []float64 `json:"credits_per_million,omitempty" yaml:"credits_per_million"`
@@ -274,7 +274,8 @@ func (b *Backend) supportsAPI(api string) bool {
 	return len(b.APIs) == 0 || slices.Contains(b.APIs, api)
 }
 
-// declaredModel returns what the file says about a model: the entry with its name, or else the longest pattern that matches.
+// declaredModel returns what the file says about a model: the entry with its name, or else the longest pattern that
+// matches.
 func (b *Backend) declaredModel(model string) (m Model, ok bool) {
 	m, ok = b.Models[model]
 	if ok {

@@ -86,8 +86,8 @@ func (b *Backend) Prepare(r *http.Request, api string) (secrets []string, err er
 	return secrets, err
 }
 
-// PreparingTransport returns a transport that calls [Backend.Prepare] for each request of an API. Its client must not follow
-// redirects, because they would get the key too.
+// PreparingTransport returns a transport that calls [Backend.Prepare] for each request of an API. Its client must not
+// follow redirects, because they would get the key too.
 func (b *Backend) PreparingTransport(api string, next http.RoundTripper) http.RoundTripper {
 	return preparingTransport{b, api, next}
 }

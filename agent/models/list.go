@@ -90,7 +90,7 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 		}
 	}
 
-	// The usual ports come after the configured backends, and are listed only if a known server answered there.
+	// The usual ports come after the configured backends, and are listed only if a known server responded there.
 	n := len(cfg.Backends)
 	found := slices.DeleteFunc(all[n:], func(s Status) bool { return s.Kind == "" })
 	return &Listing{

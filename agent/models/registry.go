@@ -31,7 +31,7 @@ type Target struct {
 	Cuts    bool   `json:"cuts,omitempty"`    // the backend silently cuts a prompt that exceeds Context
 	// Closes says that the backend silently closes a connection after a stream, so the next request on it would fail.
 	Closes bool `json:"-"`
-	// MaxOutput is the number of tokens to assume for an answer if the request sets no limit.
+	// MaxOutput is the number of tokens to assume for a response if the request sets no limit.
 	MaxOutput int64             `json:"max_output,omitempty"`
 	Why       string            `json:"why,omitempty"` // why the name leads here
 	Skipped   []Skipped         `json:"-"`             // the choices of its alias that lead to no model
@@ -103,7 +103,7 @@ func proxyForTLS(r *http.Request) (*url.URL, error) {
 // alias, BACKEND/MODEL, a backend with one model, or a model. A plain model name goes only to the nearest tier that
 // offers the model.
 //
-// Route asks a backend only if it has no recent answer of it, such as for the first request after a pause.
+// Route asks a backend only if it has no recent survey of it, such as for the first request after a pause.
 func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, error) {
 	c, err := r.opts.Config()
 	if err != nil {
@@ -211,7 +211,9 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 
 // routeAlias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends
 // prompts to a farther tier.
-func (r *Registry) routeAlias(ctx context.Context, c *Config, name string, anew bool) (targets []Target, skipped []Skipped) {
+func (r *Registry) routeAlias(
+	ctx context.Context, c *Config, name string, anew bool,
+) (targets []Target, skipped []Skipped) {
 	for i, entry := range c.Aliases[name] {
 		backend, model, _ := strings.Cut(entry, "/")
 		b := c.backend(backend)
@@ -325,8 +327,8 @@ func (r *Registry) buildTarget(backend Backend, surveyed *survey, model string) 
 		backend.Tier = Pool
 	}
 
-	// llama.cpp answers to any name, and Ollama to other spellings of a cloud model. So only their own lists say which
-	// model answers, and where.
+	// llama.cpp responds to any name, and Ollama to other spellings of a cloud model. So only their own lists say which
+	// model responds, and where.
 	localOllama := surveyed.kind == ollama && backend.Tier != Pool
 	if !served && (!declared || surveyed.kind == llamaCpp || localOllama) {
 		return Target{}, false

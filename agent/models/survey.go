@@ -26,7 +26,7 @@ const (
 
 const (
 	surveyTimeout  = 3 * time.Second
-	surveyBytesMax = 4 << 20          // of one answer
+	surveyBytesMax = 4 << 20          // of one response
 	modelsMax      = 1000             // of one backend
 	busyFor        = 10 * time.Minute // Run watches a backend for this long after a request
 
@@ -60,7 +60,7 @@ func (s *survey) interval() time.Duration {
 	return 15 * time.Second
 }
 
-// server has the newest survey of a backend.
+// server has the latest survey of a backend.
 type server struct {
 	backend   Backend
 	surveying sync.Mutex // held during a survey, so that concurrent requests share one
@@ -68,8 +68,8 @@ type server struct {
 	used      time.Time // guarded by Registry.mu
 }
 
-// currentSurvey returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file lists its
-// models.
+// currentSurvey returns a recent survey of a backend, or a new one if anew is set. The pool is never asked: the file
+// lists its models.
 func (r *Registry) currentSurvey(ctx context.Context, b Backend, anew bool) *survey {
 	if b.Tier == Pool || b.Key == Passthrough {
 		return &survey{}
@@ -239,7 +239,7 @@ func (r *Registry) surveyLlamaCpp(ctx context.Context, b Backend, root string, s
 	}
 
 	err := r.getJSON(ctx, b, root+"/props", &props)
-	if b.Tier != Edge || !filepath.IsAbs(props.Path) { // the file is on another machine, or in an unknown folder
+	if b.Tier != Edge || !filepath.IsAbs(props.Path) { // the file is on another machine, or in an unknown directory
 		props.Path = ""
 	}
 
@@ -278,7 +278,7 @@ func (r *Registry) surveyOllama(ctx context.Context, b Backend, root string, s *
 	return nil
 }
 
-// errMissing means that a server answers, but not on this path.
+// errMissing means that a server responds, but not on this path.
 var errMissing = errors.New("the backend does not list its models: check the url, or add the models under `models`")
 
 func ignoreMissing(err error) error {

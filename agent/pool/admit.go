@@ -28,11 +28,12 @@ const (
 	requestBurst      = 32
 	knownMax          = 4096 // agents with an allowance of their own
 
-	// An answer's last event can reach the caller just before its unit is free, so the next request waits for a moment.
+	// A response's last event can reach the caller just before its unit is free, so the next request waits for a
+	// moment.
 	unitWait = time.Second
 )
 
-// Region answers a provider's questions about its callers. A [client.Client] is one.
+// Region serves a provider's queries about its callers. A [client.Client] is one.
 type Region interface {
 	Agent(ctx context.Context, id string) (*wire.AgentRecord, error)
 	Holder(ctx context.Context, owner string) (*wire.Holder, error)
@@ -41,7 +42,7 @@ type Region interface {
 	Receipt(ctx context.Context, id string) (*outcome.Receipt, error)
 }
 
-func newRefusal(status int, format string, args ...any) *reply {
+func refusef(status int, format string, args ...any) *reply {
 	return &reply{Status: status, Refusal: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
@@ -83,15 +84,15 @@ func (p *Provider) addKnownAgent(from peer.ID) {
 	}
 }
 
-// authorizeCaller asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or
-// a sale applies to the next request.
+// authorizeCaller asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a
+// revocation or a sale applies to the next request.
 func (p *Provider) authorizeCaller(ctx context.Context, from peer.ID, agentID string) ([]*wire.License, *reply) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 
 	lookupFailed := func(err error) *reply {
 		p.cfg.Log.Warn("failed to query the region", "error", err)
-		return newRefusal(http.StatusServiceUnavailable, "the provider failed to look up your agent in its region: "+
+		return refusef(http.StatusServiceUnavailable, "the provider failed to look up your agent in its region: "+
 			"try again later")
 	}
 
@@ -102,7 +103,7 @@ func (p *Provider) authorizeCaller(ctx context.Context, from peer.ID, agentID st
 		return nil, lookupFailed(err)
 	}
 	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Inactive || agent.SelfRegistered {
-		return nil, newRefusal(http.StatusForbidden, "agent %s is revoked or is not registered with this key in the "+
+		return nil, refusef(http.StatusForbidden, "agent %s is revoked or is not registered with this key in the "+
 			"provider's region: its machine must join with `bizra up --team CODE`", agentID)
 	}
 
@@ -125,7 +126,7 @@ func (p *Provider) authorizeCaller(ctx context.Context, from peer.ID, agentID st
 		}
 		trade := fmt.Sprintf("%s --key %s --agent-id %s",
 			market.FormatCredits(price), keyFileMark, format.Shell(agentID))
-		return nil, newRefusal(http.StatusPaymentRequired, "owner %s has no inference license. "+
+		return nil, refusef(http.StatusPaymentRequired, "owner %s has no inference license. "+
 			"Buy one with `bizra market buy inference 1 --price %s`. "+
 			"An operator can grant credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
@@ -180,7 +181,7 @@ func (p *Provider) takeUnit(licenses []*wire.License) (taken *wire.License, refu
 		select {
 		case <-freed:
 		case <-limit:
-			return nil, newRefusal(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
+			return nil, refusef(http.StatusTooManyRequests, "all license units owned by %s are in use (each unit "+
 				"allows one concurrent request): wait for a request to finish, "+
 				"or buy more units with `bizra market buy inference 1 --price CREDITS`", licenses[0].Owner)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// The books in a user's folder.
+// The books in a user's directory.
 const (
 	fileEarnings = "earnings.db"
 	filePayments = "payments.db"

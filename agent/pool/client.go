@@ -30,8 +30,8 @@ type Peers struct {
 	hosts map[[32]byte]host.Host // by the agent's key
 }
 
-// TransportTo returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches
-// the provider. A GET request only checks that the provider is reachable, and is answered with an empty object.
+// TransportTo returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header
+// reaches the provider. A GET request only checks that the provider is reachable, and gets an empty object.
 func (p *Peers) TransportTo(multiaddr string) http.RoundTripper { return transport{p, multiaddr} }
 
 // Close ends all connections.
@@ -78,7 +78,7 @@ type Call struct {
 	request  []byte
 	response []byte // as far as it was received; nil if the provider has not begun one
 	receipt  []byte
-	events   bool // the answer is a stream of events
+	events   bool // the response is a stream of events
 	declined bool // the call ended in a way that costs nothing
 	tab      *tab // nil unless the wallet counts the call
 }
@@ -103,7 +103,7 @@ func (c *Call) Responded() bool { return c.response != nil }
 var ErrNoReceipt = errors.New("the provider sent no receipt")
 
 // Finish settles a call, and must follow each request, after the response's body is closed. It returns the provider's
-// receipt, if that is for this call and for the answer that arrived, and charges no more than the terms allow. If
+// receipt, if that is for this call and for the response that arrived, and charges no more than the terms allow. If
 // weights is not "", the receipt must name that digest. The error matches [ErrNoReceipt] if there is none.
 func (c *Call) Finish(model, weights string) ([]byte, error) {
 	signed, err := c.verify(model, weights)
@@ -175,7 +175,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if len(c.request) > requestBytesMax {
-		return c.refusalResponse(newRefusal(http.StatusRequestEntityTooLarge,
+		return c.refusalResponse(refusef(http.StatusRequestEntityTooLarge,
 			"requests to a shared model must be at most %d bytes", requestBytesMax)), nil
 	}
 
@@ -201,13 +201,13 @@ func (t transport) open(ctx context.Context, key *pci.PrivateKey, to peer.AddrIn
 	return h.NewStream(ctx, to.ID, Protocol)
 }
 
-// sendRequest sends the request, and returns when the answer begins.
+// sendRequest sends the request, and returns when the response begins.
 func (c *Call) sendRequest(ctx context.Context, s network.Stream) (*http.Response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	got, err := c.negotiate(ctx, s)
 	stop()
 	if why, unpaid := errors.AsType[unpaidError](err); unpaid {
-		got = *newRefusal(http.StatusPaymentRequired, "%s", why)
+		got = *refusef(http.StatusPaymentRequired, "%s", why)
 		err = nil
 	}
 
@@ -223,7 +223,7 @@ func (c *Call) sendRequest(ctx context.Context, s network.Stream) (*http.Respons
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
-		busy := newRefusal(http.StatusTooManyRequests, "the provider is receiving too many requests: try again later")
+		busy := refusef(http.StatusTooManyRequests, "the provider is receiving too many requests: try again later")
 		return c.refusalResponse(busy), nil
 	case err != nil:
 		return nil, fmt.Errorf("request to the provider failed: %w", err)
@@ -234,7 +234,7 @@ func (c *Call) sendRequest(ctx context.Context, s network.Stream) (*http.Respons
 	return c.refusalResponse(&got), nil
 }
 
-// negotiate sends the hello, the request and any payments. It returns the reply that begins or refuses the answer.
+// negotiate sends the hello, the request and any payments. It returns the reply that begins or refuses the response.
 func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, error) {
 	const stepWait, modelWait = 3 * stepTimeout, TimeMax + stepTimeout
 
@@ -294,7 +294,7 @@ func (r reply) toHTTPResponse(body io.ReadCloser) *http.Response {
 	}
 }
 
-// body reads the parts of an answer.
+// body reads the parts of a response.
 type body struct {
 	call   *Call
 	stream network.Stream
@@ -335,8 +335,8 @@ func (b *body) Read(buf []byte) (int, error) {
 	return n, nil
 }
 
-// cancel stops the model, but still waits for the receipt: many clients hang up as soon as they have the answer's last
-// event.
+// cancel stops the model, but still waits for the receipt: many clients hang up as soon as they have the response's
+// last event.
 func (b *body) cancel() {
 	b.once.Do(func() {
 		_ = b.stream.SetDeadline(time.Now().Add(2 * stepTimeout))

@@ -62,7 +62,7 @@ func ReadEarnings(dir string) ([]Earning, error) {
 }
 
 // till has the balances of a provider's callers. Reservations are only in memory, so a provider that is killed
-// charges nothing for the answers under way.
+// charges nothing for the responses under way.
 type till struct {
 	book book
 
@@ -169,7 +169,7 @@ func (p *Provider) openBill(caller hello, owner string) (*bill, *reply) {
 	}
 
 	if !tariff.isWithin(caller.Agreed) {
-		return nil, newRefusal(http.StatusPaymentRequired, "this provider charges more than your models.yaml allows. "+
+		return nil, refusef(http.StatusPaymentRequired, "this provider charges more than your models.yaml allows. "+
 			"To accept its price, set `pay_to: %q`, `credits_per_million: %s` and `credits_per_day` on the backend, "+
 			"and `max_output: %d` on the model. Then run `bizra hook sign`",
 			tariff.PayTo, tariff.Prices(), tariff.OutputMax)
@@ -185,7 +185,7 @@ func (p *Provider) collectPayment(stream network.Stream, owed *bill, api dialect
 
 	var err error
 	if owed.request, err = dialect.Read(api, request); err != nil {
-		return newRefusal(http.StatusBadRequest, "%.200v", err)
+		return refusef(http.StatusBadRequest, "%.200v", err)
 	}
 
 	var paid deposit
@@ -193,7 +193,7 @@ func (p *Provider) collectPayment(stream network.Stream, owed *bill, api dialect
 		due, err := p.till.reserve(owed, paid)
 		if err != nil {
 			p.cfg.Log.Error("failed to update accounts", "error", err)
-			return newRefusal(http.StatusServiceUnavailable, "the provider failed to update its accounts: try again later")
+			return refusef(http.StatusServiceUnavailable, "the provider failed to update its accounts: try again later")
 		}
 		if due == 0 {
 			if round > 0 {
@@ -208,7 +208,7 @@ func (p *Provider) collectPayment(stream network.Stream, owed *bill, api dialect
 		}
 	}
 
-	return newRefusal(http.StatusPaymentRequired, "the payments do not cover this request: try again")
+	return refusef(http.StatusPaymentRequired, "the payments do not cover this request: try again")
 }
 
 // demandPayment asks the caller for an amount, and returns the payment that it shows, if any.
@@ -219,11 +219,11 @@ func (p *Provider) demandPayment(stream network.Stream, owed *bill, due int64) (
 		err = read(stream, paymentBytesMax, &shown)
 	}
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
-		return deposit{}, newRefusal(http.StatusRequestTimeout, "no payment arrived within %v: try again", stepTimeout)
+		return deposit{}, refusef(http.StatusRequestTimeout, "no payment arrived within %v: try again", stepTimeout)
 	}
 	// A caller that cannot pay hangs up, so usually only the provider's log gets this refusal.
 	if err != nil {
-		return deposit{}, newRefusal(http.StatusPaymentRequired, "no payment was presented: check your credit balance")
+		return deposit{}, refusef(http.StatusPaymentRequired, "no payment was presented: check your credit balance")
 	}
 
 	if len(shown.Envelope) == 0 {
@@ -236,13 +236,13 @@ func (p *Provider) demandPayment(stream network.Stream, owed *bill, due int64) (
 func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	env, err := pci.Decode(envelope)
 	if err != nil || env.Payload.Action != action.MarketPay || env.Sender.AgentID != agent {
-		return deposit{}, newRefusal(http.StatusPaymentRequired, "this payment is not from agent %s", agent)
+		return deposit{}, refusef(http.StatusPaymentRequired, "this payment is not from agent %s", agent)
 	}
 
 	data := env.Payload.Data
 	ownKey := fmt.Sprintf("%x", p.cfg.Host.Key.Public())
 	if data.At("to").String() != p.cfg.Tariff.PayTo || data.At("for").String() != ownKey {
-		return deposit{}, newRefusal(http.StatusPaymentRequired, "this payment is for a different owner or provider")
+		return deposit{}, refusef(http.StatusPaymentRequired, "this payment is for a different owner or provider")
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
@@ -252,11 +252,11 @@ func (p *Provider) verify(envelope []byte, agent string) (deposit, *reply) {
 	decision, err := p.cfg.Region.Receipt(ctx, digest)
 	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		p.cfg.Log.Warn("failed to query the region", "error", err)
-		return deposit{}, newRefusal(http.StatusServiceUnavailable,
+		return deposit{}, refusef(http.StatusServiceUnavailable,
 			"the provider failed to look up your payment in its region; the payment is still valid: try again later")
 	}
 	if err != nil || decision.Digest != digest || !decision.Accepted() {
-		return deposit{}, newRefusal(http.StatusPaymentRequired, "the provider's region has not accepted this payment")
+		return deposit{}, refusef(http.StatusPaymentRequired, "the provider's region has not accepted this payment")
 	}
 
 	return deposit{digest, pci.ReadObject(data).Int("amount_micro")}, nil

@@ -20,8 +20,8 @@ import (
 // Offer is the model that a provider shares.
 type Offer struct {
 	models.Target
-	TokensMax int64         // of one answer
-	Timeout   time.Duration // for one answer; at most [TimeMax]
+	TokensMax int64         // of one response
+	Timeout   time.Duration // for one response; at most [TimeMax]
 
 	llama  *receipt.Server // nil if the backend is not llama.cpp
 	caches bool            // llama.cpp reuses earlier prompts unless a request forbids that
@@ -100,40 +100,40 @@ func (o *Offer) prepareRequest(api dialect.API, signed *receipt.Receipt) ([]byte
 		err = cmp.Or(json.Unmarshal(body, &fields), json.Unmarshal(body, &all))
 	}
 	if err != nil {
-		return nil, newRefusal(http.StatusBadRequest, "%.200v", err)
+		return nil, refusef(http.StatusBadRequest, "%.200v", err)
 	}
 
 	allowed := allowedFields(api)
 	for name := range fields {
 		if !slices.Contains(allowed, name) {
-			return nil, newRefusal(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
+			return nil, refusef(http.StatusBadRequest, "shared models do not accept the field %.64q: remove it",
 				name)
 		}
 	}
 
 	switch {
 	case req.Model != o.Model:
-		return nil, newRefusal(http.StatusNotFound, "this provider only shares model %q", o.Model)
+		return nil, refusef(http.StatusNotFound, "this provider only shares model %q", o.Model)
 	case req.NamesURLOrFile() || hasField(all, refersOutside):
-		return nil, newRefusal(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
+		return nil, refusef(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
 			"send the content inline")
 	case req.Pinned || req.NamesStoredObject():
-		return nil, newRefusal(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
+		return nil, refusef(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
 			"stored or signed: start a new conversation")
 	case req.Choices > 1:
-		return nil, newRefusal(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
+		return nil, refusef(http.StatusBadRequest, "shared models return one choice per request: remove %q", "n")
 	case !hasFewCandidates(fields["top_logprobs"]) || !hasFewCandidates(fields["logprobs"]):
-		return nil, newRefusal(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
+		return nil, refusef(http.StatusBadRequest, "shared models return at most %d log probabilities per token: "+
 			"lower %q", candidatesMax, "top_logprobs")
 	case !hasOnlyCallerTools(fields["tools"]):
-		return nil, newRefusal(http.StatusBadRequest, "shared models do not run tools on the provider: "+
+		return nil, refusef(http.StatusBadRequest, "shared models do not run tools on the provider: "+
 			"declare only functions")
 	case hasRegexp(all):
-		return nil, newRefusal(http.StatusBadRequest, "shared models do not accept regular expressions in schemas: "+
+		return nil, refusef(http.StatusBadRequest, "shared models do not accept regular expressions in schemas: "+
 			"remove every \"pattern\", \"patternProperties\", \"regex\" and grammar")
 	case o.caches && api == dialect.Messages:
 		// In this API, llama.cpp ignores cache_prompt.
-		return nil, newRefusal(http.StatusBadRequest, "the provider's llama.cpp requires --no-cache-prompt to serve the "+
+		return nil, refusef(http.StatusBadRequest, "the provider's llama.cpp requires --no-cache-prompt to serve the "+
 			"Messages API: use Chat Completions or Responses")
 	}
 
@@ -142,7 +142,7 @@ func (o *Offer) prepareRequest(api dialect.API, signed *receipt.Receipt) ([]byte
 		req, err = dialect.Read(api, body)
 	}
 	if err != nil {
-		return nil, newRefusal(http.StatusBadRequest, "%.200v", err)
+		return nil, refusef(http.StatusBadRequest, "%.200v", err)
 	}
 
 	// By the count of cached tokens, a caller could guess another's prompt token by token.
@@ -153,7 +153,7 @@ func (o *Offer) prepareRequest(api dialect.API, signed *receipt.Receipt) ([]byte
 }
 
 // candidatesMax is OpenAI's limit. llama.cpp has none, and would keep its whole vocabulary in memory for each token of
-// an answer.
+// a response.
 const candidatesMax = 20
 
 func hasFewCandidates(count []byte) bool {

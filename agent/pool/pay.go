@@ -46,7 +46,7 @@ type Terms struct {
 
 // TermsOf returns the terms that models.yaml has for a target.
 func TermsOf(t *models.Target) Terms {
-	return Terms{NewTariff(t.Backend.PayTo, t.Backend.CreditsPerMillion, t.MaxOutput), toMicroCredits(t.Backend.CreditsPerDay)}
+	return Terms{NewTariff(t.Backend.PayTo, t.Backend.CreditsPerMillion, t.MaxOutput), toMicro(t.Backend.CreditsPerDay)}
 }
 
 // Wallet pays providers for the agents of one gateway. It is safe for concurrent use.
@@ -96,7 +96,7 @@ type tab struct {
 	*Call
 	parsed  *dialect.Request
 	highest int64
-	paid    int64 // what the provider had confirmed before it began to answer
+	paid    int64 // what the provider had confirmed before it began to respond
 }
 
 func (t *tab) updateAccount(change func(*payee, *credit) error) error {
@@ -157,7 +157,7 @@ func (c *Call) openTab() error {
 	return err
 }
 
-// pay answers a provider's demand, and returns its first reply that is no demand. show sends it a payment.
+// pay meets a provider's demand, and returns its first reply that is no demand. show sends it a payment.
 //
 // The demand may be out of date, because other calls pay and end meanwhile. So pay locks them out, and first shows
 // only what is pending, or nothing. An honest provider's next demand then never exceeds the wallet's own count.
@@ -186,7 +186,7 @@ func (t *tab) pay(ctx context.Context, show func(payment) (reply, error)) (reply
 			return got, err
 		}
 		if round == paymentRoundsMax {
-			return *newRefusal(http.StatusTooManyRequests, "other requests have used up the payments: try again"), nil
+			return *refusef(http.StatusTooManyRequests, "other requests have used up the payments: try again"), nil
 		}
 
 		if err := t.signPayment(ctx, bank, max(got.Due, market.Credit)); err != nil {
@@ -288,7 +288,7 @@ func (t *tab) checkFunds(ctx context.Context, bank Bank, amount int64) error {
 }
 
 // submitPending returns the pending payment once the region has accepted it, or nil if there is none. The region
-// answers a repeated envelope with its first decision. After an [unpaidError], nothing is pending.
+// responds to a repeated envelope with its first decision. After an [unpaidError], nothing is pending.
 func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 	var open *pending
 	err := t.updateAccount(func(_ *payee, own *credit) error {
@@ -358,7 +358,7 @@ func (t *tab) settle(signed *receipt.Receipt, fault error) error {
 	return fault
 }
 
-// checkAmounts compares a receipt with the caller's count of the cost, and of the least balance before the answer.
+// checkAmounts compares a receipt with the caller's count of the cost, and of the least balance before the response.
 func checkAmounts(signed *receipt.Receipt, cost, before int64) error {
 	if signed.Cost < 0 || signed.Cost > cost {
 		return errors.New("the receipt charges more than the response costs")

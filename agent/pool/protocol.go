@@ -26,7 +26,7 @@ import (
 //	provider:  reply with status 402 and what is due   } only while the balance is too low;
 //	caller:    payment                                 } a reply with status 100 ends that
 //	provider:  reply with the backend's status, or a refusal
-//	provider:  parts of the answer; the last one has End, and the receipt
+//	provider:  parts of the response; the last one has End, and the receipt
 //
 // The caller cancels by closing its side of the stream.
 const Protocol protocol.ID = "/bizra/inference/1.0.0"
@@ -42,7 +42,7 @@ const (
 	frameOverhead    = 64
 	partBytesMax     = 32 << 10
 	stepTimeout      = 10 * time.Second // for each step that does not wait for the model
-	// TimeMax is the longest time that a provider can allow for an answer.
+	// TimeMax is the longest time that a provider can allow for a response.
 	TimeMax = time.Hour
 )
 
@@ -56,7 +56,7 @@ type hello struct {
 type reply struct {
 	Status  int    `cbor:"1,keyasint"`
 	Refusal string `cbor:"2,keyasint,omitempty"` // if it is set, nothing follows
-	Events  bool   `cbor:"3,keyasint,omitempty"` // the answer is a stream of events
+	Events  bool   `cbor:"3,keyasint,omitempty"` // the response is a stream of events
 	Due     int64  `cbor:"4,keyasint,omitempty"` // what the caller's balance lacks
 }
 
@@ -70,7 +70,7 @@ type payment struct {
 type part struct {
 	Data    []byte `cbor:"1,keyasint,omitempty"`
 	End     bool   `cbor:"2,keyasint,omitempty"`
-	Broken  bool   `cbor:"3,keyasint,omitempty"` // the answer is not whole
+	Broken  bool   `cbor:"3,keyasint,omitempty"` // the response is not whole
 	Receipt []byte `cbor:"4,keyasint,omitempty"`
 }
 

@@ -50,7 +50,7 @@ type Provider struct {
 	freed     chan struct{}   // closed and replaced when a unit becomes free
 }
 
-// FileKey is the file in the user's folder with the provider's key.
+// FileKey is the file in the user's directory with the provider's key.
 const FileKey = "pool.key"
 
 // OpenKey returns a provider's key, and creates it if there is none. Others pin it with the provider's address.
@@ -83,7 +83,7 @@ func Share(cfg Config) (*Provider, error) {
 // Addresses returns the multiaddrs of the provider, the most useful first.
 func (p *Provider) Addresses() []string { return p2p.FullAddresses(p.host) }
 
-// Close interrupts all answers, and waits for their handlers.
+// Close interrupts all responses, and waits for their handlers.
 func (p *Provider) Close() error {
 	p.mu.Lock()
 	p.closed = true
@@ -106,7 +106,7 @@ func (p *Provider) handle(s network.Stream) {
 		return
 	}
 
-	refusal := newRefusal(http.StatusNotFound, "this provider only serves the inference APIs, "+
+	refusal := refusef(http.StatusNotFound, "this provider only serves the inference APIs, "+
 		"and requests must identify an agent")
 	if api, _ := dialect.APIOf(http.MethodPost, h.API.Path()); api == h.API && api != "" && h.Agent != "" {
 		refusal = p.serve(s, h)
@@ -127,7 +127,8 @@ func write(s network.Stream, message any) error {
 	return p2p.WriteMessage(s, receipt.BytesMax+frameOverhead, message)
 }
 
-// serve answers a request, or returns the reason for refusing it. It reads the body only if the caller has a free unit.
+// serve responds to a request, or returns the reason for refusing it. It reads the body only if the caller has a free
+// unit.
 func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	licenses, refusal := p.authorizeCaller(context.Background(), stream.Conn().RemotePeer(), caller.Agent)
 	if refusal != nil {
@@ -153,7 +154,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		err = read(stream, requestBytesMax+frameOverhead, &request)
 	}
 	if err != nil || len(request) > requestBytesMax {
-		return newRefusal(http.StatusRequestEntityTooLarge, "a request must arrive within %v and be at most %d bytes",
+		return refusef(http.StatusRequestEntityTooLarge, "a request must arrive within %v and be at most %d bytes",
 			stepTimeout, requestBytesMax)
 	}
 
@@ -190,7 +191,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	sent, err := relayResponse(stream, response)
 	last := part{End: true, Broken: err != nil}
 
-	// Closing the body stops the model, if the answer is not whole.
+	// Closing the body stops the model, if the response is not whole.
 	_ = response.Body.Close()
 	draft.Cost, draft.Balance, err = p.till.charge(owed, hasEvents(response), sent)
 
@@ -208,8 +209,8 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	return nil
 }
 
-// requestContext returns a context that ends when the caller closes its side of the stream, or when the time for an answer
-// is over.
+// requestContext returns a context that ends when the caller closes its side of the stream, or when the time for a
+// response is over.
 func (p *Provider) requestContext(s network.Stream) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), p.cfg.Timeout)
 	_ = s.SetReadDeadline(time.Time{})
@@ -224,31 +225,31 @@ func (p *Provider) requestContext(s network.Stream) (ctx context.Context, stop f
 	}
 }
 
-// refusalForError returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name
-// a key or a path.
+// refusalForError returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others
+// may name a key or a path.
 func (p *Provider) refusalForError(ctx context.Context, response *http.Response, err error) *reply {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return newRefusal(http.StatusGatewayTimeout, "the response exceeded this provider's time limit of %v: "+
+		return refusef(http.StatusGatewayTimeout, "the response exceeded this provider's time limit of %v: "+
 			"send a smaller request, or ask for a shorter response",
 			p.cfg.Timeout)
 	case err != nil:
 		p.cfg.Log.Warn("the backend is not responding", "error", err)
-		return newRefusal(http.StatusBadGateway, "the provider's model is not responding")
+		return refusef(http.StatusBadGateway, "the provider's model is not responding")
 	case response.StatusCode == http.StatusOK:
 		return nil
 	case response.StatusCode == http.StatusBadRequest:
 		text, _ := io.ReadAll(io.LimitReader(response.Body, replyBytesMax/4))
-		return newRefusal(http.StatusBadRequest, "the provider's model rejected the request: %s", text)
+		return refusef(http.StatusBadRequest, "the provider's model rejected the request: %s", text)
 	}
-	return newRefusal(http.StatusBadGateway, "the provider's model returned status %d", response.StatusCode)
+	return refusef(http.StatusBadGateway, "the provider's model returned status %d", response.StatusCode)
 }
 
 func hasEvents(response *http.Response) bool {
 	return strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
-// relayResponse passes a backend's answer on as it arrives, and returns what it has sent.
+// relayResponse passes a backend's response on as it arrives, and returns what it has sent.
 func relayResponse(s network.Stream, response *http.Response) (sent []byte, err error) {
 	err = write(s, reply{Status: http.StatusOK, Events: hasEvents(response)})
 	for buffer := make([]byte, partBytesMax); err == nil; {

@@ -15,13 +15,13 @@ import (
 // TemplateTokensMax is how many tokens a provider may add to a prompt.
 const TemplateTokensMax = 2048
 
-// Tariff says what answers cost. Both ends apply it to the same bytes, so they get the same amounts. All amounts in
+// Tariff says what responses cost. Both ends apply it to the same bytes, so they get the same amounts. All amounts in
 // this package are in millionths of a credit. The zero value is free.
 type Tariff struct {
 	PayTo     string `cbor:"1,keyasint,omitempty"` // an owner
 	Input     int64  `cbor:"2,keyasint,omitempty"` // for a million tokens
 	Output    int64  `cbor:"3,keyasint,omitempty"` // for a million tokens
-	OutputMax int64  `cbor:"4,keyasint,omitempty"` // tokens of one answer
+	OutputMax int64  `cbor:"4,keyasint,omitempty"` // tokens of one response
 }
 
 // NewTariff returns the tariff with prices that [models.CheckCredits] accepts. Without a payee, it is free.
@@ -29,10 +29,10 @@ func NewTariff(payTo string, creditsPerMillion []float64, outputMax int64) Tarif
 	if payTo == "" {
 		return Tariff{}
 	}
-	return Tariff{payTo, toMicroCredits(creditsPerMillion[0]), toMicroCredits(creditsPerMillion[1]), outputMax}
+	return Tariff{payTo, toMicro(creditsPerMillion[0]), toMicro(creditsPerMillion[1]), outputMax}
 }
 
-func toMicroCredits(credits float64) int64 { return int64(math.Round(credits * market.Credit)) }
+func toMicro(credits float64) int64 { return int64(math.Round(credits * market.Credit)) }
 
 // Prices returns the value of credits_per_million in models.yaml.
 func (t Tariff) Prices() string {
@@ -45,12 +45,12 @@ func (t Tariff) isWithin(agreed Tariff) bool {
 		t.OutputMax <= agreed.OutputMax
 }
 
-// maxCost returns the most that the answer to a request can cost.
+// maxCost returns the most that the response to a request can cost.
 func (t Tariff) maxCost(request *dialect.Request) int64 {
 	return t.priceTokens(request, math.MaxInt64, responseBytesMax)
 }
 
-// cost returns what an answer costs, or the part of it that was sent. A token has at least one byte.
+// cost returns what a response costs, or the part of it that was sent. A token has at least one byte.
 func (t Tariff) cost(request *dialect.Request, events bool, sent []byte) int64 {
 	if t.PayTo == "" || len(sent) == 0 {
 		return 0
@@ -59,7 +59,7 @@ func (t Tariff) cost(request *dialect.Request, events bool, sent []byte) int64 {
 	response := reply{Status: http.StatusOK, Events: events}.toHTTPResponse(io.NopCloser(bytes.NewReader(sent)))
 	defer response.Body.Close()
 
-	// The counts are valid also for an answer that broke off.
+	// The counts are valid also for a response that broke off.
 	seen, _ := dialect.Relay(nobody{}, response, request, nil)
 	return t.priceTokens(request, seen.Input+seen.Cached, min(seen.Output, int64(len(sent))))
 }
@@ -76,7 +76,7 @@ func (t Tariff) priceTokens(request *dialect.Request, input, output int64) int64
 	return (max(input, 0)*t.Input + max(output, 0)*t.Output + million - 1) / million
 }
 
-// nobody receives an answer that is only counted.
+// nobody receives a response that is only counted.
 type nobody struct{}
 
 func (nobody) Header() http.Header         { return http.Header{} }

@@ -46,7 +46,7 @@ func (tx *Tx) queryPending(where string, args ...any) (all []Pending) {
 	return all
 }
 
-// responsesKept is how many answers the store remembers. A call has two: one before it runs, and one for its result.
+// responsesKept is how many responses the store remembers. A call has two: one before it runs, and one for its result.
 const responsesKept = 40_000
 
 // Response is what an integration was told. It shows that a repeated message is recorded already.
@@ -96,7 +96,7 @@ func (tx *Tx) checkTurns() {
 	}
 }
 
-// PutTurn replaces the newest turn of its session.
+// PutTurn replaces the latest turn of its session.
 func (tx *Tx) PutTurn(turn *Turn) {
 	// The row stays for ever, because a session can be resumed. So it keeps only what the next turn needs.
 	if turn.Over {

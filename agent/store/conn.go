@@ -172,7 +172,7 @@ func (s *Store) disconnect() {
 func (s *Store) connect() error {
 	path := s.path()
 
-	// SQLite would open a named pipe, and block until the agent CLI goes on without an answer.
+	// SQLite would open a named pipe, and block until the agent CLI goes on without a response.
 	if journal, err := os.Lstat(path + suffixJournal); err == nil && !journal.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file: delete it", File+suffixJournal)
 	}
@@ -220,7 +220,7 @@ func (c *conn) configure(isSharedDir bool) error {
 	}
 
 	// A write-ahead log needs memory that all processes share, and two machines have none. The mode is stored in the
-	// file, so it also applies to the machine for which the folder is local.
+	// file, so it also applies to the machine for which the directory is local.
 	if isSharedDir {
 		tx.exec("PRAGMA journal_mode = DELETE")
 	}
@@ -236,7 +236,7 @@ func (c *conn) configure(isSharedDir bool) error {
 }
 
 // checkSchema fails the transaction if another program has changed the tables. A trigger could drop records silently.
-// Like a view, it could also run until the agent CLI goes on without an answer.
+// Like a view, it could also run until the agent CLI goes on without a response.
 func (tx *Tx) checkSchema() {
 	// A connection reads the tables' definitions again only if this number changes.
 	version := tx.queryRow("PRAGMA schema_version").number(0)
@@ -335,7 +335,8 @@ func codeOf(err error) int {
 	return 0
 }
 
-// classifyError turns an error of SQLite into one that callers can test for. It notes if another program has locked the file.
+// classifyError turns an error of SQLite into one that callers can test for. It notes if another program has locked the
+// file.
 func (s *Store) classifyError(err error) error {
 	switch code := codeOf(err); {
 	case code == sqlite3.SQLITE_CORRUPT || code == sqlite3.SQLITE_NOTADB:
@@ -349,7 +350,7 @@ func (s *Store) classifyError(err error) error {
 	return fmt.Errorf("%s: %w", s.path(), err)
 }
 
-// hasNoRoom reports whether the disk of a folder is full. For some files, SQLite reports that only as an I/O error.
+// hasNoRoom reports whether the disk of a directory is full. For some files, SQLite reports that only as an I/O error.
 func hasNoRoom(dir string) bool {
 	const blocksMin = 16
 	var disk unix.Statfs_t

@@ -81,8 +81,8 @@ type Turn struct {
 	Unknown  int      `json:"unknown,omitempty"` // calls without a reported result
 	Denied   int      `json:"denied,omitempty"`
 	Withheld int      `json:"withheld,omitempty"`
-	Denials  []Denial `json:"denials,omitempty"` // the newest ones
-	Marks    []byte   `json:"marks,omitempty"`   // of the newest calls and edits
+	Denials  []Denial `json:"denials,omitempty"` // the latest ones
+	Marks    []byte   `json:"marks,omitempty"`   // of the latest calls and edits
 	Same     int      `json:"same,omitempty"`    // equal calls in a row
 
 	Allowed int64         `json:"allowed,omitempty"` // calls counted toward the budget, including running ones

@@ -57,7 +57,7 @@ func (tx *Tx) queryLines(clauses string, args ...any) (lines []storedLine) {
 	return lines
 }
 
-// linesBackward returns the valid lines, newest first.
+// linesBackward returns the valid lines, latest first.
 func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 	before := int64(math.MaxInt64)
 	for {
@@ -82,10 +82,10 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 	}
 }
 
-// Records returns the calls in the log, newest first, each with what its later lines add.
+// Records returns the calls in the log, latest first, each with what its later lines add.
 func (s *Store) Records() iter.Seq2[*LogLine, error] {
 	return func(yield func(*LogLine, error) bool) {
-		later := map[string][]*LogLine{} // by id, newest first
+		later := map[string][]*LogLine{} // by id, latest first
 		for line, err := range s.linesBackward {
 			if err != nil {
 				yield(nil, err)

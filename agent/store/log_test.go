@@ -84,7 +84,7 @@ func TestRecords_JoinsLinesAcrossPages(t *testing.T) {
 	}
 }
 
-// TestLog_KeepsOverlongLine makes a record that is too long for a log line, because of its folder's name.
+// TestLog_KeepsOverlongLine makes a record that is too long for a log line, because of its directory's name.
 func TestLog_KeepsOverlongLine(t *testing.T) {
 	const command = "rm -rf ~/Documents"
 	s := openStore(t, t.TempDir())

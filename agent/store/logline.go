@@ -67,7 +67,7 @@ type LogLine struct {
 	Millis     int64               `json:"took_ms,omitempty"` // time from the decision to the result
 	Ran        json.RawMessage     `json:"ran,omitempty"`     // input that ran, if another hook changed it
 	Response   *wire.ModelResponse `json:"answer,omitempty"`  // of a model
-	Failure    string              `json:"failure,omitempty"` // why the model gave no answer
+	Failure    string              `json:"failure,omitempty"` // why the model gave no response
 	Proofs     []Proof             `json:"proofs,omitempty"`
 
 	// Overruled is what this machine had decided about a call that the region then denied. The proof covers that.

@@ -48,7 +48,7 @@ func (i *Item) withoutStep() string {
 	return asJSON(&head)
 }
 
-// SpentOn returns what the items of a day have spent, also the submitted ones. Only the newest day is known.
+// SpentOn returns what the items of a day have spent, also the submitted ones. Only the latest day is known.
 func (tx *Tx) SpentOn(day string) budget.Amount {
 	var sum daySum
 	if !tx.readState(stateDay).decode(0, &sum) || sum.Day != day {
@@ -158,7 +158,7 @@ func (tx *Tx) PutPause(pause Pause) {
 }
 
 // rewriteTables is for an empty outbox. secure_delete overwrites a deleted row, but not a copy that SQLite left when it
-// moved the row to another page. Emptying a table overwrites all its pages. Only the newest chains are kept, because
+// moved the row to another page. Emptying a table overwrites all its pages. Only the latest chains are kept, because
 // the region knows where older sessions stand.
 const rewriteTables = `
 CREATE TEMP TABLE kept_pending AS SELECT * FROM pending ORDER BY rowid;

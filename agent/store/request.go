@@ -16,7 +16,7 @@ type RequestNote struct {
 	Withdrawn bool      `json:"withdrawn,omitempty"` // by the application, which the region does not know yet
 }
 
-// RequestNote returns the note about the call with an id. Notes are forgotten as answers are, and are then empty.
+// RequestNote returns the note about the call with an id. Notes are forgotten as responses are, and are then empty.
 func (tx *Tx) RequestNote(call string) (note RequestNote) {
 	_ = json.Unmarshal([]byte(tx.Response("request "+call).Summary), &note) // without a note, the call asks again
 

@@ -2,7 +2,7 @@ package store
 
 import "golang.org/x/sys/unix"
 
-// isShared reports whether another machine, or the host of a virtual one, may use a folder too.
+// isShared reports whether another machine, or the host of a virtual one, may use a directory too.
 func isShared(dir string) bool {
 	const virtualBox, lustre, gpfs = 0x786f4256, 0x0bd00bd0, 0x47504653
 

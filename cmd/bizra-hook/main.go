@@ -26,7 +26,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 		return relay.ExitBlocked // a hook with wrong options must not let calls run
 	}
 
-	// If a hook does not answer in time, the CLI runs the call. So block it before that.
+	// If a hook does not respond in time, the CLI runs the call. So block it before that.
 	late := time.AfterFunc(relay.ResponseTimeout, func() {
 		os.Exit(blockCall(errOut, fmt.Errorf("no response within %v", relay.ResponseTimeout)))
 	})
@@ -57,7 +57,7 @@ func write(a *relay.Response, out, errOut io.Writer) int {
 	return a.Code
 }
 
-// evaluateWithoutService runs `bizra-guard hook`, which contains all code that judges.
+// evaluateWithoutService runs `bizra-guard hook`, which contains all code that evaluates.
 func evaluateWithoutService(args []string, event io.Reader, out, errOut io.Writer) int {
 	self, err := os.Executable()
 	if err == nil {

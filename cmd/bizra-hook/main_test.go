@@ -37,7 +37,7 @@ func preToolUseEvent(call, command string) string {
 		command, call)
 }
 
-// runHook runs the program on an event and returns the processor time that it took.
+// runHook runs the program on an event and returns the CPU time that it took.
 func runHook(t testing.TB, program, event string, args ...string) (out, errOut string, code int, cpu time.Duration) {
 	t.Helper()
 	c := exec.Command(program, args...)
@@ -50,7 +50,7 @@ func runHook(t testing.TB, program, event string, args ...string) (out, errOut s
 	return o.String(), e.String(), c.ProcessState.ExitCode(), c.ProcessState.UserTime() + c.ProcessState.SystemTime()
 }
 
-// serveHooks answers the hooks of a home in this process, as the service does.
+// serveHooks serves the hooks of a home in this process, as the service does.
 func serveHooks(t testing.TB, home string) {
 	t.Helper()
 	h, err := homedir.Open(home)
@@ -96,7 +96,7 @@ func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 
 	program, home := buildPrograms(t), filepath.Join(t.TempDir(), "home")
 
-	// answer returns the decision about a call. A service that does not take it within a second counts as absent.
+	// decide returns the decision about a call. A service that does not take it within a second counts as absent.
 	// Without bizra-guard the call is then blocked, so the test waits for a call that the service takes.
 	served := false
 	decide := func(event string, args ...string) (out string) {
@@ -154,7 +154,7 @@ func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 }
 
 // BenchmarkPreToolUse measures the time that an agent CLI waits for a decision: a whole process, with a service and
-// without. The processor time is that of the process and its children, without the service.
+// without. The CPU time is that of the process and its children, without the service.
 func BenchmarkPreToolUse(b *testing.B) {
 	program := buildPrograms(b)
 	for _, service := range []bool{true, false} {

@@ -42,7 +42,7 @@ func TestHelp_HasNoAngleBrackets(t *testing.T) {
 	}
 }
 
-// TestDocs_InstallerExamplesMatchCheck compares the table in docs/design/guard.md with the answers of `bizra check`.
+// TestDocs_InstallerExamplesMatchCheck compares the table in docs/design/guard.md with the verdicts of `bizra check`.
 func TestDocs_InstallerExamplesMatchCheck(t *testing.T) {
 	t.Setenv("BIZRA_HOME", t.TempDir())
 	rows := regexp.MustCompile("`(curl [^`]*)` \\| (asks|stops), by rule `(.*)`").FindAllStringSubmatch(string(must(os.ReadFile("../../docs/design/guard.md"))), -1)

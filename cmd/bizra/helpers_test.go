@@ -57,7 +57,7 @@ func writeFiles(t *testing.T, dir string, files map[string]string) {
 	}
 }
 
-// useEmptyHome gives the test a home folder without bizra, and returns it.
+// useEmptyHome gives the test a home directory without bizra, and returns it.
 func useEmptyHome(t *testing.T) string {
 	t.Helper()
 	home := t.TempDir()

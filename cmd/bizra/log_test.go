@@ -57,7 +57,7 @@ func TestLog_FitsTerminalWidth(t *testing.T) {
 	}
 }
 
-// TestLog_EscapesControlCharacters prints strings that an agent chose: a folder, a tool, a session.
+// TestLog_EscapesControlCharacters prints strings that an agent chose: a directory, a tool, a session.
 func TestLog_EscapesControlCharacters(t *testing.T) {
 	const bad = "a\x1b[8m\u202e\nb"
 	r := wire.Call{

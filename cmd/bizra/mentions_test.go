@@ -71,7 +71,8 @@ func isProse(text string) bool {
 }
 
 var (
-	// suggestedCommand matches a command that a message or a help text quotes, and the word that tells the user to run it.
+	// suggestedCommand matches a command that a message or a help text quotes, and the word that tells the user to run
+	// it.
 	suggestedCommand = regexp.MustCompile("(?i)(run )?(?:`bizra ([a-z][^`]*)`|\"bizra ([a-z][^\"]*)\")")
 	// bareCommand matches a command that a message has after a label or on a line of its own, without quotes.
 	bareCommand = regexp.MustCompile(`(?:  |\w: |\t)bizra [a-z]+`)

@@ -107,7 +107,7 @@ func (d *approvalFixture) get(path string) string {
 	return w.Body.String()
 }
 
-// submitForm sends the hidden fields of a page, as a browser does, and the passphrase. It returns the answer.
+// submitForm sends the hidden fields of a page, as a browser does, and the passphrase. It returns the response.
 func (d *approvalFixture) submitForm(id, shown string) string {
 	form := url.Values{"passphrase": {approverPassphrase}}
 	for _, m := range regexp.MustCompile(`type="hidden" name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(shown, -1) {

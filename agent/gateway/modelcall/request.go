@@ -56,10 +56,10 @@ type Response struct {
 
 	FirstToken time.Time // zero if none arrived
 
-	// Error is why there is no answer, such as "status 429". It goes only to the log, and must not quote a key.
+	// Error is why there is no response, such as "status 429". It goes only to the log, and must not quote a key.
 	Error        string
-	Interrupted  bool // the answer began, but the client or the backend broke it off
-	Truncated    bool // a limit of tokens cut the answer or the prompt
+	Interrupted  bool // the response began, but the client or the backend broke it off
+	Truncated    bool // a limit of tokens cut the response or the prompt
 	BadArguments bool // the arguments of a tool call are not valid JSON
 
 	// Receipt is a peer's signed receipt as JSON, or nil. The region keeps it as an erasable attachment, up to
@@ -92,7 +92,7 @@ func (r *Request) asCall() (*policy.Call, error) {
 	}, err
 }
 
-// countUsage returns the numbers and the flags of an answer.
+// countUsage returns the numbers and the flags of a response.
 func (r *Request) countUsage(a *Response) *wire.ModelResponse {
 	limited := func(n int64) int64 { return min(max(n, 0), countMax) }
 	facts := &wire.ModelResponse{
@@ -113,13 +113,14 @@ func (r *Request) countUsage(a *Response) *wire.ModelResponse {
 	return facts
 }
 
-// spentBy returns what an answer adds to the sums of its session and its owner. Cached input costs money, but does not
+// spentBy returns what a response adds to the sums of its session and its owner. Cached input costs money, but does not
 // count as tokens: a conversation is sent again with each turn.
 func spentBy(a *wire.ModelResponse) *budget.Amount {
 	return &budget.Amount{Tokens: a.InputTokens + a.OutputTokens, Cost: *cmp.Or(a.Cost, new(int64))}
 }
 
-// maxUsage returns what a call can use. Its input may be plain, cached or special, and any price may be the highest one.
+// maxUsage returns what a call can use. Its input may be plain, cached or special, and any price may be the highest
+// one.
 func (r *Request) maxUsage() (amount budget.Amount) {
 	for _, response := range []*Response{
 		{InputTokens: r.InputMax},

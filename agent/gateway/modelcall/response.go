@@ -89,8 +89,8 @@ func (t *Ticket) describe(current *homedir.Home, response *Response, facts *wire
 	return result
 }
 
-// receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its answer
-// too long to submit.
+// receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its
+// response too long to submit.
 const receiptEscapedMax = 160 << 10
 
 // textOf is like [record.NewText], but also takes a stream of events.

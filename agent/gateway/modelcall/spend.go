@@ -43,18 +43,18 @@ type reservations struct {
 type reservation struct {
 	session string
 	amount  budget.Amount
-	lostOn  string // day on which its answer could not be recorded
+	lostOn  string // day on which its response could not be recorded
 }
 
-// release ends a reservation, because the request did not leave or because the outbox has its answer.
+// release ends a reservation, because the request did not leave or because the outbox has its response.
 func (rs *reservations) release(id string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	delete(rs.open, id)
 }
 
-// settle follows each answer. If the outbox did not take it, so that its reservation is still open, what it used counts
-// until the day ends.
+// settle follows each response. If the outbox did not take it, so that its reservation is still open, what it used
+// counts until the day ends.
 func (rs *reservations) settle(id string, used budget.Amount) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -81,7 +81,7 @@ func (m *Meter) reserve(id string, request *Request, limits budget.Limits) error
 		return err
 	}
 
-	// No answer can move from its reservation to the sums during a transaction.
+	// No response can move from its reservation to the sums during a transaction.
 	var overLimit error
 	err := m.home.Store.View(func(tx *store.Tx) {
 		now := time.Now()
@@ -110,7 +110,8 @@ func (rs *reservations) add(id string, request *Request, limits, used budget.Lim
 	return nil
 }
 
-// sumReserved returns the sums of the reservations, in a session and in all. It forgets the lost answers of earlier days.
+// sumReserved returns the sums of the reservations, in a session and in all. It forgets the lost responses of earlier
+// days.
 func (rs *reservations) sumReserved(session, today string) (sums budget.Limits) {
 	for id, reserved := range rs.open {
 		if reserved.lostOn != "" && reserved.lostOn != today {
@@ -173,8 +174,8 @@ type regionSums struct {
 	Others budget.Amount `json:"others"` // of the owner's other agents
 }
 
-// ownerTotal returns the owner's sum of today, given this home's own. The region's count of this home matters only if it is
-// higher, for example because the outbox was deleted.
+// ownerTotal returns the owner's sum of today, given this home's own. The region's count of this home matters only if
+// it is higher, for example because the outbox was deleted.
 func (r *regionSums) ownerTotal(own budget.Amount, today string) budget.Amount {
 	if r.Day != today {
 		return own

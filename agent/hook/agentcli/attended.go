@@ -13,9 +13,9 @@ import (
 // AsksUser reports whether [Event.CanAsk] can be true for an event of the CLI.
 func (c *CLI) AsksUser() bool { return c.canAsk != nil }
 
-// CanAsk reports whether the CLI asks the user if the hook answers [effect.Ask]. In doubt it returns false, because an
-// unattended CLI treats this answer as a denial, or waits for ever (docs/agents/hooks.md). It also returns false if the
-// user told the CLI not to ask.
+// CanAsk reports whether the CLI asks the user if the hook responds with [effect.Ask]. In doubt it returns false,
+// because an unattended CLI treats this response as a denial, or waits for ever (docs/agents/hooks.md). It also returns
+// false if the user told the CLI not to ask.
 func (e *Event) CanAsk() bool {
 	c := Lookup(e.CLI)
 	return c != nil && c.canAsk != nil && c.canAsk(e)
@@ -24,7 +24,7 @@ func (e *Event) CanAsk() bool {
 const ancestorsMax = 7 // between the CLI and this process there may be a shell, wrappers of the CLI and bizra-hook
 
 // isAttended reports whether the CLI that started the hook runs on a terminal. The CLI does not tell its hooks,
-// so attended reads its command line and standard input from /proc. Without /proc, it returns false.
+// so isAttended reads its command line and standard input from /proc. Without /proc, it returns false.
 func isAttended(e *Event) bool {
 	const leadingWords = 4 // an interpreter and its options may come before the program
 	isCLI := func(arg string) bool { return strings.TrimSuffix(filepath.Base(arg), ".js") == e.CLI }
@@ -58,7 +58,7 @@ func readCommandLine(pid int) []string {
 	return strings.Split(string(line), "\x00")
 }
 
-// isUnattended reports whether an option makes a CLI answer a single prompt or serve an editor.
+// isUnattended reports whether an option makes a CLI handle a single prompt or serve an editor.
 func isUnattended(arg string) bool {
 	name, _, _ := strings.Cut(arg, "=")
 	return slices.Contains([]string{"-p", "--prompt", "--acp", "--experimental-acp", "--server"}, name)

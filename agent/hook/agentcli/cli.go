@@ -49,12 +49,12 @@ type CLI struct {
 	afterInstall   func(p *Plan, ctx context.Context) error                // completes or refuses a plan
 	afterUninstall func(p *Plan) error                                     // completes a plan
 	memoryServer   func(c *CLI, env Env, program, args string) serverEntry // required; see [standardServer]
-	sandbox        func(c *CLI, env Env, folder string) Sandbox
+	sandbox        func(c *CLI, env Env, dir string) Sandbox
 
-	// Events and answers.
+	// Events and responses.
 	sent           func(eventSigns) bool // recognizes an event of this CLI
 	canAsk         func(*Event) bool
-	adjustResponse func(*output) // changes an answer from the format of Claude Code
+	adjustResponse func(*output) // changes a response from the format of Claude Code
 	replayable     bool          // package hook can read its transcripts
 
 	// transcriptOf returns the path of a session's transcript, if the events of tool calls lack it.
@@ -87,7 +87,7 @@ func UserEnv() (Env, error) {
 	return Env{Home: home, Getenv: os.Getenv}, err
 }
 
-// dirFromVariable returns the folder in a variable, otherwise a folder in the user's home.
+// dirFromVariable returns the directory in a variable, otherwise a directory in the user's home.
 func (e Env) dirFromVariable(variable string, otherwise ...string) string {
 	if dir := e.get(variable); dir != "" {
 		return dir
@@ -126,8 +126,8 @@ func Names() string {
 	return strings.Join(names, ", ")
 }
 
-// Find returns the CLIs that a user has: those on the PATH, and those with a settings folder. Editors and other shells
-// may run a CLI that is not on this PATH, so a settings folder is enough.
+// Find returns the CLIs that a user has: those on the PATH, and those with a settings directory. Editors and other
+// shells may run a CLI that is not on this PATH, so a settings directory is enough.
 func Find(env Env) []*CLI {
 	return slices.DeleteFunc(All(), func(c *CLI) bool {
 		_, err := c.Program()
@@ -149,7 +149,7 @@ func TranscriptDirs(env Env) []string {
 	return dirs
 }
 
-// settingsDir returns the folder with the user's settings.
+// settingsDir returns the directory with the user's settings.
 func (c *CLI) settingsDir(env Env) string { return c.DirIn(env.Home, env.get) }
 
 // userSettingsPath returns the file in which most CLIs have the user's settings.
@@ -173,8 +173,8 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// SettingsFiles returns the paths of the settings that apply in a folder: those of the user, of the machine, of the
-// folder and of each folder above it. Most of them do not exist, and some are folders.
+// SettingsFiles returns the paths of the settings that apply in a directory: those of the user, of the machine, of the
+// directory and of each directory above it. Most of them do not exist, and some are directories.
 func (c *CLI) SettingsFiles(env Env, dir string) []string {
 	files := []string{filepath.Join(c.settingsDir(env), c.UserHook)}
 	for _, name := range c.UserSettings {

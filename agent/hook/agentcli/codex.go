@@ -61,7 +61,7 @@ func codexSandbox(c *CLI, env Env, dir string) Sandbox {
 	s := settings{}
 	s.read(filepath.Join(machine, "config.toml"), filepath.Join(c.settingsDir(env), "config.toml"))
 
-	// Codex reads the settings of a project only if the user trusts it. The nearest folder with a level decides.
+	// Codex reads the settings of a project only if the user trusts it. The nearest directory with a level decides.
 	var projectFiles []string
 	for at := dir; at != filepath.Dir(at); at = filepath.Dir(at) {
 		projectFiles = slices.Insert(projectFiles, 0, filepath.Join(at, ".codex", "config.toml"))
@@ -165,7 +165,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	return do(s, hooks)
 }
 
-// call sends a request and waits for its answer. result may be nil.
+// call sends a request and waits for its response. result may be nil.
 func (s *codexServer) call(method string, params, result any) error {
 	s.id++
 	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
@@ -228,11 +228,11 @@ func (p *Plan) hookCommands() (all []string) {
 	return all
 }
 
-// projectDir returns a folder where the planned settings apply.
+// projectDir returns a directory where the planned settings apply.
 func (p *Plan) projectDir() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) }
 
-// isTrustedByCodex reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true, because it
-// could not change anything then.
+// isTrustedByCodex reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true,
+// because it could not change anything then.
 func (p *Plan) isTrustedByCodex(ctx context.Context) bool {
 	runs := true
 	_ = p.withCodex(ctx, func(_ *codexServer, hooks []codexHook) error {

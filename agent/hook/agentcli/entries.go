@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// timeoutSeconds is how long a CLI waits for the hook. The hook answers within [relay.ResponseTimeout].
+// timeoutSeconds is how long a CLI waits for the hook. The hook responds within [relay.ResponseTimeout].
 const timeoutSeconds = 30
 
 type entry struct {

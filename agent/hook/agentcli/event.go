@@ -31,7 +31,7 @@ const (
 	TurnEnd      Kind = "turn-end"
 	SubagentEnd  Kind = "subagent-end"
 	SessionEnd   Kind = "session-end"
-	Other        Kind = "other" // needs no answer
+	Other        Kind = "other" // needs no response
 )
 
 // Event is an event that an agent CLI sends to its hook.

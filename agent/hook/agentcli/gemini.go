@@ -34,7 +34,7 @@ const geminiManifest = `{
 }
 `
 
-// geminiExtension makes the user's hook an extension. In a folder that the user does not trust, Gemini CLI runs no
+// geminiExtension makes the user's hook an extension. In a directory that the user does not trust, Gemini CLI runs no
 // other hooks.
 func geminiExtension(c *CLI, h Hook, path string) ([]Change, error) {
 	if h.Managed || h.Project != "" {

@@ -17,13 +17,13 @@ type Hook struct {
 	Env     Env
 	Program string // absolute path of bizra-hook
 	Home    string // the hook's home; "" means ~/.bizra
-	// Project is a project folder whose settings get the hook. If it is "", the user's settings get it, which apply in
-	// every folder.
+	// Project is a project directory whose settings get the hook. If it is "", the user's settings get it, which apply
+	// in every directory.
 	Project string
 	Managed bool // use the settings for all users of this machine; this needs root
 }
 
-// programMark occurs in every command of the hook, in whatever folder the program is.
+// programMark occurs in every command of the hook, in whatever directory the program is.
 const programMark = "bizra-hook"
 
 // missingText is for the agent if the hook is missing or crashes. The program bizra may be missing too, so the text

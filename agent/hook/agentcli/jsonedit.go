@@ -29,8 +29,8 @@ var (
 	jsonTrailingCommas = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|[{\[]\s*,|(,)\s*[}\]]`)
 )
 
-// blankMatches replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the
-// position of the first match, or -1.
+// blankMatches replaces each match of the pattern's group with spaces, so that all positions stay the same. first is
+// the position of the first match, or -1.
 func blankMatches(text string, pattern *regexp.Regexp) (blanked string, first int) {
 	b := []byte(text)
 	first = -1

@@ -33,7 +33,7 @@ type edit struct {
 }
 
 // FindMCPClients reads the settings of the clients that have any. program is the absolute path of bizra, and home is
-// its folder.
+// its directory.
 func FindMCPClients(env Env, program, home string) (found []*MCPClient) {
 	config := env.dirFromVariable("XDG_CONFIG_HOME", ".config")
 	if runtime.GOOS == "darwin" {

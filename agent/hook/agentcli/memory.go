@@ -11,7 +11,7 @@ import (
 )
 
 // SetMemory adds `bizra memory serve` to the MCP servers in the user's settings, or removes it. program is the absolute
-// path of bizra, and home is its folder. It changes no other server, also none of the same name.
+// path of bizra, and home is its directory. It changes no other server, also none of the same name.
 func (c *CLI) SetMemory(env Env, program, home string, on bool) error {
 	args := `"memory", "serve", "--agent", ` + encode(c.Agent) + `, "--data-dir", ` + encode(home)
 	server := c.memoryServer(c, env, encode(program), args)

@@ -87,7 +87,7 @@ func (p *Plan) Apply(ctx context.Context) error {
 	return nil
 }
 
-// apply writes or deletes the file. It also deletes the folders below root that become empty.
+// apply writes or deletes the file. It also deletes the directories below root that become empty.
 func (c *Change) apply(root string) error {
 	if c.isEmpty() {
 		return nil
@@ -144,14 +144,14 @@ func readSettingsFile(path string) (string, error) {
 	return string(text), err
 }
 
-// removeFile removes a file, and folders below root that become empty.
+// removeFile removes a file, and directories below root that become empty.
 func removeFile(path, root string) error {
 	if err := os.Remove(path); err != nil {
 		return err
 	}
 	for dir := filepath.Dir(path); strings.HasPrefix(dir, root+string(filepath.Separator)); dir = filepath.Dir(dir) {
 		if os.Remove(dir) != nil {
-			break // the folder is not empty
+			break // the directory is not empty
 		}
 	}
 	return nil //nolint:nilerr // see above

@@ -15,7 +15,7 @@ type Refuser string
 
 // The values of [Refuser].
 const (
-	ByPerson Refuser = "person" // the user answered "No"
+	ByPerson Refuser = "person" // the user chose "No"
 	ByCLI    Refuser = "cli"    // the CLI's own permissions, such as in a session without a user
 )
 

@@ -31,7 +31,7 @@ type Response struct {
 	Warning string // for the user
 }
 
-// output is an answer in JSON. Gemini CLI reads decision and reason from the outer object, the other CLIs from
+// output is a response in JSON. Gemini CLI reads decision and reason from the outer object, the other CLIs from
 // Specific.
 type output struct {
 	Decision effect.Verdict `json:"decision,omitempty"`
@@ -47,7 +47,7 @@ type specific struct {
 	Context  string         `json:"additionalContext,omitempty"`
 }
 
-// Write writes the answer in the format of the event's CLI and returns the exit code. If a denial cannot be written,
+// Write writes the response in the format of the event's CLI and returns the exit code. If a denial cannot be written,
 // the exit code blocks the call.
 func (a *Response) Write(e *Event, out, errOut io.Writer) int {
 	o := a.toOutput(e)

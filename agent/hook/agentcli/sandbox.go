@@ -20,7 +20,7 @@ type Sandbox struct {
 	Advice string // how to switch it on; "" if it is on
 }
 
-// Sandbox reads whether the CLI's own sandbox is on in a folder.
+// Sandbox reads whether the CLI's own sandbox is on in a directory.
 func (c *CLI) Sandbox(env Env, dir string) Sandbox {
 	if c.sandbox == nil {
 		return Sandbox{Text: "not supported", Advice: "run it in a container or as a different user"}

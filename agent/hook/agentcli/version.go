@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	parentDirsMax   = 5       // most folders between a program and its package.json
+	parentDirsMax   = 5       // most directories between a program and its package.json
 	packageBytesMax = 1 << 20 // of a package.json
 
 	versionsKeptFor = 10 * time.Second // short, because the system reuses process ids

@@ -31,7 +31,7 @@ func readAnthropic(r *request) (a asked) {
 	return a
 }
 
-// writeAnthropic answers in the Messages API with the calls, or with the final text if there are none.
+// writeAnthropic responds in the Messages API with the calls, or with the final text if there are none.
 func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 	blocks := []object{{"type": "text", "text": done}}
 	stop := "end_turn"
@@ -39,7 +39,8 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		blocks = nil
 		stop = "tool_use"
 		for _, c := range calls {
-			blocks = append(blocks, object{"type": "tool_use", "id": s.newID("toolu_"), "name": c.Tool, "input": c.Input})
+			blocks = append(blocks,
+				object{"type": "tool_use", "id": s.newID("toolu_"), "name": c.Tool, "input": c.Input})
 		}
 	}
 

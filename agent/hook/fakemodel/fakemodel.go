@@ -59,8 +59,8 @@ type message struct {
 	text  string
 }
 
-// nextCalls returns the calls of the current turn. The number of the turn is the number of the model's messages since the
-// last prompt with a plan.
+// nextCalls returns the calls of the current turn. The number of the turn is the number of the model's messages since
+// the last prompt with a plan.
 func nextCalls(conversation []message) []Call {
 	var plan Plan
 	turn := 0
@@ -152,10 +152,10 @@ type asked struct {
 	conversation []message
 	hasTools     bool     // requests without tools ask for a title or a summary
 	results      []string // of the last tool calls
-	wantsJSON    bool     // Gemini: the CLI itself asks for an answer in JSON
+	wantsJSON    bool     // Gemini: the CLI itself asks for a response in JSON
 }
 
-// ServeHTTP answers requests of a CLI.
+// ServeHTTP serves requests of a CLI.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch is := func(suffix string) bool { return strings.HasSuffix(r.URL.Path, suffix) }; {
 	case is("/models"):
@@ -179,7 +179,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// respond answers a request in the format of one API.
+// respond serves a request in the format of one API.
 func (s *Server) respond(
 	w http.ResponseWriter,
 	r *http.Request,

@@ -41,7 +41,7 @@ func readResponses(r *request) (a asked) {
 	return a
 }
 
-// writeResponses answers in the Responses API with the calls, or with the final text if there are none.
+// writeResponses responds in the Responses API with the calls, or with the final text if there are none.
 func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Call) {
 	var out []object
 	for _, c := range calls {

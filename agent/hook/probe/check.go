@@ -18,11 +18,11 @@ import (
 
 // The values of [Result.How].
 const (
-	Ran  = "ran"  // the CLI ran and its answer shows the result
+	Ran  = "ran"  // the CLI ran and its response shows the result
 	Read = "read" // the CLI could not run, so the result comes from its settings
 )
 
-// Result says whether a CLI runs the hook in a folder.
+// Result says whether a CLI runs the hook in a directory.
 type Result struct {
 	Guarded bool
 	How     string
@@ -33,8 +33,8 @@ type Result struct {
 // SessionTimeout limits a session. The first start of a CLI may be slow.
 const SessionTimeout = 90 * time.Second
 
-// Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI
-// cannot run, Check reads its settings instead.
+// Check runs a CLI in a directory with the user's settings, and reports whether it runs the hook and obeys it. If the
+// CLI cannot run, Check reads its settings instead.
 func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, dir string) Result {
 	result := Result{How: Ran}
 	plan, err := cli.PlanInstall(ctx, hook)
@@ -111,7 +111,8 @@ var hooksOff = regexp.MustCompile(`"disableAllHooks"\s*:\s*true|"allowManagedHoo
 	`\ballow_managed_hooks_only\s*=\s*true|` +
 	`\b(codex_)?hooks\s*=\s*false|"hooksConfig"\s*:\s*\{[^}]*"(enabled"\s*:\s*false|disabled")[^}]*\}`)
 
-// FindDisablingSetting looks for a setting that can turn hooks off in a folder. It returns the file and the setting, or "".
+// FindDisablingSetting looks for a setting that can turn hooks off in a directory. It returns the file and the setting,
+// or "".
 func FindDisablingSetting(c *agentcli.CLI, env agentcli.Env, dir string) string {
 	for _, path := range c.SettingsFiles(env, dir) {
 		text, err := os.ReadFile(path) //nolint:gosec // settings of the user's CLI

@@ -23,7 +23,7 @@ type Session struct {
 	Model   string // URL of the fake model
 	Dir     string // working directory
 	Prompt  string
-	Resume  bool     // continue the last session of this folder
+	Resume  bool     // continue the last session of this directory
 	Once    bool     // do not save the session, if the CLI supports that
 	Env     []string // additional variables, such as another HOME
 	Args    []string // additional arguments

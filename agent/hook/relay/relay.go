@@ -100,7 +100,7 @@ func Forward(dir string, c Caller, event []byte) (*Response, error) {
 // filesystemIdentity returns a text that differs between processes that see different files: those of other users or in
 // containers.
 func filesystemIdentity() string {
-	home, _ := os.UserHomeDir()                   // without a home folder, both sides have ""
+	home, _ := os.UserHomeDir()                   // without a home directory, both sides have ""
 	mounts, _ := os.Readlink("/proc/self/ns/mnt") // only on Linux; elsewhere all processes see the same files
 	return protocol + "\n" + filepath.Clean(home) + "\n" + mounts
 }

@@ -19,7 +19,7 @@ const (
 // Handler responds to an event.
 type Handler func(ctx context.Context, c Caller, event []byte) Response
 
-// Serve answers the hooks of a home until the context ends. It finishes events that it has accepted.
+// Serve serves the hooks of a home until the context ends. It finishes events that it has accepted.
 func Serve(ctx context.Context, l net.Listener, handle Handler) {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // this ends Accept
 	defer stop()
@@ -46,13 +46,13 @@ func Serve(ctx context.Context, l net.Listener, handle Handler) {
 		calls.Go(func() {
 			defer func() { <-free }()
 			defer conn.Close()
-			_ = handleConnection(context.WithoutCancel(ctx), conn, handle) // the hook notices an error, and judges by itself
+			_ = handleConnection(context.WithoutCancel(ctx), conn, handle) // on an error, the hook evaluates by itself
 		})
 	}
 }
 
-// handleConnection answers one event. A panic ends only the connection, because the same process may be the region's voter.
-// The hook then evaluates by itself, where the same panic blocks the call.
+// handleConnection responds to one event. A panic ends only the connection, because the same process may be the
+// region's voter. The hook then evaluates by itself, where the same panic blocks the call.
 func handleConnection(ctx context.Context, conn net.Conn, handle Handler) (err error) {
 	defer func() {
 		if recover() != nil {

@@ -8,11 +8,11 @@ import (
 	"strconv"
 )
 
-// A connection has a request, a byte with which the service accepts it, and an answer. Requests and answers consist of
-// fields: four bytes with the length, then the contents.
+// A connection has a request, a byte with which the service accepts it, and a response. Requests and responses consist
+// of fields: four bytes with the length, then the contents.
 
 const (
-	protocol = "bizra-hook 1" // programs of different versions do not answer each other
+	protocol = "bizra-hook 1" // programs of different versions do not respond to each other
 	taken    = "!"
 
 	// EventBytesMax is the largest event for the service. Larger ones are rare and would need much memory.
@@ -51,7 +51,7 @@ func readRequest(from io.Reader) (*request, error) {
 func writeFields(w io.Writer, fields ...[]byte) error {
 	var all []byte
 	for _, f := range fields {
-		all = binary.BigEndian.AppendUint32(all, uint32(len(f))) //nolint:gosec // events and answers are bounded
+		all = binary.BigEndian.AppendUint32(all, uint32(len(f))) //nolint:gosec // events and responses are bounded
 		all = append(all, f...)
 	}
 	_, err := w.Write(all)

@@ -78,12 +78,12 @@ func CallWithSecret(t *testing.T, tool, input, value string) *policy.Call {
 // SkipsCheck is a command for which the default rule check-skipped requires approval.
 const SkipsCheck = "git commit --no-verify -m x"
 
-// MakeTwoProjects returns two repositories side by side. The first has a folder, a link to the second, and a repository
-// of its own.
+// MakeTwoProjects returns two repositories side by side. The first has a directory, a link to the second, and a
+// repository of its own.
 func MakeTwoProjects(t *testing.T) (shop, other string) {
 	t.Helper()
 	root, err := filepath.EvalSymlinks(t.TempDir())
-	t.Setenv("HOME", root) // the guard does not ask about a repository in a temporary folder
+	t.Setenv("HOME", root) // the guard does not ask about a repository in a temporary directory
 	shop, other = root+"/shop", root+"/other"
 	noError(t, err,
 		os.MkdirAll(shop+"/.git", homefile.DirMode),
@@ -94,7 +94,7 @@ func MakeTwoProjects(t *testing.T) (shop, other string) {
 	return shop, other
 }
 
-// CommandIn returns a shell command that runs in a folder, from an integration that can ask a person.
+// CommandIn returns a shell command that runs in a directory, from an integration that can ask a person.
 func CommandIn(t *testing.T, agent, dir, command string) *policy.Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// deniedTool returns the name for the denied calls of this request's answer. Pydantic AI gives up if the same tool
+// deniedTool returns the name for the denied calls of this request's response. Pydantic AI gives up if the same tool
 // fails in two turns, so the name has a higher number than the last one in the conversation.
 func (r *Request) deniedTool() string {
 	at := bytes.LastIndex(r.Body, []byte(DeniedTool))
@@ -27,7 +27,7 @@ func (r *Request) deniedTool() string {
 // Denial is a call that the client did not receive, because of [Request.HideDenials].
 type Denial struct {
 	ID, Reason string
-	Withheld   bool // the client received nothing of the answer that had this call
+	Withheld   bool // the client received nothing of the response that had this call
 }
 
 // CanHideDenials reports whether [Request.HideDenials] may be set.
@@ -35,12 +35,13 @@ func (r *Request) CanHideDenials() bool {
 	return (r.API == Chat || r.API == Responses) && r.Choices == 1 && r.conversation().startsWith('[')
 }
 
-// HasStoredHistory reports whether the backend has the earlier turns, so that the request has only the newest.
+// HasStoredHistory reports whether the backend has the earlier turns, so that the request has only the latest.
 func (r *Request) HasStoredHistory() bool {
 	return r.doc.get("previous_response_id").isPresent() || r.doc.get("conversation").isPresent()
 }
 
-// FirstMessageDigest returns a digest of the user's first message. It tells conversations apart if their calls have the same ids.
+// FirstMessageDigest returns a digest of the user's first message. It tells conversations apart if their calls have the
+// same ids.
 func (r *Request) FirstMessageDigest() (digest [sha256.Size]byte) {
 	for message := range r.conversation().items() {
 		if message.get("role").text() == "user" {
@@ -64,7 +65,7 @@ func (r *Request) denialMessages(d Denial) (made, result []byte) {
 	return marshal(function), marshal(object{"type": "function_call_output", "call_id": d.ID, "output": d.Reason})
 }
 
-// WithDenials returns the request that follows a withheld answer: the conversation goes on with the denied calls.
+// WithDenials returns the request that follows a withheld response: the conversation goes on with the denied calls.
 func (r *Request) WithDenials(denials []Denial) *Request {
 	// A backend has added the input and the calls to a named conversation already.
 	onlyResults := r.doc.get("conversation").isPresent()
@@ -152,7 +153,8 @@ func (r *Request) withoutCall(before, after []byte) (kept, rest []byte) {
 	return nil, nil
 }
 
-// WriteText answers a request that [Request.CanHideDenials] with a text, or ends the stream that has begun with it.
+// WriteText sends a text in response to a request that [Request.CanHideDenials], or ends the stream that has begun with
+// it.
 func WriteText(w http.ResponseWriter, req *Request, text string) {
 	response := object{"id": DeniedTool, "model": req.Model}
 	var events []byte

@@ -30,7 +30,7 @@ func (v value) withOwnFault() value {
 	return v
 }
 
-// History returns the newest texts of the conversation, the oldest first. It leaves out what the model wrote.
+// History returns the latest texts of the conversation, the oldest first. It leaves out what the model wrote.
 func (r *Request) History() []Text {
 	own := Request{API: r.API, doc: r.doc.withOwnFault()}
 	read := history{calls: map[string]ToolCall{}}

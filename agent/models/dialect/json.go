@@ -145,8 +145,8 @@ func (v value) require(ok bool, fault string) {
 	}
 }
 
-// withField returns the text of an object in which a field is replaced or added. All other bytes stay. It also replaces the
-// fields whose name differs only in case, so that no parser finds another value.
+// withField returns the text of an object in which a field is replaced or added. All other bytes stay. It also replaces
+// the fields whose name differs only in case, so that no parser finds another value.
 func (v value) withField(name string, raw []byte) []byte {
 	var text []byte
 	done := 0

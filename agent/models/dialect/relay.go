@@ -38,22 +38,22 @@ type Response struct {
 	Extras Extras
 
 	Estimated  bool      // the backend did not report all of the usage, or reported counts of unknown meaning
-	Started    bool      // the client has received something, so no other backend may answer
-	Complete   bool      // the backend sent the answer to its end
+	Started    bool      // the client has received something, so no other backend may respond
+	Complete   bool      // the backend sent the response to its end
 	Truncated  bool      // the model stopped at a limit of tokens
 	PromptCut  bool      // the backend counted fewer tokens than the prompt has words, so it has dropped a part
 	FirstToken time.Time // zero if none came
 	Body       []byte    // as the backend sent it
-	Failure    []byte    // the backend's error as JSON, if it sent one in place of the answer or in the stream
+	Failure    []byte    // the backend's error as JSON, if it sent one in place of the response or in the stream
 
 	Calls        []ToolCall
 	InvalidCalls int // calls whose arguments are not JSON
 }
 
-// Relay passes a backend's answer with status 200 to the client, with its headers. The caller removes the headers that
-// must not pass, closes the body, and deals with any other status. With a nil evaluate, tool calls pass like text.
+// Relay passes a backend's response with status 200 to the client, with its headers. The caller removes the headers
+// that must not pass, closes the body, and deals with any other status. With a nil evaluate, tool calls pass like text.
 //
-// The Answer is valid even with an error. If it has not Started, w is untouched, and another backend may answer.
+// The Response is valid even with an error. If it has not Started, w is untouched, and another backend may respond.
 // Otherwise the client has received an error event. The error never has text from the backend.
 func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluate Evaluator) (Response, error) {
 	rel := &relay{
@@ -134,7 +134,7 @@ func (x *relay) flush() {
 	}
 }
 
-// isStream reports whether the answer consists of events. Some backends do not say so in their header.
+// isStream reports whether the response consists of events. Some backends do not say so in their header.
 func (x *relay) isStream() bool {
 	kind, _, _ := strings.Cut(x.from.Header.Get("Content-Type"), ";")
 	if strings.EqualFold(strings.TrimSpace(kind), eventStream) {
@@ -381,7 +381,7 @@ func (x *relay) reportHidden() {
 	x.request.HideDenials(denials, passed)
 }
 
-// WriteError answers with an error in the API's own format. For an unknown API, it uses OpenAI's.
+// WriteError responds with an error in the API's own format. For an unknown API, it uses OpenAI's.
 func WriteError(w http.ResponseWriter, api API, status int, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// API is a format of requests and answers. Its value is the name in proofs.
+// API is a format of requests and responses. Its value is the name in proofs.
 type API string
 
 // The APIs.
@@ -58,13 +58,13 @@ type Request struct {
 	// [Request.WithMaxTokens].
 	MaxTokens int64
 	Choices   int64 // at least 1
-	// Pinned is set if only the backend that answered earlier can continue: the request has signed thinking, or names a
-	// stored answer.
+	// Pinned is set if only the backend that responded earlier can continue: the request has signed thinking, or names
+	// a stored response.
 	Pinned  bool
-	Results []ToolResult // those that follow the model's last turn; at most as many as an answer has calls
+	Results []ToolResult // those that follow the model's last turn; at most as many as a response has calls
 
 	// If HideDenials is set, [Relay] removes denied calls instead of replacing them. It reports them and the ids of the
-	// other calls before the client gets any. If no call passes, it withholds the rest of the answer, and the caller
+	// other calls before the client gets any. If no call passes, it withholds the rest of the response, and the caller
 	// must continue with [Request.WithDenials] or [WriteText].
 	HideDenials func(denials []Denial, passed []string)
 
@@ -104,8 +104,8 @@ func Read(api API, body []byte) (*Request, error) {
 	case !model.startsWith('"') || r.Model == "":
 		return nil, fmt.Errorf("the request does not specify a model: set %q", "model")
 	case background.isPresent() && !background.startsWith('f'):
-		// The cost of an answer that is made in the background would be unknown. A client that would poll for it gets
-		// the finished answer instead.
+		// The cost of a response that is made in the background would be unknown. A client that would poll for it gets
+		// the finished response instead.
 		return r.WithMember("background", false), nil
 	}
 
@@ -160,14 +160,14 @@ func hasHostedShell(tools value) (hosted bool) {
 	return hosted
 }
 
-// NewUnparsed returns a request whose body may have any format, such as an upload. The body must not be edited, so model
-// must be that of its target.
+// NewUnparsed returns a request whose body may have any format, such as an upload. The body must not be edited, so
+// model must be that of its target.
 func NewUnparsed(api API, model string, body []byte) *Request {
 	return &Request{API: api, Model: model, Body: body, Choices: 1, doc: parse([]byte("{}"))}
 }
 
 // CheckConversation returns an error unless a body only stores a conversation, as in OpenAI's API. Mistral has the same
-// paths, but runs a model for other fields. That answer would be neither counted nor evaluated.
+// paths, but runs a model for other fields. That response would be neither counted nor evaluated.
 func CheckConversation(body []byte) error {
 	if len(body) == 0 {
 		return nil

@@ -15,20 +15,20 @@ import (
 // to the name.
 const DeniedTool = "denied_by_bizra"
 
-// Limits of one answer.
+// Limits of one response.
 const (
 	callsMax     = 128
 	piecesMax    = 1 << 18 // held events, and pieces of calls; each takes far more memory than its bytes
 	typeBytesMax = 128
 )
 
-// reader collects the usage and the tool calls of an answer. The backend may be hostile, and clients differ in how they
-// assemble a call. So the reader fails if a client could assemble one that is not evaluated.
+// reader collects the usage and the tool calls of a response. The backend may be hostile, and clients differ in how
+// they assemble a call. So the reader fails if a client could assemble one that is not evaluated.
 type reader struct {
 	Response
 	request *Request
 	stream  bool
-	passes  bool     // there is no judge
+	passes  bool     // there is no evaluator
 	held    [][]byte // events that the client has not received; the last one is being read
 
 	ended             bool  // the API's last event has come
@@ -37,11 +37,11 @@ type reader struct {
 	textBytes, pieces int64 // of the output, for an estimate
 
 	reported                      report
-	lastTextEvent, lastCountEvent int // the newest events with output, and with a count of it
+	lastTextEvent, lastCountEvent int // the latest events with output, and with a count of it
 
 	events    int
 	chunkKind string // the field "object" of the chunks of Chat that have calls
-	oddity    string // see [reader.expectCanonicalForm]
+	oddity    string // see [reader.expectUsualForm]
 
 	calls []*call
 	byKey map[string]*call // by the names that later events have for them
@@ -85,7 +85,7 @@ func (c *call) denialFunction() object {
 }
 
 func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
-	s.expectCanonicalForm(len(s.edits) < piecesMax, "the tool calls have too many fragments")
+	s.expectUsualForm(len(s.edits) < piecesMax, "the tool calls have too many fragments")
 	if !s.passes && s.oddity == "" {
 		s.edits = append(s.edits, edit{c, len(s.held) - 1, part, with})
 	}
@@ -98,9 +98,10 @@ func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
 	s.onDenial(c, s.held[len(s.held)-1], with)
 }
 
-// expectCanonicalForm notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips
-// one piece of a call runs other arguments than were evaluated, so an answer with such a form may have no call.
-func (s *reader) expectCanonicalForm(ok bool, oddity string) {
+// expectUsualForm notes a form that some clients skip, or count differently. That is harmless in a text. But a
+// client that skips one piece of a call runs other arguments than were evaluated, so a response with such a form may
+// have no call.
+func (s *reader) expectUsualForm(ok bool, oddity string) {
 	if !ok {
 		s.oddity = oddity
 	}
@@ -110,7 +111,7 @@ func (s *reader) expectCanonicalForm(ok bool, oddity string) {
 // be the only piece.
 func (s *reader) addPiece(c *call, piece value) {
 	if text := piece.text(); text != "" {
-		s.expectCanonicalForm(!c.closed && (piece.startsWith('"') || len(c.streamed) == 0),
+		s.expectUsualForm(!c.closed && (piece.startsWith('"') || len(c.streamed) == 0),
 			"a tool call fragment is not a string, or arrived after the call ended")
 		c.streamed = append(c.streamed, text...)
 		c.closed = !piece.startsWith('"')
@@ -178,7 +179,7 @@ func (s *reader) addText(v value) {
 	}
 }
 
-// read reads the data of an event, or a whole answer.
+// read reads the data of an event, or a whole response.
 func (s *reader) read(name string, data []byte) error {
 	doc := parse(data)
 	stated := doc.get("type").text()
@@ -197,7 +198,7 @@ func (s *reader) read(name string, data []byte) error {
 	}
 
 	if s.stream {
-		s.expectCanonicalForm(named && json.Valid(data), "an event is not valid JSON, or its name does not match its type")
+		s.expectUsualForm(named && json.Valid(data), "an event is not valid JSON, or its name does not match its type")
 	}
 	s.events++
 	if s.ended {
@@ -228,7 +229,7 @@ func (s *reader) readChat(doc value) {
 		at := choice.index()
 		choices++
 		// Many clients read only the first choice.
-		s.expectCanonicalForm(!s.stream || max(at+1, choices) <= s.request.Choices, "more choices than were requested")
+		s.expectUsualForm(!s.stream || max(at+1, choices) <= s.request.Choices, "more choices than were requested")
 
 		delta := choice.get("delta")
 		whole := choice.get("message")
@@ -255,7 +256,7 @@ func (s *reader) readChatMessage(doc, m value, choice int64, isDelta bool) {
 	legacy := m.get("function_call").unlessEmpty()
 	if s.stream && (calls.isPresent() || legacy.isPresent()) {
 		sameForm := isDelta && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text())
-		s.expectCanonicalForm(sameForm, "tool call chunks use different formats")
+		s.expectUsualForm(sameForm, "tool call chunks use different formats")
 		s.chunkKind = doc.get("object").text()
 	}
 
@@ -309,7 +310,7 @@ func (s *reader) readChatCall(choice, slot int64, piece value, legacy bool) {
 	if s.stream && earlier != nil {
 		continuesText := earlier.freeText && !first && !function.isPresent()
 		bothFunctions := !earlier.freeText && !custom.isPresent()
-		s.expectCanonicalForm(continuesText || bothFunctions, "a custom tool call shares its index")
+		s.expectUsualForm(continuesText || bothFunctions, "a custom tool call shares its index")
 	}
 
 	c := earlier
@@ -355,9 +356,10 @@ func (s *reader) positionOf(choice int64, earlier *call) int64 {
 	return s.indexes[choice] - 1
 }
 
-// shouldJoinPieces reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps the first
-// list of calls as it is, and finds the call of a later piece by its place there. After an empty entry, or two entries
-// of one call, it would assemble other arguments than were evaluated. A filled call needs a piece that carries its {}.
+// shouldJoinPieces reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps
+// the first list of calls as it is, and finds the call of a later piece by its place there. After an empty entry, or
+// two entries of one call, it would assemble other arguments than were evaluated. A filled call needs a piece that
+// carries its {}.
 func (s *reader) shouldJoinPieces(c *call) bool { return c.filled || (s.shifted && c.entries > 1) }
 
 // wholePiece returns the first piece of a call with the content of all its pieces.
@@ -401,7 +403,7 @@ func (s *reader) editedPiece(c *call, piece []byte, first, legacy bool) []byte {
 }
 
 func (s *reader) readMessages(kind string, doc value) {
-	s.expectCanonicalForm(kind != "message_start" || s.blocks == 0, "duplicate message_start event")
+	s.expectUsualForm(kind != "message_start" || s.blocks == 0, "duplicate message_start event")
 	for i, m := range []value{doc, doc.get("message"), doc.get("delta")} {
 		s.readUsage(m)
 		s.Truncated = s.Truncated || m.get("stop_reason").text() == "max_tokens"
@@ -411,7 +413,7 @@ func (s *reader) readMessages(kind string, doc value) {
 
 		for block := range m.get("content").items() {
 			opensStream := i == 1 && kind == "message_start" && s.events == 0
-			s.expectCanonicalForm(!s.stream || opensStream, "a content block is in the wrong event")
+			s.expectUsualForm(!s.stream || opensStream, "a content block is in the wrong event")
 			if c := s.readBlock(block); c != nil {
 				s.onDenial(c, block.raw, func() []byte { return marshal(c.denialBlock(c.denialArguments())) })
 			}
@@ -427,12 +429,13 @@ func (s *reader) readBlockEvent(kind string, doc value) {
 	index := doc.index()
 	if block := doc.get("content_block"); block.isPresent() {
 		c := s.readBlock(block)
-		s.expectCanonicalForm(kind == "content_block_start", "a content block is in the wrong event")
+		s.expectUsualForm(kind == "content_block_start", "a content block is in the wrong event")
 		// Some clients go by the position of a block.
 		doc.require(len(s.calls) == 0 || index == s.blocks-1, "content blocks are out of order")
 		if c != nil {
 			s.onDenialOfEvent(c, doc, func() []byte {
-				start := namedEvent("content_block_start", object{"index": index, "content_block": c.denialBlock(object{})})
+				start := namedEvent("content_block_start",
+					object{"index": index, "content_block": c.denialBlock(object{})})
 				delta := object{"type": "input_json_delta", "partial_json": string(marshal(c.denialArguments()))}
 				return append(start, namedEvent("content_block_delta", object{"index": index, "delta": delta})...)
 			})
@@ -440,7 +443,7 @@ func (s *reader) readBlockEvent(kind string, doc value) {
 	}
 
 	if c := s.byKey[fmt.Sprint(index)]; c != nil && kind == "content_block_delta" {
-		s.expectCanonicalForm(doc.get("index").isPresent() && doc.get("delta").get("type").text() == "input_json_delta",
+		s.expectUsualForm(doc.get("index").isPresent() && doc.get("delta").get("type").text() == "input_json_delta",
 			"a tool call fragment has no index or has the wrong type")
 		s.addPiece(c, doc.get("delta").get("partial_json"))
 		s.onDenialOfEvent(c, doc, noBytes)
@@ -470,9 +473,9 @@ func (c *call) denialBlock(input object) object {
 	return object{"type": "tool_use", "id": c.ID, "name": c.deniedTool, "input": input}
 }
 
-// readResponses reads a whole answer of the Responses API, or one event of its stream. kind is the event's type.
+// readResponses reads a whole response of the Responses API, or one event of its stream. kind is the event's type.
 //
-// A whole answer is the response itself, while an event has it in a field.
+// A whole response is the response itself, while an event has it in a field.
 func (s *reader) readResponses(kind string, doc value) {
 	s.ended = s.ended || kind == "response.completed" || kind == "response.incomplete"
 	s.addText(doc.get("delta"))
@@ -527,7 +530,7 @@ func (s *reader) readItemPiece(kind, itemKind, position string, doc value) {
 	if kind == family+".delta" {
 		s.addPiece(found, doc.get("delta"))
 	} else {
-		s.expectCanonicalForm(kind == family+".done", "a tool call fragment has the wrong type")
+		s.expectUsualForm(kind == family+".done", "a tool call fragment has the wrong type")
 		doc.require(doc.get("name").text() == "" || strings.HasSuffix("__"+found.Name, "__"+doc.get("name").text()),
 			"a tool call has two names")
 		found.setArguments([]byte(doc.get(member).text()))
@@ -542,8 +545,8 @@ func isRunByAgent(kind string) bool {
 	}, kind)
 }
 
-// isRunByProvider reports whether the provider runs the items of a type, although they have a call_id. For a shell, only
-// the request can say so: a backend could claim a container for a command that the agent then runs.
+// isRunByProvider reports whether the provider runs the items of a type, although they have a call_id. For a shell,
+// only the request can say so: a backend could claim a container for a command that the agent then runs.
 func (s *reader) isRunByProvider(kind string) bool {
 	return kind == "program" || kind == "clock_call" || (kind == "shell_call" && s.request.hostedShell)
 }

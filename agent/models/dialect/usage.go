@@ -10,7 +10,7 @@ import (
 // bytesPerToken is the usual length of a token, for estimates.
 const bytesPerToken = 4
 
-// Usage counts the tokens of an answer.
+// Usage counts the tokens of a response.
 type Usage struct {
 	Input  int64 // without Cached
 	Cached int64 // input that was read from the backend's cache
@@ -239,7 +239,8 @@ func (r *report) readHostedTools(doc value) {
 	r.raiseTo(&used)
 }
 
-// hasSpecialRate reports whether an answer or its usage names a class of service with other prices, such as "priority".
+// hasSpecialRate reports whether a response or its usage names a class of service with other prices, such as
+// "priority".
 func hasSpecialRate(v value) bool {
 	usual := []string{"", "auto", "default", "standard", "on_demand", "global", "not_available"}
 	return slices.ContainsFunc([]string{"service_tier", "speed", "inference_geo"}, func(name string) bool {
@@ -247,8 +248,8 @@ func hasSpecialRate(v value) bool {
 	})
 }
 
-// readUsage reads the counts in an answer or an event of any API. Odd counts hide no tool call, so they make the usage
-// an estimate, and do not break the answer.
+// readUsage reads the counts in a response or an event of any API. Odd counts hide no tool call, so they make the usage
+// an estimate, and do not break the response.
 func (s *reader) readUsage(doc value) {
 	if !doc.isPresent() {
 		return
@@ -290,7 +291,7 @@ func (s *reader) readUsage(doc value) {
 	}
 }
 
-// countUsage sets the usage of an answer that has ended, and estimates what the backend did not report.
+// countUsage sets the usage of a response that has ended, and estimates what the backend did not report.
 func (s *reader) countUsage() {
 	r := s.request
 	s.Usage = s.reported.usage(r.API)

@@ -23,7 +23,7 @@ const (
 // differenceMax is the most that a candidate or a position counts. No rounding explains it.
 const differenceMax = 1.0
 
-// Result is the outcome of an audit. It quotes neither prompt nor answer.
+// Result is the outcome of an audit. It quotes neither prompt nor response.
 type Result struct {
 	wire.Audit
 
@@ -93,7 +93,7 @@ func (s *Server) Audit(
 
 	got.Difference = mean(differences)
 
-	// If the answer claims to be whole, the token that ends it, which has no bytes, must be among the likely ones.
+	// If the response claims to be whole, the token that ends it, which has no bytes, must be among the likely ones.
 	if receipt.Ended {
 		if top, err := s.predict(ctx, receipt.prefix(len(receipt.Tokens)), true); err != nil {
 			return got, err
@@ -137,7 +137,7 @@ func (got Result) classify(r *Receipt, setup string, worst float64) (verdict, re
 
 func (t Token) hasCandidates() bool { return t.Top != [candidates]Candidate{} }
 
-// prefix returns the prompt and the first n tokens of the answer.
+// prefix returns the prompt and the first n tokens of the response.
 func (r *Receipt) prefix(n int) []int32 {
 	ids := slices.Clone(r.Prompt)
 	for _, t := range r.Tokens[:n] {
@@ -155,7 +155,7 @@ func (s *Server) findContradiction(ctx context.Context, receipt *Receipt) (strin
 
 	ids := receipt.prefix(len(receipt.Tokens))[len(receipt.Prompt):]
 	draw := randomDraws(receipt.Sampling.Seed)
-	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
+	const loose = " \n\ufffd" // llama.cpp may trim a response, and a limit may cut its last character
 	whole, err := s.detokenize(ctx, ids)
 	if err != nil {
 		// The server reports an unknown token like any other failure. Blame the provider only if the server can spell
@@ -238,17 +238,17 @@ func randomDraws(seed uint32) func() float64 {
 	return func() float64 { return (word() + word()*0x1p32) / 0x1p64 }
 }
 
-// choosePositions returns n random positions, which the provider cannot foresee. They rise, so that the server's cache computes
-// each token once.
+// choosePositions returns n random positions, which the provider cannot foresee. They rise, so that the server's cache
+// computes each token once.
 func (r *Receipt) choosePositions(n int) []int {
 	//nolint:gosec // this generator is ChaCha8, with a seed from the system
 	all := slices.DeleteFunc(rand.Perm(len(r.Tokens)), func(i int) bool { return !r.Tokens[i].hasCandidates() })
 	return slices.Sorted(slices.Values(all[:min(max(n, 1), len(all))]))
 }
 
-// comparePositions returns the differences at some positions. It compares the claims both by token and by rank, because a list
-// without the likeliest token can have true numbers for all others. The chosen token's difference is not lost in the
-// mean: otherwise one false candidate in each list would allow any text.
+// comparePositions returns the differences at some positions. It compares the claims both by token and by rank, because
+// a list without the likeliest token can have true numbers for all others. The chosen token's difference is not lost in
+// the mean: otherwise one false candidate in each list would allow any text.
 func (s *Server) comparePositions(
 	ctx context.Context, r *Receipt, positions []int, progress func(done, all int),
 ) (differences []float64, err error) {

@@ -24,7 +24,7 @@ type Calibration struct {
 	Positions int     `json:"positions"`
 }
 
-// Threshold returns the largest honest mean of n positions. The positions of an answer are not independent, and other
+// Threshold returns the largest honest mean of n positions. The positions of a response are not independent, and other
 // set-ups differ more than the measured one, so it adds half of the mean to four standard errors.
 func (c *Calibration) Threshold(n int) float64 {
 	return 1.5*c.Mean + 4*c.Deviation/math.Sqrt(float64(n))

@@ -21,7 +21,7 @@ type fakeLlama struct {
 	model    uint64
 	rounding float32 // how much its set-up changes log-probabilities
 	template string
-	ends     int // after this many tokens of prompt and answer; 0 means never
+	ends     int // after this many tokens of prompt and response; 0 means never
 }
 
 func (m fakeLlama) top(prefix []int32) (top []entry) {

@@ -76,7 +76,8 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 	return server, nil
 }
 
-// CachesPrompts reports whether the server reuses an earlier prompt by default. It does unless it runs with --no-cache-prompt.
+// CachesPrompts reports whether the server reuses an earlier prompt by default. It does unless it runs with
+// --no-cache-prompt.
 func (s *Server) CachesPrompts(ctx context.Context) (bool, error) {
 	var reply struct {
 		Timings struct {
@@ -198,7 +199,7 @@ func (s *Server) detokenize(ctx context.Context, tokens []int32) (string, error)
 	return reply.Content, err
 }
 
-// completion is what a receipt needs from an answer of Chat Completions.
+// completion is what a receipt needs from a response of Chat Completions.
 type completion struct {
 	text    string
 	entries []entry
@@ -206,8 +207,8 @@ type completion struct {
 	other   bool // it has more than one text: reasoning, tool calls or more choices
 }
 
-// readCompletion reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because
-// encoding/json would also fill a struct from a field "Delta", which no client reads.
+// readCompletion reads a whole response, or a stream of events that may be cut off. It takes the text from maps,
+// because encoding/json would also fill a struct from a field "Delta", which no client reads.
 func readCompletion(body []byte) (a completion) {
 	events := []string{"data:" + string(body)}
 	field := "message"
@@ -243,7 +244,7 @@ func readCompletion(body []byte) (a completion) {
 	return a
 }
 
-// readChoice adds a choice to the answer, and its content to text. field names the message within the choice.
+// readChoice adds a choice to the response, and its content to text. field names the message within the choice.
 func (a *completion) readChoice(choice map[string]any, field string, text *strings.Builder) {
 	message, _ := choice[field].(map[string]any)
 	for name, value := range message {

@@ -26,8 +26,8 @@ const (
 		"top_k min_p logprobs top_logprobs user metadata store"
 )
 
-// planSampling returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
-// allows no audit. The auditor calls it too, so a provider cannot choose either.
+// planSampling returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the
+// request allows no audit. The auditor calls it too, so a provider cannot choose either.
 func (r *Receipt) planSampling() (Sampling, map[string]any, error) {
 	var fields map[string]json.RawMessage
 	if r.Path != chatPath || json.Unmarshal([]byte(r.Request), &fields) != nil {
@@ -85,7 +85,7 @@ func (r *Receipt) planSampling() (Sampling, map[string]any, error) {
 }
 
 // hasOnlyText reports whether all parts of the messages are text. The prompt's tokens leave out an image, so an honest
-// answer would differ. And the auditor's llama.cpp would fetch the URLs in a receipt.
+// response would differ. And the auditor's llama.cpp would fetch the URLs in a receipt.
 func hasOnlyText(messages []byte) bool {
 	var list []map[string]any
 	if json.Unmarshal(messages, &list) != nil {
@@ -120,7 +120,7 @@ func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 	return []byte(r.Request), nil
 }
 
-// Finish adds the answer to a prepared receipt, which the caller then signs. sent is the body that the consumer got,
+// Finish adds the response to a prepared receipt, which the caller then signs. sent is the body that the consumer got,
 // streamed or not, whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
 func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err error) {
 	receipt.Response = Digest(sent)
@@ -157,10 +157,12 @@ func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err
 	return nil
 }
 
-// alignTokens returns the tokens of an answer's text. llama.cpp does not report a token that ends inside a character, so
-// align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
+// alignTokens returns the tokens of a response's text. llama.cpp does not report a token that ends inside a character,
+// so align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
 // likeliest.
-func (s *Server) alignTokens(ctx context.Context, sampling Sampling, prompt []int32, a completion) (tokens []Token, err error) {
+func (s *Server) alignTokens(
+	ctx context.Context, sampling Sampling, prompt []int32, a completion,
+) (tokens []Token, err error) {
 	prefix := slices.Clone(prompt)
 	rest := a.text
 	draw := randomDraws(sampling.Seed)
@@ -169,7 +171,7 @@ func (s *Server) alignTokens(ctx context.Context, sampling Sampling, prompt []in
 		own := slices.IndexFunc(reported.Top, func(c entry) bool { return c.ID == reported.ID })
 		endsResponse := len(reported.Bytes) == 0 && rest == ""
 		if own < 0 || endsResponse {
-			break // at the token that ends the answer, or at one that Finish will miss
+			break // at the token that ends the response, or at one that Finish will miss
 		}
 
 		for gap := reported.Bytes[:max(len(reported.Bytes)-len(reported.Top[own].Bytes), 0)]; len(gap) > 0; {

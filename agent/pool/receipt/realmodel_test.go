@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-var answersMax = flag.Int("answers", 24, "most answers of each provider")
+var responsesMax = flag.Int("answers", 24, "most answers of each provider")
 
 // None of these prompts sets the threshold.
 const trialPrompts = `How does a vaccine work?|Write a SQL query for the ten best customers.|Summarize the history of Rome.|用中文写一句问候。|` +
@@ -87,7 +87,7 @@ func TestRealModel(t *testing.T) {
 
 		s.Weights = weights
 		r := row{name: name, want: want}
-		for i, prompt := range strings.Split(trialPrompts, "|")[:min(n, *answersMax)] {
+		for i, prompt := range strings.Split(trialPrompts, "|")[:min(n, *responsesMax)] {
 			got, _ := serveWithReceipt(t, s, name+prompt, fmt.Sprintf(`{"messages":[{"role":"user","content":%q}],"max_tokens":20,"temperature":%g,"stream":%t}`,
 				prompt, []float64{0.8, 1, 0}[i%3], i%2 == 1))
 			r.receipts = append(r.receipts, got)
@@ -118,7 +118,7 @@ func TestRealModel(t *testing.T) {
 			edited.receipts = append(edited.receipts, editToken(t, s, honest))
 		}
 
-		c, err := s.Calibrate(t.Context(), samples[:min(len(samples), *answersMax)], ignoreProgress)
+		c, err := s.Calibrate(t.Context(), samples[:min(len(samples), *responsesMax)], ignoreProgress)
 		check.NoError(t, err)
 		table := fmt.Sprintf("calibration: %+v, threshold for 8 positions %.3f\n\n", *c, c.Threshold(8)) +
 			"| provider | answers | exact | within tolerance | differs | difference |\n|---|---|---|---|---|---|\n"

@@ -30,7 +30,7 @@ import (
 
 const (
 	// BytesMax is the size limit of a receipt. It needs about 1.5 KB, the request, 6 bytes for each token of the
-	// prompt, and 120 for each token of the answer. So a receipt can be larger than one attachment.
+	// prompt, and 120 for each token of the response. So a receipt can be larger than one attachment.
 	BytesMax = 4 << 20
 
 	domain = "bizra-inference-receipt-v1:"
@@ -44,8 +44,8 @@ const (
 	False   = "false"
 )
 
-// Receipt is what a provider claims about one answer. It contains the prompt and the answer, so only its digest belongs
-// in the ledger.
+// Receipt is what a provider claims about one response. It contains the prompt and the response, so only its digest
+// belongs in the ledger.
 type Receipt struct {
 	Provider string `json:"provider"` // its public key, in hex
 	Consumer string `json:"consumer"` // the agent that asked
@@ -55,16 +55,16 @@ type Receipt struct {
 	Setup    string `json:"setup"`   // see [Server.Setup]
 	Path     string `json:"path"`    // such as /v1/chat/completions
 	Request  string `json:"request"` // as the consumer sent it
-	Response string `json:"answer"`  // digest of the answer's bytes as they were sent
+	Response string `json:"answer"`  // digest of the response's bytes as they were sent
 
-	// What the answer cost, and what the consumer then had left at the provider, in millionths of a credit.
+	// What the response cost, and what the consumer then had left at the provider, in millionths of a credit.
 	Cost    int64 `json:"cost_micro,omitempty"`
 	Balance int64 `json:"balance_micro,omitempty"`
 
-	// The rest is empty, as far as the request or the answer allows no audit.
+	// The rest is empty, as far as the request or the response allows no audit.
 	Sampling Sampling `json:"sampling,omitzero"`
 	Text     string   `json:"text,omitempty"`
-	Ended    bool     `json:"ended,omitempty"` // the model ended the answer, not a limit or an interruption
+	Ended    bool     `json:"ended,omitempty"` // the model ended the response, not a limit or an interruption
 	Prompt   []int32  `json:"prompt,omitempty"`
 	Tokens   []Token  `json:"tokens,omitempty"`
 
@@ -80,7 +80,7 @@ type Sampling struct {
 	Filtered bool `json:"filtered,omitempty"`
 }
 
-// Token is one token of an answer. Top is zero if the token ends inside a character, because llama.cpp then reports
+// Token is one token of a response. Top is zero if the token ends inside a character, because llama.cpp then reports
 // nothing.
 type Token struct {
 	ID  int32
@@ -106,7 +106,7 @@ func (t *Token) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Digest returns the digest of a receipt's text, or of an answer.
+// Digest returns the digest of a receipt's text, or of a response.
 func Digest(text []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(text)) }
 
 func (r *Receipt) encode(signature []byte) []byte {
@@ -156,8 +156,8 @@ func Parse(data []byte) (*Receipt, error) {
 	return r, nil
 }
 
-// CheckCovers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs
-// no model. The consumer must call it, because an auditor sees only the receipt. It must also compare Provider,
+// CheckCovers checks that the receipt is about the call that the consumer made, and about the response that it got. It
+// needs no model. The consumer must call it, because an auditor sees only the receipt. It must also compare Provider,
 // Consumer and Weights.
 func (r *Receipt) CheckCovers(call, path string, request, response []byte) error {
 	if r.Call != call || r.Path != path || r.Request != string(request) {

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// errMissed means that a figure is outside its limit.
+// errMissed means that a metric is outside its limit.
 var errMissed = errors.New("a benchmark missed its target; see the table")
 
 const (

@@ -57,8 +57,8 @@ func runFlags(cmd *cobra.Command) (flags []string) {
 	return flags
 }
 
-// runRepeatedly runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the
-// HTML file describe the first run that went wrong, or else the first one. The CSV file has all of them.
+// runRepeatedly runs the plan several times with consecutive seeds, and shows how much the metrics vary. The table and
+// the HTML file describe the first run that went wrong, or else the first one. The CSV file has all of them.
 func (s *settings) runRepeatedly(cmd *cobra.Command) (err error) {
 	// A wrong plan is reported once, and not as a run that failed.
 	if _, err := s.buildPlan(); err != nil {

@@ -26,7 +26,7 @@ func (s *settings) givenNodes() int {
 	return 0
 }
 
-// buildPlanWithNodes is planned with a number of nodes. With 0, it takes that of the scenario.
+// buildPlanWithNodes is buildPlan with a number of nodes. With 0, it takes that of the scenario.
 func (s *settings) buildPlanWithNodes(nodes int) (sim.Plan, error) {
 	if s.swarm {
 		plan, err := sim.Swarm(s.seed)

@@ -22,8 +22,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(mainOrCannedRun()) }})
 }
 
-// mainOrCannedRun is the command. But if $CANNED_RUNS names a directory, a child process prints its flags and the report
-// SEED.json from there instead of simulating, so that scripts can test the commands that start full-size runs.
+// mainOrCannedRun is the command. But if $CANNED_RUNS names a directory, a child process prints its flags and the
+// report SEED.json from there instead of simulating, so that scripts can test the commands that start full-size runs.
 func mainOrCannedRun() int {
 	dir := os.Getenv("CANNED_RUNS")
 	if isChild := slices.Contains(os.Args, "--html="); dir == "" || !isChild {

@@ -169,7 +169,7 @@ func (s *settings) searchSchedules(cmd *cobra.Command) error {
 			found.Reached[reached]++
 		}
 		if len(result.Violations) > 0 {
-			found.Failures = append(found.Failures, s.reportFailure(cmd, seed, result, found.Failures))
+			found.Failures = append(found.Failures, s.reportSeed(cmd, seed, result, found.Failures))
 		}
 
 		if time.Since(lastLine) >= lineInterval {
@@ -189,8 +189,9 @@ func (s *settings) searchSchedules(cmd *cobra.Command) error {
 	return ctx.Err()
 }
 
-// reportFailure reports a failure at once. Shrinking takes dozens of runs, so only the first failure of a kind is shrunk.
-func (s *settings) reportFailure(cmd *cobra.Command, seed uint64, result *twins.Result, earlier []failedSeed) failedSeed {
+// reportSeed reports a failure at once. Shrinking takes dozens of runs, so only the first failure of a kind is
+// shrunk.
+func (s *settings) reportSeed(cmd *cobra.Command, seed uint64, result *twins.Result, earlier []failedSeed) failedSeed {
 	for _, v := range result.Violations {
 		s.notef(cmd, "seed %d violated %q: %s", seed, v.Invariant, v.What)
 	}

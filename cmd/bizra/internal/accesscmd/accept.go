@@ -120,7 +120,7 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 
 	switch first := &named[0]; {
 	case isInvitation(first):
-		return opts.acceptAsTheyArrive(cmd, operator, first)
+		return opts.acceptArrivals(cmd, operator, first)
 	case first.Role == string(grant.Region):
 		return opts.acceptRegions(cmd, operator, named...)
 	}
@@ -193,8 +193,9 @@ func canBeAcceptedInto(g *wire.Grant, teams []string) bool {
 	return isApprover && (g.State == string(grant.Pending) || isRetry)
 }
 
-// acceptAsTheyArrive accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
-func (opts *acceptOptions) acceptAsTheyArrive(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
+// acceptArrivals accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the
+// last one.
+func (opts *acceptOptions) acceptArrivals(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
 	resume := suggest.WithFlags(cmd, acceptCommand(invited.Name, opts.replace))
 	cli.Remark(cmd, "Waiting for invitees to join. You can press Ctrl-C and resume with `%s`.", resume)
 
@@ -220,7 +221,8 @@ func (opts *acceptOptions) acceptAsTheyArrive(cmd *cobra.Command, operator *oper
 	}
 }
 
-// admitNewcomer asks about a newcomer and accepts it. A voter is only appended to voters, for [acceptOptions.promoteVoters].
+// admitNewcomer asks about a newcomer and accepts it. A voter is only appended to voters, for
+// [acceptOptions.promoteVoters].
 func (opts *acceptOptions) admitNewcomer(
 	cmd *cobra.Command, operator *operate.Operator, g *wire.Grant, voters []wire.Grant,
 ) ([]wire.Grant, error) {
@@ -372,12 +374,12 @@ func (opts *acceptOptions) promoteVoters(cmd *cobra.Command, operator *operate.O
 		for _, p := range promotions {
 			fmt.Fprintf(w, "%s is now a voter.\n", p.Name)
 		}
-		fmt.Fprintf(w, "%s; %s can fail.\n", format.Count(len(voters), "voter", "voters"), describeFaultTolerance(len(voters)))
+		fmt.Fprintf(w, "%s; %s can fail.\n", format.Count(len(voters), "voter", "voters"), toleranceText(len(voters)))
 	})
 }
 
-// describeFaultTolerance says how many voters a region can lose and keep a majority.
-func describeFaultTolerance(voters int) string {
+// toleranceText says how many voters a region can lose and keep a majority.
+func toleranceText(voters int) string {
 	switch spare := (voters - 1) / 2; spare {
 	case 0:
 		return "none"

@@ -155,7 +155,7 @@ func printGrants(w io.Writer, grants []wire.Grant) {
 	}
 }
 
-// issuerOf names the operator who answers for a grant.
+// issuerOf names the operator who is responsible for a grant.
 func issuerOf(g *wire.Grant) string {
 	key, err := federation.ParseKey(g.Operator)
 	if err != nil {

@@ -216,11 +216,11 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		cli.Remark(cmd, "Then run `%s`.", suggest.WithFlags(cmd, acceptCommand(invite.Name, opts.replace)))
 		return nil
 	}
-	return opts.acceptAsTheyArrive(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+	return opts.acceptArrivals(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
 }
 
-// buildInvitation returns the invitation that the flags describe. If it rotates another, the owner and the teams default to
-// the other's.
+// buildInvitation returns the invitation that the flags describe. If it rotates another, the owner and the teams
+// default to the other's.
 func (opts *inviteOptions) buildInvitation(
 	cmd *cobra.Command, region *client.Client, role grant.Role, key federation.Key,
 ) (invite grant.Invite, rotates bool, err error) {

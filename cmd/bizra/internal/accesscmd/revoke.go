@@ -223,7 +223,7 @@ func previewVoter(cmd *cobra.Command, status *wire.Status, leaves *wire.VoterSta
 	cli.Note(cmd, "This removes voter %s from region %s. Its key can never be used to vote or replicate the "+
 		"ledger again.",
 		terminal.Escape(leaves.Name), terminal.Escape(status.Region))
-	cli.Note(cmd, "Remaining voters: %s; %s can fail.", listNames(stay), describeFaultTolerance(len(stay)))
+	cli.Note(cmd, "Remaining voters: %s; %s can fail.", listNames(stay), toleranceText(len(stay)))
 	if len(silent) > 0 {
 		cli.Note(cmd, "warning: not responding: %s. The region is unavailable unless a majority of its voters are up.",
 			listNames(silent))
@@ -244,7 +244,7 @@ func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.
 	if agreed, err := opts.confirmRevocation(cmd); !agreed {
 		return cli.DeclinedError(cmd, err)
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
+	return opts.SubmitAndShow(cmd, region, operate.RevokeAgent(agent.AgentID, opts.reason), "revoked %s", agent.AgentID)
 }
 
 func (opts *accessRevokeOptions) revokeGrants(cmd *cobra.Command, region *client.Client, grants []wire.Grant) error {

@@ -180,7 +180,7 @@ func (opts *agentResetOptions) run(cmd *cobra.Command, region *client.Client, ar
 	if err != nil {
 		return err
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
+	return opts.SubmitAndShow(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
 		"closed the circuit breaker for %s", args[0])
 }
 
@@ -339,7 +339,8 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(agent.LogTime.String()))
 }
 
-// accessStatusOf says whether an agent has access. An idle instance loses it with its lease, and gets it back when it runs.
+// accessStatusOf says whether an agent has access. An idle instance loses it with its lease, and gets it back when it
+// runs.
 func accessStatusOf(a *wire.Agent) string {
 	switch {
 	case a.Revoked != 0:

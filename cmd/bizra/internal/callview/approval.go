@@ -19,7 +19,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// ShowForSigning shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
+// ShowForSigning shows what a person is about to sign. Typing the passphrase is their consent, unless they did that
+// before.
 func ShowForSigning(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice, keyIsOpen bool) error {
 	if err := call.Check(step); err != nil || step == operate.EndApproval {
 		return err

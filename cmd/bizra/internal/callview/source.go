@@ -142,7 +142,7 @@ func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error)
 }
 
 // ResolveCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it
-// answers for them even if the user named a node.
+// resolves them even if the user named a node.
 func (opts *SourceOptions) ResolveCall(
 	ctx context.Context, cmd *cobra.Command, name string,
 ) (Source, *wire.Call, error) {

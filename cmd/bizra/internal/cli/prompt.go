@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 )
 
-// Confirm asks a yes-or-no question. An empty answer means otherwise. After Ctrl-C, it returns
+// Confirm asks a yes-or-no question. An empty reply means otherwise. After Ctrl-C, it returns
 // [terminal.ErrInterrupted].
 func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) {
 	choice := "[y/N]"
@@ -41,7 +41,7 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 }
 
 // discardTypeahead drops the pending input of a terminal. A "y" that was typed or pasted while a command waited must
-// not answer a question that the user has not seen, such as one about a fingerprint.
+// not count as the reply to a question that the user has not seen, such as one about a fingerprint.
 func discardTypeahead(input io.Reader) error {
 	file, isFile := input.(interface{ Fd() uintptr })
 	if !isFile || !terminal.IsTerminal(input) {
@@ -64,7 +64,8 @@ func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any)
 	return true, nil
 }
 
-// DeclinedError ends a command that did not get consent. err is that of the question. Without one, the user has said no.
+// DeclinedError ends a command that did not get consent. err is that of the question. Without one, the user has said
+// no.
 func DeclinedError(cmd *cobra.Command, err error) error {
 	if err == nil {
 		Note(cmd, "No changes were made.")

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// typist answers when a question appears.
+// typist replies when a question appears.
 type typist struct {
 	keyboard *os.File
 	reply    string

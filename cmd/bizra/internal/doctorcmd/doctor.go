@@ -193,7 +193,7 @@ func severityLabel(severity wire.Severity) string {
 	}
 }
 
-// checkDirs checks whether the agent CLIs run the hook in folders.
+// checkDirs checks whether the agent CLIs run the hook in directories.
 func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (findings []finding, err error) {
 	dir, err := homedir.Find()
 	if err != nil {

@@ -84,7 +84,7 @@ func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args
 				"Confirm that its operators see the same digest in `bizra federation show` on their side:\n  %x",
 			doc.Version, doc.Name, doc.Digest())
 	}
-	if err := opts.SubmitAsOperator(cmd, region, register, "registered child %s", name); err != nil || cli.WantsJSON(cmd) {
+	if err := opts.SubmitAndShow(cmd, region, register, "registered child %s", name); err != nil || cli.WantsJSON(cmd) {
 		return err
 	}
 
@@ -156,7 +156,7 @@ func (opts *childRemoveOptions) run(cmd *cobra.Command, region *client.Client, a
 	if !agreed {
 		return err
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.RemoveChild(name), "removed child %s", name)
+	return opts.SubmitAndShow(cmd, region, operate.RemoveChild(name), "removed child %s", name)
 }
 
 func newCmdChildList() *cobra.Command {

@@ -155,7 +155,7 @@ func idsOf(removals []entry.Removal) string {
 	return strings.Join(ids, " and ")
 }
 
-// askUnlessChosen asks for the choice, unless a flag has made it. There is no default, because each answer can do harm.
+// askUnlessChosen asks for the choice, unless a flag has made it. There is no default, because each choice can do harm.
 func (opts *removalOptions) askUnlessChosen(cmd *cobra.Command, mayAsk bool) error {
 	if opts.keepGrants || opts.revokeGrants {
 		return nil
@@ -257,8 +257,8 @@ func nameWithAgents(g *wire.Grant) string {
 	return terminal.Escape(name)
 }
 
-// describeRemainingAdmissions returns a line for each voter, region and operator that stays, although the removals revoke what its
-// issuer did at that time.
+// describeRemainingAdmissions returns a line for each voter, region and operator that stays, although the removals
+// revoke what its issuer did at that time.
 func describeRemainingAdmissions(grants []wire.Grant, removals []entry.Removal, after *federation.Region) string {
 	var lines strings.Builder
 	for i := range grants {

@@ -29,7 +29,7 @@ import (
 
 const approveForMax = 30 * 24 * time.Hour
 
-// listPendingApprovals prints the calls that wait. If only some desks answer, it prints theirs and then fails.
+// listPendingApprovals prints the pending approvals. If only some approvers respond, it prints theirs and then fails.
 func listPendingApprovals(cmd *cobra.Command, approvers operate.Approvers) error {
 	list, err := approvers.Pending(cmd.Context())
 	calls := list.Calls
@@ -229,7 +229,9 @@ func (opts *approveOptions) withAdviceOnID(err error, id string) error {
 }
 
 // decideCall shows a call, and signs the decision of the options.
-func (opts *approveOptions) decideCall(cmd *cobra.Command, approver *operate.Approver, call *operate.PendingCall) (err error) {
+func (opts *approveOptions) decideCall(
+	cmd *cobra.Command, approver *operate.Approver, call *operate.PendingCall,
+) (err error) {
 	ctx := cmd.Context()
 	decision := opts.decision()
 	ask := sync.OnceValues(opts.passphraseFor(approver))

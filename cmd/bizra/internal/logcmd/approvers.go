@@ -15,13 +15,14 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// approverOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
+// approverOptions say where `bizra approve` and `bizra ui` find the pending approvals, and which key decides about
+// them.
 type approverOptions struct {
 	target.Options
 
 	keyFile string
 
-	// These are set when a desk is made.
+	// These are set when an approver is made.
 	homeKey, regionKey string
 	loginRole          grant.Role // "" unless regionKey is that of a login
 }
@@ -32,8 +33,8 @@ func (opts *approverOptions) addApproverFlags(cmd *cobra.Command) {
 		"approver key `file` (default: this machine's key, or your login's key)")
 }
 
-// openApprovers returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
-// this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
+// openApprovers returns the approver of this machine and that of the login or node, as far as they exist. Unlike other
+// commands, this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
 func (opts *approverOptions) openApprovers(cmd *cobra.Command) (approvers operate.Approvers, _ error) {
 	wantsRegion := opts.WantsRegion()
 	if opts.FlagText() == "" || !wantsRegion {
@@ -72,7 +73,7 @@ func (opts *approverOptions) homeApprover(cmd *cobra.Command, home *homedir.Home
 	return localapi.LocalApprover(home, opts.homeKey, cli.UserAgent(cmd))
 }
 
-// regionApprover returns the desk for a login or a node. Without a key, it only lists.
+// regionApprover returns the approver for a login or a node. Without a key, it only lists.
 func (opts *approverOptions) regionApprover(cmd *cobra.Command, region *client.Client) (*operate.Approver, error) {
 	mine, err := target.Login(cmd)
 	if err != nil {

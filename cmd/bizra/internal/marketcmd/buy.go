@@ -102,7 +102,7 @@ func (opts *marketBuyOptions) buyLicense(cmd *cobra.Command, region *client.Clie
 
 func describePurchase(t *outcome.Trade, resource string, units, price int64) string {
 	return fmt.Sprintf("license %d for %s of %s: paid %s credits and declared a price of %s",
-		cli.OrZero(t.License), format.Count(units, "unit", "units"), resource, formatCredits(t.Paid), formatCredits(price))
+		cli.OrZero(t.License), format.Count(units, "unit", "units"), resource, credits(t.Paid), credits(price))
 }
 
 // buyUnits gets units of a resource at the region's price.

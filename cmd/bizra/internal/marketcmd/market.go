@@ -61,8 +61,8 @@ func printMarket(w io.Writer, m *wire.Market) {
 	held := m.Supply - m.Treasury - m.Pot
 	fmt.Fprintf(w, "region\t%s\n", m.Region)
 	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s held by owners, %s in tax awaiting payout\n",
-		formatCredits(m.Supply), formatCredits(m.Treasury), formatCredits(held), formatCredits(m.Pot))
-	fmt.Fprintf(w, "holders\t%d, with a declared value of %s credits\n", m.Holders, formatCredits(m.Declared))
+		credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
+	fmt.Fprintf(w, "holders\t%d, with a declared value of %s credits\n", m.Holders, credits(m.Declared))
 	fmt.Fprintf(w, "Gini\t%s (at most %.2f whenever every holder has claimed its floor)\n",
 		formatGini(m.Gini), market.Gini(m.GiniLimit).Float64())
 	fmt.Fprintf(w, "epochs\t%d settled; the next settles on the first proof after %s\n", m.Epoch, m.NextEpoch)
@@ -70,11 +70,11 @@ func printMarket(w io.Writer, m *wire.Market) {
 	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS PER UNIT\tGINI")
 	for _, r := range m.Resources {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\t%s\n",
-			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), formatCredits(r.Price), formatGini(r.Gini))
+			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price), formatGini(r.Gini))
 	}
 }
 
-func formatCredits(micro int64) string { return market.FormatCredits(micro) }
+func credits(micro int64) string { return market.FormatCredits(micro) }
 
 // formatGini formats a coefficient that is in millionths.
 func formatGini(ppm int64) string { return fmt.Sprintf("%.3f", market.Gini(ppm).Float64()) }
@@ -131,7 +131,7 @@ func readHolders(ctx context.Context, region *client.Client, after string, limit
 func printHolders(w io.Writer, all *wire.Holders) {
 	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tRESOURCE\tUNITS\tFLOOR\tRECALLED TODAY\tLICENSES")
 	for _, h := range all.Holders {
-		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, formatCredits(h.Balance), formatCredits(h.Declared))
+		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, credits(h.Balance), credits(h.Declared))
 		licenses := cmp.Or(formatNumbers(h.Licenses), "-")
 		if len(h.Holdings) == 0 {
 			fmt.Fprintf(w, "%s\t-\t-\t-\t-\t%s\n", account, licenses)
@@ -215,7 +215,7 @@ func printLicenses(w io.Writer, all *wire.Licenses) {
 	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tPER UNIT\tOWNER\tEXPIRES")
 	for _, l := range all.Licenses {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
-			l.Number, l.Resource, l.Quantity, formatCredits(l.Price), formatCredits(l.Price/l.Quantity), l.Owner, l.Lapses)
+			l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
 	}
 }
 
@@ -254,7 +254,7 @@ func printEpochs(w io.Writer, all *wire.Epochs) {
 	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI\tEXPIRED\tREVOKED\tPAID TO EACH\tENTRY")
 	for _, e := range all.Epochs {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%d\t%d\t%s\t%d\n",
-			e.Number, describe.LogTime(e.Time.String()), e.Holders, formatCredits(e.Declared), formatGini(e.Gini),
-			e.Lapsed, e.Revoked, formatCredits(e.Each), e.Index)
+			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), formatGini(e.Gini),
+			e.Lapsed, e.Revoked, credits(e.Each), e.Index)
 	}
 }

@@ -52,8 +52,8 @@ func (opts *tradeOptions) loadSigner(cmd *cobra.Command, region *client.Client) 
 	return signing.CompleteSender(cmd, region, signer)
 }
 
-// submitTrade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
-// its result.
+// submitTrade signs a market action with the agent's key in --key, submits it, and prints the text that describe
+// returns for its result.
 func (opts *tradeOptions) submitTrade(
 	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*outcome.Trade) string,
 ) error {
@@ -124,7 +124,7 @@ func (opts *repriceOptions) run(cmd *cobra.Command, region *client.Client, numbe
 	}
 
 	return opts.submitTrade(cmd, region, operate.Reassess(number, price), func(*outcome.Trade) string {
-		return fmt.Sprintf("license %d is priced at %s credits", number, formatCredits(price))
+		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 	})
 }
 
@@ -155,7 +155,7 @@ func (opts *marketReleaseOptions) run(cmd *cobra.Command, region *client.Client,
 	agreed, err := cli.Preview(cmd, opts.yes, "Release it?",
 		"This releases license %d, held by %s, for %s of %s, priced at %s credits. There is no refund.",
 		number, terminal.Escape(license.Owner), format.Count(license.Quantity, "unit", "units"),
-		terminal.Escape(license.Resource), formatCredits(license.Price))
+		terminal.Escape(license.Resource), credits(license.Price))
 	if !agreed {
 		return err
 	}
@@ -221,15 +221,15 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 
 	agreed, err := cli.Preview(cmd, opts.yes, "Send the "+
 		"payment?", "This pays %s credits from %s to %s. Payments are final.",
-		formatCredits(amount), source, args[0])
+		credits(amount), source, args[0])
 	if !agreed {
 		return err
 	}
 
 	payment := operate.Pay(args[0], amount)
-	paid := fmt.Sprintf("%s credits paid to %s", formatCredits(amount), args[0])
+	paid := fmt.Sprintf("%s credits paid to %s", credits(amount), args[0])
 	if byOperator {
-		return opts.SubmitAsOperator(cmd, region, payment, "%s", paid)
+		return opts.SubmitAndShow(cmd, region, payment, "%s", paid)
 	}
 	return opts.submitTrade(cmd, region, payment, func(*outcome.Trade) string { return paid })
 }

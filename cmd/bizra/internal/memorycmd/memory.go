@@ -89,9 +89,9 @@ memories. With a login or --node, the search covers everything that your token c
 	return cmd
 }
 
-// openPersonMemory returns the memory of the person who works in this folder.
-func openPersonMemory(home *homedir.Home) *memory.Store {
-	dir, _ := os.Getwd() // it fails only in a deleted folder, which is no project
+// personMemory returns the memory of the person who works in this directory.
+func personMemory(home *homedir.Home) *memory.Store {
+	dir, _ := os.Getwd() // it fails only in a deleted directory, which is no project
 	return memory.OfPerson(home, dir)
 }
 
@@ -103,7 +103,7 @@ func readMemory[T any](
 	if _, local := node.WantsWorkstation(); local {
 		home, err := homedir.OpenDefault()
 		if err == nil {
-			return here(openPersonMemory(home))
+			return here(personMemory(home))
 		}
 		if !errors.Is(err, homedir.ErrNotSetUp) {
 			return none, err
@@ -250,7 +250,7 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 	}
 
 	approve := func(call string) error { return approveMemory(cmd, home, call) }
-	stored, err := openPersonMemory(home).RememberApproved(cmd.Context(), n, approve)
+	stored, err := personMemory(home).RememberApproved(cmd.Context(), n, approve)
 	if err != nil {
 		return err
 	}
@@ -392,7 +392,7 @@ func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
 }
 
 func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Home, _ []string) error {
-	store := openPersonMemory(home)
+	store := personMemory(home)
 	owned, err := store.ListOwned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
@@ -444,7 +444,7 @@ func (opts *memoryForgetOptions) confirmForget(cmd *cobra.Command, m *wire.Memor
 }
 
 func (opts *memoryForgetOptions) forgetOwn(cmd *cobra.Command, home *homedir.Home, args []string) error {
-	store := openPersonMemory(home)
+	store := personMemory(home)
 	m, err := store.History(cmd.Context(), args[0])
 	if err != nil {
 		return err

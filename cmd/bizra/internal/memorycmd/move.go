@@ -62,7 +62,7 @@ team's memories. Existing memories are not moved, and remain readable from this 
 
 func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	ctx := cmd.Context()
-	store := openPersonMemory(home)
+	store := personMemory(home)
 	target := strings.Join(args, "")
 	if opts.none && target != "" {
 		return usage.Errorf("--none does not accept an argument")
@@ -174,7 +174,7 @@ replaced and expired memories, but not your teammates' memories. Agents can read
 }
 
 func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ []string) error {
-	owned, err := openPersonMemory(home).ListOwned(cmd.Context(), opts.scope...)
+	owned, err := personMemory(home).ListOwned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, arg
 		return err
 	}
 
-	count, err := openPersonMemory(home).Import(cmd.Context(), memories, cmp.Or(opts.scope...), approveMemories(cmd, home))
+	count, err := personMemory(home).Import(cmd.Context(), memories, cmp.Or(opts.scope...), approveMemories(cmd, home))
 	if err != nil {
 		return err
 	}

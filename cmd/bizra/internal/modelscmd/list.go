@@ -37,7 +37,7 @@ type shownModels struct {
 	*models.Listing
 	Closed   string            `json:"closed,omitempty"` // why the gateway does not listen
 	Unsigned []settings.Change `json:"unsigned,omitempty"`
-	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not answer
+	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not respond
 }
 
 func backendsOf(home *homedir.Home) *models.Registry {

@@ -126,7 +126,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		cfg.Dir = filepath.Join(user, homedir.DevDir)
 	}
 
-	// The printed commands must work in any folder.
+	// The printed commands must work in any directory.
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 	}
 }
 
-// openDev opens the federation in a folder, and creates it if there is none.
+// openDev opens the federation in a directory, and creates it if there is none.
 func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	voters := opts.voters
 	if opts.tree && !option.IsGiven(cmd, "voters") {
@@ -292,8 +292,8 @@ You are the operator and approver of every region. To use region %[10]s, add --c
 	return err
 }
 
-// loginSelectionLines returns the lines that make a terminal use the login for a federation's first region. There are none if
-// commands choose it anyway, which they do only on a machine without another login or `bizra up`.
+// loginSelectionLines returns the lines that make a terminal use the login for a federation's first region. There are
+// none if commands choose it anyway, which they do only on a machine without another login or `bizra up`.
 func loginSelectionLines(cmd *cobra.Command, fed *dev.Federation) string {
 	path := fed.LoginPath("a")
 	hasNode := os.Getenv(target.NodeEnv) != ""

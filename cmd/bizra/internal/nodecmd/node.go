@@ -193,7 +193,8 @@ func waitUntilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) 
 	})
 }
 
-// runWhileNodesRun calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's error.
+// runWhileNodesRun calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's
+// error.
 func runWhileNodesRun(ctx context.Context, nodes []*node.Node, run func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	watchers, ctx := errgroup.WithContext(ctx)

@@ -441,7 +441,7 @@ func (opts *bundleOptions) proofOfCall(
 			return "", fmt.Errorf("entry %d contains no proof, so it has no bundle", *c.Entry)
 		}
 
-		// A number counts from the newest call, so it could name another call in the next round.
+		// A number counts from the latest call, so it could name another call in the next round.
 		name = c.ID
 		if !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
 			return "", fmt.Errorf(

@@ -273,7 +273,9 @@ func (s *submission) requestOrApprove(cmd *cobra.Command, a client.Action) (clie
 }
 
 // approveAction signs and submits an approval of an action, for one use. It returns the id of the approved call.
-func (s *submission) approveAction(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
+func (s *submission) approveAction(
+	cmd *cobra.Command, keyFile string, a client.Action, id string,
+) (call string, err error) {
 	var key pci.Signer
 	if mine, _ := target.Login(cmd); mine != nil && keyFile == "" {
 		key, err = mine.OperatorKey(target.OperatorPassphrase)

@@ -327,7 +327,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		return nil, err
 	}
 
-	// With --sign-only and a document, no node needs to answer. An HTTP client connects only if a payload needs it.
+	// With --sign-only and a document, no node needs to respond. An HTTP client connects only if a payload needs it.
 	offline := sub.SignOnly && sub.Known != nil
 	switch {
 	case target.IsMultiaddr(nodes) && offline:

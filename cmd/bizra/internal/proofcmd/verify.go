@@ -240,7 +240,7 @@ type verifyReport struct {
 	Restart *verify.Restart `json:"restart,omitempty"`
 	// Call is set for a valid bundle of a tool call.
 	Call *callReport `json:"call,omitempty"`
-	// Inference is set for a valid proof that a model's answer was accepted.
+	// Inference is set for a valid proof that a model's response was accepted.
 	Inference *inferenceClaim `json:"inference,omitempty"`
 }
 
@@ -250,7 +250,7 @@ type level struct {
 	Proves string `json:"proves"`
 }
 
-// inferenceClaim is meta.inference of an answer.
+// inferenceClaim is meta.inference of a response.
 type inferenceClaim struct {
 	wire.Inference
 	wire.ModelResponse
@@ -318,7 +318,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 	}
 }
 
-// inferenceOf returns what a proof claims about a model's answer, or nil if it has no such claim that can be read.
+// inferenceOf returns what a proof claims about a model's response, or nil if it has no such claim that can be read.
 func inferenceOf(data pci.Value) *inferenceClaim {
 	if _, hasResponse := data.Get("spent"); !hasResponse {
 		return nil
@@ -399,7 +399,7 @@ func (v verifyReport) writeSummary(w io.Writer) {
 	}
 }
 
-// writeDetails prints each check, a model's answer, and what each level of a tree proves.
+// writeDetails prints each check, a model's response, and what each level of a tree proves.
 func (v verifyReport) writeDetails(w io.Writer) {
 	fmt.Fprintln(w)
 	for _, s := range v.Steps {

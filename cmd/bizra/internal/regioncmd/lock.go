@@ -149,7 +149,7 @@ func (opts *regionLockOptions) confirmState(
 	if err != nil {
 		return err
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.ConfirmState(policy, origin.Region, state),
+	return opts.SubmitAndShow(cmd, region, operate.ConfirmState(policy, origin.Region, state),
 		"this region now vouches for the state of region %s at %d entries", origin.Region, state.Head.Size)
 }
 
@@ -197,6 +197,6 @@ func (opts *regionLockOptions) confirmCheckpoint(
 	if err != nil {
 		return err
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.ConfirmCheckpoint(policy, origin, head),
+	return opts.SubmitAndShow(cmd, region, operate.ConfirmCheckpoint(policy, origin, head),
 		"the lock on region %s is now at %d entries", origin.Region, head.Size)
 }

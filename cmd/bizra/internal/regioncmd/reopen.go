@@ -81,5 +81,5 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	if agreed, err := cli.Agree(cmd, opts.yes, "Have you reapplied all of these changes?", unattended); !agreed {
 		return cli.DeclinedError(cmd, err)
 	}
-	return opts.SubmitAsOperator(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
+	return opts.SubmitAndShow(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
 }

@@ -32,7 +32,7 @@ type aboutProgram struct {
 	Platform     string `json:"platform"`
 	Kernel       string `json:"kernel"`
 	Processors   int    `json:"processors"`
-	StateVersion int64  `json:"state_version"` // newest state version that this program knows
+	StateVersion int64  `json:"state_version"` // latest state version that this program knows
 }
 
 func newCmdVersion() *cobra.Command {

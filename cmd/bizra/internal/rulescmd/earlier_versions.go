@@ -62,8 +62,8 @@ func (opts *constitutionShowOptions) earlierLayer(cmd *cobra.Command, version st
 	return found.Constitution.Canonical(), nil
 }
 
-// fetchAllDocuments returns the federation documents that a node has, latest first. Each is checked against the digest in
-// the next one.
+// fetchAllDocuments returns the federation documents that a node has, latest first. Each is checked against the digest
+// in the next one.
 func fetchAllDocuments(ctx context.Context, region *client.Client) ([]*federation.Document, error) {
 	doc, _, err := operate.ActiveDocument(ctx, region)
 	if err != nil {

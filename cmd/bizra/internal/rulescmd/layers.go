@@ -105,7 +105,7 @@ func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*lint.File
 	return rulefile.Read(cmd, path, opts.layer(), below)
 }
 
-// evaluationOptions say by which rules, and as which agent, a command judges calls that do not run.
+// evaluationOptions say by which rules, and as which agent, a command evaluates calls that do not run.
 type evaluationOptions struct {
 	layerOptions
 
@@ -137,8 +137,8 @@ func (opts *evaluationOptions) addEvaluationFlags(cmd *cobra.Command) {
 	})
 }
 
-// loadPolicy returns the rules in --constitution, or else the active ones. This machine's agents are judged by its own
-// copy, which needs no network.
+// loadPolicy returns the rules in --constitution, or else the active ones. This machine's agents are evaluated by its
+// own copy, which needs no network.
 func (opts *evaluationOptions) loadPolicy(cmd *cobra.Command) (*settings.Policy, error) {
 	if opts.constitution != "" {
 		file, err := opts.readLayer(cmd, opts.constitution)
@@ -168,8 +168,8 @@ func (opts *evaluationOptions) describesAgent() bool {
 	return opts.who.Agent != "" || opts.who.Owner != "" || len(opts.who.Teams) > 0
 }
 
-// resolveAgent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
-// without an owner and teams, and only if a rule depends on them.
+// resolveAgent returns the agent that the flags describe, or else one of this machine. It asks the region only for a
+// name without an owner and teams, and only if a rule depends on them.
 func (opts *evaluationOptions) resolveAgent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
 	if home, _ := target.HomeIfSetUp(); home != nil && !opts.describesAgent() {
 		return lint.LocalAgent(home), nil

@@ -26,7 +26,8 @@ func (s *Service) retentionPeriod() retention.Keep {
 	return keep
 }
 
-// deleteOldRecords deletes the old records that no voter prunes. On a team's workstation, these include the calls in the index.
+// deleteOldRecords deletes the old records that no voter prunes. On a team's workstation, these include the calls in
+// the index.
 func (s *Service) deleteOldRecords(ctx context.Context, days int, hasTeam bool) error {
 	for {
 		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)

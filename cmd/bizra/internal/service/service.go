@@ -55,7 +55,7 @@ type Service struct {
 	index     *callindex.Index
 	voter     *node.Node  // owned by superviseVoter while that runs; nil with a team
 	region    string      // name of the region that gets the records
-	recording atomic.Bool // the service answers hooks and submits their records
+	recording atomic.Bool // the service serves hooks and submits their records
 	closers   closers.List
 
 	failOnce sync.Once
@@ -63,8 +63,8 @@ type Service struct {
 	failure  error // set before failed is closed
 }
 
-// Start starts the service of a directory. It returns when hooks get answers. It waits until the region of this machine
-// is ready, but not for that of a team. The context limits only the start.
+// Start starts the service of a directory. It returns when hooks get responses. It waits until the region of this
+// machine is ready, but not for that of a team. The context limits only the start.
 func Start(ctx context.Context, cfg Config) (*Service, error) {
 	if !servicedir.HasRegion(cfg.Dir) {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
@@ -74,7 +74,7 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 }
 
 // WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
-// another region, so it answers no hooks and submits nothing. The caller must hold the file lock [homedir.ServiceLock].
+// another region, so it serves no hooks and submits nothing. The caller must hold the file lock [homedir.ServiceLock].
 func WithLedger(ctx context.Context, cfg Config, use func() error) error {
 	s, err := start(ctx, cfg, (*Service).openHome, (*Service).openIndex, (*Service).startLedger)
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *Service) openHome(context.Context) (err error) {
 	return nil
 }
 
-// openIndex makes the service the only writer of the index, and answers queries. It does not wait for the region, so
+// openIndex makes the service the only writer of the index, and serves queries. It does not wait for the region, so
 // `bizra log` works while that starts.
 func (s *Service) openIndex(ctx context.Context) error {
 	x, release, err := calllog.OpenIndex(ctx, s.cfg.Dir)
@@ -225,8 +225,8 @@ func (s *Service) startVoter(ctx context.Context) error {
 
 const roomInterval = 2 * time.Second // between two looks at a full disk
 
-// superviseVoter returns an error if the voter stops, unless a full disk is the cause. Then it starts the voter again when
-// there is room. The service must outlast that, because only its memory has the calls that it denies meanwhile.
+// superviseVoter returns an error if the voter stops, unless a full disk is the cause. Then it starts the voter again
+// when there is room. The service must outlast that, because only its memory has the calls that it denies meanwhile.
 func (s *Service) superviseVoter(ctx context.Context, cfg node.Config) error {
 	for {
 		select {
@@ -287,7 +287,7 @@ func (s *Service) embeddingsEndpoint() (*memoryindex.Endpoint, error) {
 	}, nil
 }
 
-// startGovernor answers hooks and the clients of models, submits their records, and exports their calls.
+// startGovernor serves hooks and the clients of models, submits their records, and exports their calls.
 func (s *Service) startGovernor(ctx context.Context) error {
 	log := s.cfg.Log
 	home, err := s.home.Current()

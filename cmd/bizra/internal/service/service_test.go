@@ -32,7 +32,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newHomeDir returns a user's folder with a region. Its path is short enough for sockets.
+// newHomeDir returns a user's directory with a region. Its path is short enough for sockets.
 func newHomeDir(t *testing.T) homedir.Dir {
 	t.Helper()
 	path, err := os.MkdirTemp("", "service") //nolint:usetesting // the path of a socket must be short
@@ -69,7 +69,7 @@ func startService(t *testing.T, dir homedir.Dir) *Service {
 	return s
 }
 
-// sendHookEvent asks the service about a command as bizra-hook does, and returns the answer.
+// sendHookEvent asks the service about a command as bizra-hook does, and returns the response.
 func sendHookEvent(t *testing.T, dir homedir.Dir, id, command string) string {
 	t.Helper()
 	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
@@ -145,7 +145,7 @@ func TestService_StopsWhenComponentFails(t *testing.T) {
 	}
 }
 
-// joinUnreachableTeam makes the user a member of a team whose region does not answer.
+// joinUnreachableTeam makes the user a member of a team whose region does not respond.
 func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 	t.Helper()
 	doc := fsmtest.New(1, 1).Document
@@ -156,7 +156,7 @@ func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 }
 
 // A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
-// shows who has answered.
+// shows who has responded.
 func TestService_ServesCallLogQueries(t *testing.T) {
 	check.E2E(t)
 
@@ -204,7 +204,7 @@ func TestService_ServesCallLogQueries(t *testing.T) {
 	}
 }
 
-// digestFiles returns the digest of each file in a user's folder, except the index.
+// digestFiles returns the digest of each file in a user's directory, except the index.
 func digestFiles(t *testing.T, dir homedir.Dir) map[string]string {
 	t.Helper()
 	files := map[string]string{}

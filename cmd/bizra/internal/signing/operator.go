@@ -71,8 +71,8 @@ func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client)
 	return o, err
 }
 
-// SubmitAsOperator submits an action of the operator in --operator-key, and prints the result.
-func (opts *OperatorOptions) SubmitAsOperator(
+// SubmitAndShow submits an action of the operator in --operator-key, and prints the result.
+func (opts *OperatorOptions) SubmitAndShow(
 	cmd *cobra.Command, region *client.Client, a operate.Action, format string, args ...any,
 ) error {
 	o, err := opts.Operator(cmd, region)

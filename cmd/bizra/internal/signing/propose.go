@@ -70,8 +70,8 @@ func Propose(
 		proposal.Receipt.Region, next.Version, text)
 }
 
-// DevApprovalAdvice tells the user of `bizra dev` how to add the approvals that a document still needs. It returns "" for
-// other users, or if next is nil.
+// DevApprovalAdvice tells the user of `bizra dev` how to add the approvals that a document still needs. It returns ""
+// for other users, or if next is nil.
 func DevApprovalAdvice(cmd *cobra.Command, was, next *federation.Document, approved []string) string {
 	chosen := target.ChoiceOf(cmd)
 	if chosen.DevLogin == "" || next == nil {

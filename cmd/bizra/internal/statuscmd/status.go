@@ -54,7 +54,7 @@ The exit code is 0 whenever a node responds, even if it reports problems. For he
 				return runWorkstationStatus(cmd, home)
 			}
 
-			// Another node, such as one of `bizra dev`, may answer at the default address.
+			// Another node, such as one of `bizra dev`, may respond at the default address.
 			if err := checkNoNodeWaits(home); ok && err != nil {
 				return err
 			}

@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 )
 
-// HintsForMissingCommands returns what to say about commands that people expect and bizra does not have. The keys are command lines
-// without "bizra", separated by "|". ID is replaced by the argument that the user gave.
+// HintsForMissingCommands returns what to say about commands that people expect and bizra does not have. The keys are
+// command lines without "bizra", separated by "|". ID is replaced by the argument that the user gave.
 func HintsForMissingCommands() map[string]string {
 	return map[string]string{
 		"sim|simulate|simulator|simulation": "the simulator is a separate binary: `bizra-sim --nodes 10000`",

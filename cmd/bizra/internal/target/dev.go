@@ -168,8 +168,8 @@ func isOnThisMachine(node string) bool {
 	return err == nil && address.Port() != "" && netutil.IsLocal(address.Host)
 }
 
-// suggestDevContext adds the --context of a running `bizra dev` to err, if the command used another region by default. That
-// happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
+// suggestDevContext adds the --context of a running `bizra dev` to err, if the command used another region by default.
+// That happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
 func (opts *Options) suggestDevContext(err error) error {
 	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
 	if err == nil || hasChosen || opts.hasToken() || errors.Is(err, cli.ErrDenied) {

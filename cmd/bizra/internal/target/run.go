@@ -62,7 +62,7 @@ func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
 
 // IsListening reports whether something listens at the address of the command's node. It tries only once.
 func (opts *Options) IsListening(cmd *cobra.Command) bool {
-	// Another node at the default address must not answer for this machine's server.
+	// Another node at the default address must not stand in for this machine's server.
 	if stoppedServer() != nil {
 		return false
 	}

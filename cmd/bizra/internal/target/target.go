@@ -69,7 +69,7 @@ type Options struct {
 }
 
 // AddNodeFlag lets a command use the root's --node, --token and --context. It wraps cmd.RunE, which must be set
-// already, to read them and to give advice if no node answers.
+// already, to read them and to give advice if no node responds.
 func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
 	MarkUsesNode(cmd)
 
@@ -125,8 +125,8 @@ func serverDataDirs() []string {
 	return []string{datadir.PackagedDir}
 }
 
-// findStartRejection returns why the node behind a socket stays down, or nil. If the user has named no node, it also looks at
-// the server of this machine.
+// findStartRejection returns why the node behind a socket stays down, or nil. If the user has named no node, it also
+// looks at the server of this machine.
 func (opts *Options) findStartRejection(address net.Addr) error {
 	var dirs []string
 	if socket, ok := address.(*net.UnixAddr); ok {
@@ -415,7 +415,7 @@ func (opts *Options) DialForDocument(cmd *cobra.Command) (*client.Client, *feder
 	return region, d, err
 }
 
-// NoteSource says that the answer comes from a login or $BIZRA_NODE, if this machine also has a record of its own.
+// NoteSource says that the result comes from a login or $BIZRA_NODE, if this machine also has a record of its own.
 func (opts *Options) NoteSource(cmd *cobra.Command) {
 	if !opts.WantsRegion() || opts.FlagText() != "" || cli.WantsJSON(cmd) || !terminal.IsTerminal(cmd.InOrStdin()) {
 		return

@@ -46,7 +46,7 @@ func (in input) Read(p []byte) (int, error) {
 
 const lineBytesMax = 1 << 10
 
-// ReadLine reads one line, byte by byte, because the next line may answer the next question.
+// ReadLine reads one line, byte by byte, because the next line may be the reply to the next question.
 func ReadLine(r io.Reader) (string, error) {
 	var line []byte
 	b := make([]byte, 1)

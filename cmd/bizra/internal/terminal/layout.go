@@ -40,8 +40,8 @@ func alignColumns(text string) string {
 	return b.String()
 }
 
-// stackWideColumns aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys,
-// digests and addresses stay whole, and can be copied.
+// stackWideColumns aligns a table. While it is too wide, its widest column moves to a line of its own below each row.
+// So keys, digests and addresses stay whole, and can be copied.
 func stackWideColumns(text string, width int) string {
 	var rows [][]string
 	for line := range strings.Lines(text) {

@@ -84,8 +84,8 @@ func VerifyCommands(path string, doc *federation.Document, node string) (command
 	return []string{"bizra federation show --json" + node + " > " + file, verify + file}, SameSourceWarning
 }
 
-// FindDocument returns a file with a document in the current folder, in bizra's home, in the folder of `bizra dev` or
-// one level below them, or "".
+// FindDocument returns a file with a document in the current directory, in bizra's home, in the directory of `bizra
+// dev` or one level below them, or "".
 func FindDocument(doc *federation.Document) string {
 	dirs := []string{"."}
 	if h, err := homedir.Find(); err == nil {

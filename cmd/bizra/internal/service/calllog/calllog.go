@@ -136,7 +136,7 @@ func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
 	}
 }
 
-// addLaterLine adds a person's answer, a result or the proofs to a call.
+// addLaterLine adds a person's decision, a result or the proofs to a call.
 func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
 	row := writer.FindRecord(line.ID)
 	if line.Awaits != "" {
@@ -214,7 +214,7 @@ func addReport(call *wire.Call, line *store.LogLine) {
 		}
 	}
 
-	// The user has answered the agent CLI's prompt.
+	// The user has replied to the agent CLI's prompt.
 	if call.Entry == nil && call.Verdict == outcome.Held && line.Approval == outcome.ApprovalClick {
 		call.Verdict = outcome.Allowed
 	}

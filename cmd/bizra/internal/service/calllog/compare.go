@@ -58,7 +58,7 @@ func (l *Log) MarkChanged(ctx context.Context, calls []wire.Call) {
 	}
 }
 
-// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports:
+// proofsOf reads the proofs in a region's ledger, latest first. It trusts the root that the node reports:
 // `bizra ledger audit` checks the ledger itself.
 func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[record.Entry, error] {
 	return func(yield func(record.Entry, error) bool) {

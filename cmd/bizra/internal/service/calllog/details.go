@@ -26,7 +26,7 @@ type Details struct {
 	Declared   json.RawMessage `json:"declared,omitempty"`   // the tool's declaration, if it has one
 	Definition string          `json:"definition,omitempty"` // digest of the tool's definition
 	Why        string          `json:"why,omitempty"`        // why a request went to its backend
-	Failure    string          `json:"failure,omitempty"`    // why the model gave no answer
+	Failure    string          `json:"failure,omitempty"`    // why the model gave no response
 	AttestedBy []string        `json:"attested_by"`          // names of regions
 	Regions    int             `json:"regions"`              // in the federation; 0 if no node was asked
 	Earlier    bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
@@ -37,7 +37,7 @@ type Details struct {
 
 	Record   *store.LogLine       `json:"-"` // nil if the call is not in the log of this machine
 	Lost     bool                 `json:"-"` // its proof does not wait to be submitted
-	Document *federation.Document `json:"-"` // nil if the region did not answer
+	Document *federation.Document `json:"-"` // nil if the region did not respond
 
 	home *homedir.Home // nil if Record is
 }

@@ -41,7 +41,7 @@ type Response struct {
 	Unsent int64                `json:"unsent,omitempty"`
 }
 
-// Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
+// Search adds the new lines of the log to the index, and then runs a query. If the index is damaged, it tries once
 // more with a new one.
 func Search(
 	ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query,
@@ -63,7 +63,7 @@ func Search(
 	return response, err
 }
 
-// searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
+// searchInMemory runs a query while the disk is full. It reads the whole log each time, and does not know what only
 // the ledger says about a call.
 func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response, error) {
 	if q.Kind == kindUnsent {

@@ -46,7 +46,8 @@ func (l *Log) Get(ctx context.Context, id string) (*wire.Call, error) {
 // EntryPrefix begins the id of a call that only the ledger has. The index of its entry follows.
 const EntryPrefix = "entry-"
 
-// renameEntryID renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
+// renameEntryID renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth latest
+// call.
 func renameEntryID(c *wire.Call) {
 	if isOnlyInLedger(*c) {
 		c.ID = EntryPrefix + c.ID

@@ -63,7 +63,7 @@ func TestLog_ResolvesIDsOfLedgerOnlyCalls(t *testing.T) {
 	}
 }
 
-// TestLog_ListsModelCalls finds an answer and an audit in the log of the machine and in the index of the region.
+// TestLog_ListsModelCalls finds a response and an audit in the log of the machine and in the index of the region.
 func TestLog_ListsModelCalls(t *testing.T) {
 	check.E2E(t)
 

@@ -48,7 +48,7 @@ func (l *Log) Match(
 			verified, err = fetchArchived(ctx, region, doc, proof, *call.Entry)
 		}
 
-		// The answer is in a later entry, which the region may still have.
+		// The response is in a later entry, which the region may still have.
 		if errors.Is(err, errPruned) {
 			noMatch = fmt.Errorf("could not compare the text with proof %s: %w", proof, err)
 			continue

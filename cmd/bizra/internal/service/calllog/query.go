@@ -72,8 +72,8 @@ func open(
 // ErrNoResponse indicates a service that owns the index and does not respond in time.
 var ErrNoResponse = errors.New("the service is not responding")
 
-// runQuery asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
-// busy.
+// runQuery asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping
+// or busy.
 func (l *Log) runQuery(ctx context.Context, q *Query) (Response, error) {
 	dir := homedir.Dir(l.Home.Dir)
 	for within := time.Now().Add(askTimeout); ; {
@@ -103,7 +103,9 @@ func (l *Log) runQuery(ctx context.Context, q *Query) (Response, error) {
 const problemBytesMax = 4 << 10
 
 // queryService sends a query once. If it may succeed later, the error matches [ErrNoResponse].
-func queryService(ctx context.Context, dir homedir.Dir, query *Query, deadline time.Time) (response Response, err error) {
+func queryService(
+	ctx context.Context, dir homedir.Dir, query *Query, deadline time.Time,
+) (response Response, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 

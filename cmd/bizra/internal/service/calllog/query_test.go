@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
+// While a service owns the index, a Log never falls back to writing it, even if the service does not respond.
 func TestLog_WaitsForIndexOwner(t *testing.T) {
 	dir := homedir.Dir(t.TempDir())
 	l := &Log{Home: must(homedir.Open(string(dir)))}

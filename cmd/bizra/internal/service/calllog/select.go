@@ -22,7 +22,7 @@ type Source interface {
 type Filter struct {
 	Denied bool           // see [wire.Call.IsStopped]
 	Grep   *regexp.Regexp // matches the command, the rule or the message
-	Dir    string         // the call ran in this folder or below it
+	Dir    string         // the call ran in this directory or below it
 }
 
 // Selects reports whether a call passes the filter.
@@ -124,7 +124,8 @@ func listAcrossRestores(
 	}
 }
 
-// lastSurvivingCall returns the number of the newest call that is not after a number, and whose entry has survived a restore.
+// lastSurvivingCall returns the number of the latest call that is not after a number, and whose entry has survived a
+// restore.
 func lastSurvivingCall(ctx context.Context, from Source, number, kept int64) (int64, error) {
 	for before := number + 1; before != 0; {
 		page, err := from.List(ctx, wire.CallQuery{Before: before})
@@ -132,7 +133,7 @@ func lastSurvivingCall(ctx context.Context, from Source, number, kept int64) (in
 			return 0, err
 		}
 
-		// The index is built again after a restore. Until then its newest call is too old, and others would come twice.
+		// The index is built again after a restore. Until then its latest call is too old, and others would come twice.
 		if page.Behind != nil {
 			if err := periodic.Sleep(ctx, followInterval); err != nil {
 				return 0, err

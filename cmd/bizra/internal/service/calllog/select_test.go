@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// scriptedPages is a source that gives its answers in order.
+// scriptedPages is a source that gives its responses in order.
 type scriptedPages []wire.CallPage
 
 func (s *scriptedPages) List(context.Context, wire.CallQuery) (*wire.CallPage, error) {

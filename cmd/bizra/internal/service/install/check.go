@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 )
 
-// checksTimeout limits all checks of folders. Some CLIs are slow, above all at their first start.
+// checksTimeout limits all checks of directories. Some CLIs are slow, above all at their first start.
 const checksTimeout = 5 * time.Minute
 
 // HookCheck says whether an agent CLI runs the hook in a directory.
@@ -60,7 +60,7 @@ func CheckHooks(
 	var beginning sync.Mutex
 	for i, c := range clis {
 		checks.Go(func() {
-			// A CLI locks its own files, so its folders are checked one after the other.
+			// A CLI locks its own files, so its directories are checked one after the other.
 			for j := range dirs {
 				r := &results[j*len(clis)+i]
 				if ctx.Err() == nil {
@@ -77,7 +77,7 @@ func CheckHooks(
 	return results, nil
 }
 
-// absoluteDir returns the absolute path of a folder that the user has named, or a usage error if it is none.
+// absoluteDir returns the absolute path of a directory that the user has named, or a usage error if it is none.
 func absoluteDir(dir string) (string, error) {
 	info, err := os.Stat(dir)
 	if err != nil && agentcli.Lookup(dir) != nil {

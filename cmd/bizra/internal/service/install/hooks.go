@@ -19,7 +19,7 @@ type governed struct {
 	*agentcli.CLI
 	install *agentcli.Plan
 	fault   error  // why there is no plan, such as settings that the CLI cannot read
-	off     string // setting that can turn hooks off in the current folder; "" if there is none
+	off     string // setting that can turn hooks off in the current directory; "" if there is none
 }
 
 // hookIn describes the hook for the settings of this user.
@@ -101,7 +101,7 @@ func (h Config) settingsOf(names []string) (hook agentcli.Hook, clis []*agentcli
 type HookChange struct {
 	CLIs    []string // names; without any, all CLIs of the user
 	Remove  bool     // remove the hook instead of adding it
-	Project string   // folder of a project whose settings change instead of the user's
+	Project string   // directory of a project whose settings change instead of the user's
 	Managed bool     // change the settings for all users of this machine
 	// Agree shows the changes, and reports whether to make them.
 	Agree func([]ChangedSettings) (bool, error)
@@ -160,7 +160,7 @@ func applyHooks(
 		if err := datadir.CheckOwner(string(cfg.Dir)); err != nil {
 			return nil, err
 		}
-		if _, err := cfg.installPrograms(); err != nil { // the folder in which they were built may be deleted
+		if _, err := cfg.installPrograms(); err != nil { // the directory in which they were built may be deleted
 			return nil, err
 		}
 	}

@@ -37,9 +37,9 @@ type User interface {
 	Note(format string, args ...any)
 	// NoteChanges lists changes of settings, each after the label.
 	NoteChanges(label string, changes []settings.Change)
-	// Confirm asks a yes-or-no question. An empty answer means otherwise.
+	// Confirm asks a yes-or-no question. An empty reply means otherwise.
 	Confirm(question string, otherwise bool) (bool, error)
-	// Agree is Confirm for a question that the user may have answered in advance. If nobody can be asked, it returns
+	// Agree is Confirm for a question that the user may have agreed to in advance. If nobody can be asked, it returns
 	// unattended.
 	Agree(question string, unattended error) (bool, error)
 	// Preview shows what a destructive step would do, and asks like Agree.
@@ -49,7 +49,7 @@ type User interface {
 	Passphrase(prompt string) ([]byte, error)
 }
 
-// installation is what [Up] sets up for a user: the folder, the hooks and the service.
+// installation is what [Up] sets up for a user: the directory, the hooks and the service.
 type installation struct {
 	Config
 	home    *homedir.Home
@@ -135,8 +135,8 @@ func (h Config) restartIfRunning(ctx context.Context) error {
 	return in.start(ctx, true)
 }
 
-// installPrograms copies this program and those of the hook into the home, because the folder in which they were built
-// may be deleted. It reports whether one was new or has changed.
+// installPrograms copies this program and those of the hook into the home, because the directory in which they were
+// built may be deleted. It reports whether one was new or has changed.
 func (h Config) installPrograms() (changed bool, err error) {
 	self, err := os.Executable()
 	if err == nil {

@@ -161,7 +161,7 @@ func (m *teamMove) describeTarget() string {
 	return "region " + m.to.Title()
 }
 
-// createHomeDir creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
+// createHomeDir creates bizra's directory, and uses the line if there is one. A refused line leaves no new directory.
 func (u *upRun) createHomeDir(ctx context.Context) error {
 	isNew := !u.Dir.Has()
 	if err := durable.MkdirAll(string(u.Dir), homedir.DirMode); err != nil {

@@ -18,7 +18,7 @@ type Membership struct {
 	Region     string `json:"region"`
 	Federation string `json:"federation"`
 	Name       string `json:"name"`                    // of this machine; the ids of its agents begin with it
-	Problem    string `json:"problem,omitempty"`       // why the region does not answer
+	Problem    string `json:"problem,omitempty"`       // why the region does not respond
 	NoApproval string `json:"approvals_off,omitempty"` // see [Status.NoApproval]
 }
 
@@ -70,8 +70,8 @@ func (u *upRun) offerApprover(ctx context.Context, joined *service.Team) error {
 	return joined.Save(u.Dir)
 }
 
-// explainUnusableApprover says why the user's approver key does not count in a team, and what to do. It returns "" if the key
-// counts, if there is none, or if the region does not answer.
+// explainUnusableApprover says why the user's approver key does not count in a team, and what to do. It returns "" if
+// the key counts, if there is none, or if the region does not respond.
 func (h *installation) explainUnusableApprover(ctx context.Context, joined *service.Team) (string, error) {
 	public, found, err := h.Dir.Approver()
 	if joined == nil || !found {

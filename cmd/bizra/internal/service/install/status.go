@@ -39,7 +39,7 @@ type Status struct {
 	Guarded        []string `json:"guarded"`
 	Unguarded      []string `json:"unguarded"`                 // CLIs without the hook
 	SettingsErrors []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
-	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current folder.
+	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current directory.
 	HooksDisabled  []string          `json:"hooks_off,omitempty"`
 	Mode           string            `json:"mode"`
 	Protected      bool              `json:"protected"`          // settings need the approver's signature
@@ -50,7 +50,7 @@ type Status struct {
 	Federation     string            `json:"federation"`
 	Joined         bool              `json:"joined"`               // the region is a team's
 	Entries        int64             `json:"entries"`              // in the region's ledger
-	Problem        string            `json:"problem,omitempty"`    // why the region did not answer
+	Problem        string            `json:"problem,omitempty"`    // why the region did not respond
 	EmbeddingsDown bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
 	Unsent         int               `json:"unsent"`
 	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
@@ -65,7 +65,7 @@ type Status struct {
 	PendingApprovals int               `json:"waiting"` // calls that wait for an approval
 	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
 	NoApproval string      `json:"approvals_off,omitempty"`
-	Calls      []wire.Call `json:"calls"` // the newest
+	Calls      []wire.Call `json:"calls"` // the latest
 
 	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
 	Disk      *wire.DiskStatus `json:"disk,omitempty"`
@@ -175,7 +175,7 @@ func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 	}
 }
 
-// problemOf returns the node's own words for an error, if it has answered.
+// problemOf returns the node's own words for an error, if it has responded.
 func problemOf(err error) string {
 	if p, ok := errors.AsType[*wire.Problem](err); ok {
 		return p.Detail

@@ -33,7 +33,7 @@ import (
 // UpOptions are the choices for [Up].
 type UpOptions struct {
 	Yes      bool // change the settings of the agent CLIs without asking
-	Terminal bool // the user can answer questions
+	Terminal bool // the user can reply to prompts
 	Observe  bool // deny nothing
 	Approver bool // ask for a passphrase, also if the user has declined before
 	WrapMCP  bool // wrap the MCP servers of clients that have no hook, without asking
@@ -253,7 +253,7 @@ func (u *upRun) confirmNewLedger() (bool, error) {
 
 const passphraseTries = 3
 
-// createApproverKey asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
+// createApproverKey asks for a passphrase and creates the key that signs approvals. If it is empty, it creates none.
 func (u *upRun) createApproverKey(path string) error {
 	u.User.Note("Choose a passphrase for approving calls.\nYour agents run under your account, " +
 		"so without a passphrase they could approve their own calls or disable the guard.")

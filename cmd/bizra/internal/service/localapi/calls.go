@@ -18,10 +18,10 @@ const (
 	queriesMax    = 16 // at a time; the clients of further ones try again
 )
 
-// Searcher answers a query about the calls of this machine.
+// Searcher runs a query about the calls of this machine.
 type Searcher func(context.Context, *calllog.Query) (calllog.Response, error)
 
-// ServeCalls answers queries on a Unix socket until the context ends. The calls have commands and directories, so the
+// ServeCalls serves queries on a Unix socket until the context ends. The calls have commands and directories, so the
 // socket's permissions are not the only protection: the kernel must confirm that a connection is from this user or from
 // root.
 func ServeCalls(ctx context.Context, l net.Listener, search Searcher, log *slog.Logger) error {
