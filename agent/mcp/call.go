@@ -216,12 +216,12 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 	}
 
 	_, err := policy.ParseInput(pending.Input.AppendCanonical(nil))
-	err = errors.Join(err, checkLookalike(namesOf(pending.Input), namesOf(pending.schema.At("properties"))...),
+	err = errors.Join(err, checkNames(namesOf(pending.Input), namesOf(pending.schema.At("properties"))...),
 		req.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if err := errors.Join(err, checkLookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
+	if err := errors.Join(err, checkNames([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
 		return err
 	}
 

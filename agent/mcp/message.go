@@ -86,24 +86,24 @@ func parse(line []byte) (*message, error) {
 	case msg.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
 		return nil, errors.New("arguments must be an object")
 	case msg.method == methodCall:
-		err = checkLookalike(namesOf(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
+		err = checkNames(namesOf(msg.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	case msg.method == methodRead && (keyOf(msg.id) == "" || msg.params.At("uri").String() == ""):
 		return nil, errors.New("resources/read requires an id and a uri")
 	case msg.method == methodRead:
-		err = checkLookalike(namesOf(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
+		err = checkNames(namesOf(msg.params), "uri", "requestState", "inputResponses", "task", "_meta")
 	}
 
-	return msg, errors.Join(err, checkLookalike([]string{msg.method}, methodCall, methodRead),
-		checkLookalike(namesOf(all), "jsonrpc", "id", "method", "params", "result", "error"))
+	return msg, errors.Join(err, checkNames([]string{msg.method}, methodCall, methodRead),
+		checkNames(namesOf(all), "jsonrpc", "id", "method", "params", "result", "error"))
 }
 
 func hasInnerReturn(line []byte) bool {
 	return bytes.ContainsRune(bytes.TrimSuffix(line, []byte("\r")), '\r')
 }
 
-// checkLookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for
+// checkNames returns an error if a name is not a known one, but a lenient parser could take it for one or for
 // another of the names.
-func checkLookalike(given []string, known ...string) error {
+func checkNames(given []string, known ...string) error {
 	exact := map[string]bool{}
 	seen := map[string]string{}
 	for _, name := range known {

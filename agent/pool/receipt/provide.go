@@ -158,7 +158,7 @@ func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err
 }
 
 // alignTokens returns the tokens of a response's text. llama.cpp does not report a token that ends inside a character,
-// so align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
+// so it asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
 // likeliest.
 func (s *Server) alignTokens(
 	ctx context.Context, sampling Sampling, prompt []int32, a completion,
