@@ -9,28 +9,28 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 )
 
-// Most clients answer a call of [dialect.DeniedTool] with an error, and the model goes on. The OpenAI Agents SDK raises
-// an exception instead. So the gateway plays that part for it: the client never sees a denied call, and the model sees
-// the call with the reason as its result.
+// Most clients respond to a call of [dialect.DeniedTool] with an error, and the model goes on. The OpenAI Agents SDK
+// raises an exception instead. So the gateway plays that part for it: the client never sees a denied call, and the
+// model sees the call with the reason as its result.
 
 const (
-	roundsMax      = 8       // answers in a row that have only denied calls
+	roundsMax      = 8       // responses in a row that have only denied calls
 	hiddenBytesMax = 8 << 20 // with more, the gateway forgets all; a model may then try a denied call again
 )
 
 // failsOnUnknownTools reports whether a client is the OpenAI Agents SDK. One that lies gets no denied call either way.
 func failsOnUnknownTools(userAgent string) bool { return strings.HasPrefix(userAgent, "Agents/") }
 
-// converse answers a request.
-func (g *gateway) converse(ex *exchange) {
+// serveWithHiddenDenials responds to a request.
+func (g *gateway) serveWithHiddenDenials(ex *exchange) {
 	isTurn := ex.r.URL.Path == ex.api.Path()
 	if !isTurn || !failsOnUnknownTools(ex.r.UserAgent()) || !ex.request.CanHideDenials() {
-		g.route(ex)
+		g.tryTargets(ex)
 		return
 	}
 
-	topic := ex.request.Topic()
-	stored := ex.request.Stored()
+	topic := ex.request.FirstMessageDigest()
+	stored := ex.request.HasStoredHistory()
 	ex.request = ex.request.WithEarlierDenials(func(id string) []dialect.Denial {
 		earlier := g.hidden.get(ex.hiddenKey(id))
 		if earlier.topic != topic && !stored {
@@ -50,7 +50,7 @@ func (g *gateway) converse(ex *exchange) {
 
 	for range roundsMax {
 		before := len(withheld)
-		g.route(ex)
+		g.tryTargets(ex)
 		if len(withheld) == before || ex.r.Context().Err() != nil {
 			return
 		}
@@ -63,7 +63,7 @@ func (g *gateway) converse(ex *exchange) {
 }
 
 // hiddenKey names a call that a client has received.
-type hiddenKey struct{ agent, folder, call string }
+type hiddenKey struct{ agent, dir, call string }
 
 func (x *exchange) hiddenKey(call string) hiddenKey {
 	return hiddenKey{x.token.Agent, x.token.Dir, call}

@@ -35,7 +35,7 @@ const (
 	HeaderSession = "Bizra-Session" // the client's name of its conversation
 	HeaderContext = "Bizra-Context" // facts of the application for conditions, as a JSON object
 	HeaderBackend = "Bizra-Backend" // the backend for a request that names no model
-	HeaderProof   = "Bizra-Proof"   // the id of the answer's record
+	HeaderProof   = "Bizra-Proof"   // the id of the response's record
 )
 
 // Limits. There is none on the wait for a backend: only the client ends it.
@@ -48,7 +48,7 @@ const (
 	bodiesBytesMax  = 256 << 20 // of all requests; further ones wait
 	headerTimeout   = 10 * time.Second
 	uploadTimeout   = time.Minute
-	// writeTimeout is for each part of an answer. A refusal leaves only after the rest of the request.
+	// writeTimeout is for each part of a response. A refusal leaves only after the rest of the request.
 	writeTimeout = 2 * uploadTimeout
 
 	// One token leaves a quarter to the others.
@@ -67,7 +67,7 @@ type gateway struct {
 	wallet   *pool.Wallet
 	sessions sessions
 	hidden   hiddenCalls
-	learned  lru.Cache[textKey, struct{}] // see [gateway.learn]
+	learned  lru.Cache[textKey, struct{}] // see [gateway.reportNewTexts]
 	quota                                 // of all clients
 	quotas   sync.Map                     // of each token that was used, by its path
 }
@@ -94,11 +94,11 @@ func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 		quota:    newQuota(requestsMax, bodiesBytesMax),
 		sessions: newSessions(),
 		learned:  learned,
-		registry: models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: peers.To}),
+		registry: models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: peers.TransportTo}),
 	}
 }
 
-// exchange is one request of a client, and its answer.
+// exchange is one request of a client, and its response.
 type exchange struct {
 	operation
 	w       http.ResponseWriter
@@ -108,13 +108,13 @@ type exchange struct {
 	session string
 	facts   pci.Value // see [policy.Call.Context]
 	request *dialect.Request
-	started bool // a withheld answer has begun the stream, so an error must be an event
+	started bool // a withheld response has begun the stream, so an error must be an event
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
-	learn     func() error   // calls [gateway.learn] once
+	learn     func() error   // calls [gateway.reportNewTexts] once
 }
 
-// timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place
+// timedWriter gives up on a client that does not read. Its response would otherwise stay unrecorded, and keep its place
 // for ever.
 type timedWriter struct{ http.ResponseWriter }
 
@@ -125,7 +125,7 @@ func (w timedWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// refuse answers with an error in the format of the client's API.
+// refuse responds with an error in the format of the client's API.
 func (x *exchange) refuse(status int, format string, args ...any) {
 	if x.started {
 		dialect.WriteErrorEvent(x.w, x.api, "bizra: "+fmt.Sprintf(format, args...))
@@ -173,12 +173,12 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	own, _ := g.quotas.LoadOrStore(ex.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
 	ex.quota, _ = own.(quota)
-	if !ex.admit(ex.quota) {
+	if !ex.acquireQuota(ex.quota) {
 		return
 	}
 	defer ex.quota.requests.Release(1)
 
-	if !ex.admit(g.quota) {
+	if !ex.acquireQuota(g.quota) {
 		return
 	}
 	defer g.requests.Release(1)
@@ -201,14 +201,14 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case hasSecretInURL(r.URL, presented):
 		ex.refuse(http.StatusBadRequest, "the path or query contains a secret that would be sent to the backend: "+
 			"remove it")
-	case !validSession(ex.session, presented):
+	case !isValidSession(ex.session, presented):
 		ex.refuse(http.StatusBadRequest, "invalid session name: must be at most %d printable ASCII characters and "+
 			"must not contain a token", sessionBytesMax)
 	case !ex.readContext():
 		ex.refuse(http.StatusBadRequest, "invalid %s header: must be a single JSON object of at most %d bytes",
 			HeaderContext, policy.ContextBytesMax)
 	default:
-		g.receive(ex)
+		g.receiveBody(ex)
 	}
 }
 
@@ -223,14 +223,14 @@ func (x *exchange) readContext() bool {
 	return len(given) == 1 && x.facts.Kind() == pci.ObjectKind && len(given[0]) <= policy.ContextBytesMax
 }
 
-// validSession reports whether the name of a session is short and printable, and does not contain the token.
-func validSession(name, token string) bool {
+// isValidSession reports whether the name of a session is short and printable, and does not contain the token.
+func isValidSession(name, token string) bool {
 	unprintable := func(c rune) bool { return c < ' ' || c > '~' }
 	return len(name) <= sessionBytesMax && !strings.Contains(name, token) && !strings.ContainsFunc(name, unprintable)
 }
 
-// admit takes the place of a request in a quota, or refuses the request.
-func (x *exchange) admit(q quota) bool {
+// acquireQuota takes the place of a request in a quota, or refuses the request.
+func (x *exchange) acquireQuota(q quota) bool {
 	free := q.requests.TryAcquire(1)
 	if !free {
 		x.w.Header().Set("Retry-After", "1")
@@ -240,8 +240,8 @@ func (x *exchange) admit(q quota) bool {
 	return free
 }
 
-// receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
-func (g *gateway) receive(ex *exchange) {
+// receiveBody reads the body of a request, and keeps its share of the memory until the response is recorded.
+func (g *gateway) receiveBody(ex *exchange) {
 	// A body that is compressed or of unknown length reserves the maximum, and returns the rest after the read.
 	size := int64(0)
 	share := int64(bodyBytesMax)
@@ -295,7 +295,7 @@ func (g *gateway) receive(ex *exchange) {
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		netutil.MarkBusy(ex.r)
-		g.converse(ex)
+		g.serveWithHiddenDenials(ex)
 	}
 }
 
@@ -336,7 +336,7 @@ func decode(h http.Header, body io.Reader) (io.ReadCloser, error) {
 	return nil, errors.New("unsupported Content-Encoding: must be gzip, zstd or none")
 }
 
-// listModels answers with the names that a client can ask for.
+// listModels responds with the names that a client can ask for.
 func (g *gateway) listModels(x *exchange) {
 	names, err := g.registry.Names(x.r.Context())
 	if err != nil {
@@ -354,7 +354,7 @@ func (g *gateway) listModels(x *exchange) {
 	_ = json.NewEncoder(x.w).Encode(page) // the client may be gone
 }
 
-// showModel answers whether a client can ask for a name.
+// showModel reports whether a client can ask for a name.
 func (g *gateway) showModel(x *exchange, name string) {
 	if _, err := g.registry.Route(x.r.Context(), "", name); err != nil {
 		x.refuseRoute(err)

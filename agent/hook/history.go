@@ -40,11 +40,11 @@ type History struct {
 	Evaluator *policy.Evaluator
 	Who       *effect.Who    // the agent that made the calls; see [effect.Call]
 	Own       string         // see [policy.Environment]
-	Checkout  string         // if set, the absolute path of a folder that is read in place of the transcripts' project
+	Checkout  string         // if set, the absolute path of a directory to read instead of the transcripts' project
 	List      bool           // report every interruption
 	Progress  func(done int) // receives the number of files that are read
 
-	starts map[string]bool // folders in which sessions began
+	starts map[string]bool // directories in which sessions began
 
 	mu         sync.Mutex
 	seen       map[[16]byte]bool // digests of the calls' ids
@@ -67,7 +67,7 @@ type Report struct {
 	BreakerTrips     int     `json:"breaker_trips"`
 	LowestReputation float64 `json:"lowest_reputation"`
 
-	// Missing counts the calls in each folder that does not exist. They were evaluated without files.
+	// Missing counts the calls in each directory that does not exist. They were evaluated without files.
 	Missing       map[string]int `json:"missing_folders"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
@@ -95,10 +95,10 @@ func latestFirst(a, b Interruption) int {
 	return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID))
 }
 
-// Transcripts returns the files among the paths, and the files *.jsonl in the folders among them.
-func Transcripts(paths []string) (files []string, err error) {
+// FindTranscripts returns the files among the paths, and the files *.jsonl in the directories among them.
+func FindTranscripts(paths []string) (files []string, err error) {
 	for _, root := range paths {
-		if isFolder(root) {
+		if isDir(root) {
 			root += string(filepath.Separator) // it may be a link
 		}
 		err = errors.Join(err, filepath.WalkDir(root, func(name string, e fs.DirEntry, err error) error {
@@ -128,7 +128,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 		if h.Checkout != "" {
 			// The second reading reports errors.
 			_, _ = readTranscript(name, func(pastText) {}, func(c pastCall) bool {
-				h.starts[c.folder] = true
+				h.starts[c.dir] = true
 				return false
 			})
 		}
@@ -142,7 +142,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 			for name := range queue {
 				session := &pastSession{evaluator: h.Evaluator, origins: injection.NewReplay()}
 				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
-					h.evaluate(name, &c, session)
+					h.evaluateCall(name, &c, session)
 					return ctx.Err() == nil
 				})
 
@@ -192,7 +192,7 @@ func (h *History) replayBreaker() {
 	}
 }
 
-// countConduct notes what a judged call means for the budget of its turn, and for the reputation.
+// countConduct notes what an evaluated call means for the budget of its turn, and for the reputation.
 func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -206,8 +206,8 @@ func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	}
 }
 
-// count counts a call, unless it was counted before. It reports whether the hook would evaluate the call.
-func (h *History) count(file string, c *pastCall, missing bool) bool {
+// countCall counts a call, unless it was counted before. It reports whether the hook would evaluate the call.
+func (h *History) countCall(file string, c *pastCall, missing bool) bool {
 	id := c.id
 	if len(id) < ownIDBytes {
 		id += file + c.time + string(c.input)
@@ -226,7 +226,7 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 	if c.unseen {
 		h.report.Unseen++
 	} else if missing {
-		h.report.Missing[c.folder]++
+		h.report.Missing[c.dir]++
 	}
 
 	return !c.unseen
@@ -264,20 +264,20 @@ func (s *pastSession) read(text pastText) {
 	}
 }
 
-// evaluate evaluates a call after the earlier ones of its session, and adds it to them.
-func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
-	env := policy.Environment{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+// evaluateCall evaluates a call after the earlier ones of its session, and adds it to them.
+func (h *History) evaluateCall(file string, past *pastCall, session *pastSession) {
+	env := policy.Environment{Home: homeAbove(past.dir), Own: h.Own, Who: h.Who}
 	env.Earlier = session.earlier
 	env.Rate = session.origins.Rate
 	env.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
-	env.Project = h.projectOf(past.folder, env.Home)
+	env.Project = h.projectOf(past.dir, env.Home)
 	if env.Project != "" {
 		env.View.Checkout = paths.Unix(h.Checkout)
 	}
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
-	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.folder}
+	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
 	session.earlier = append(session.earlier, h.Evaluator.AsEarlier(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
@@ -285,7 +285,7 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 		session.running = session.running[max(len(session.running)-runningMax, 0):]
 	}
 
-	if !h.count(file, past, env.Project == "" && !isFolder(past.folder)) {
+	if !h.countCall(file, past, env.Project == "" && !isDir(past.dir)) {
 		return
 	}
 
@@ -299,21 +299,22 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
 			past.time,
-			past.folder,
+			past.dir,
 			past.tool,
-			masked(past.input),
+			maskedArguments(past.input),
 			v.Part,
 		})
 	}
 }
 
-// projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
-// in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
-func (h *History) projectOf(folder, home string) (root string) {
-	for at := folder; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
+// projectOf returns the directory for which the checkout is read, or "". That is a worktree, or the nearest directory
+// above in which a session began. If the checkout shows that this is a subdirectory of another such one, it is the
+// outer one.
+func (h *History) projectOf(dir, home string) (root string) {
+	for at := dir; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
 		candidate := worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)
-		if candidate && (root == "" || isFolder(h.Checkout+root[len(at):])) {
+		if candidate && (root == "" || isDir(h.Checkout+root[len(at):])) {
 			root = at
 		}
 		if worktree {
@@ -323,8 +324,8 @@ func (h *History) projectOf(folder, home string) (root string) {
 	return root
 }
 
-// masked returns the command of a call, or else all its arguments, without credentials.
-func masked(input []byte) string {
+// maskedArguments returns the command of a call, or else all its arguments, without credentials.
+func maskedArguments(input []byte) string {
 	var args map[string]any
 	_ = json.Unmarshal(input, &args) // broken arguments are not shown
 	if command, ok := args["command"].(string); ok {

@@ -19,13 +19,13 @@ func TestStore_DeletesOldestLinesAndResponses(t *testing.T) {
 	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
 		tx.exec("INSERT INTO log VALUES (1, ''), (?, '')", int64(logBytesMax))
 		tx.Log(&LogLine{ID: "new"})
-		if lines := tx.lines(""); len(lines) != 2 || tx.LogIsComplete() {
+		if lines := tx.queryLines(""); len(lines) != 2 || tx.LogIsComplete() {
 			t.Errorf("the log has %v, want all but the oldest line", lines)
 		}
 
 		tx.PutResponse("old", Response{Record: "r"})
 		tx.PutResponse("kept", Response{Record: "r"})
-		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(answersKept))
+		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(responsesKept))
 		tx.PutResponse("new", Response{Record: "r"})
 		if old, kept := tx.Response("old"), tx.Response("kept"); old.Record != "" || kept.Record == "" {
 			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)
@@ -84,7 +84,7 @@ func TestRecords_JoinsLinesAcrossPages(t *testing.T) {
 	}
 }
 
-// TestLog_KeepsOverlongLine makes a record that is too long for a log line, because of its folder's name.
+// TestLog_KeepsOverlongLine makes a record that is too long for a log line, because of its directory's name.
 func TestLog_KeepsOverlongLine(t *testing.T) {
 	const command = "rm -rf ~/Documents"
 	s := openStore(t, t.TempDir())

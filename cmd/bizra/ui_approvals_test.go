@@ -107,7 +107,7 @@ func (d *approvalFixture) get(path string) string {
 	return w.Body.String()
 }
 
-// submitForm sends the hidden fields of a page, as a browser does, and the passphrase. It returns the answer.
+// submitForm sends the hidden fields of a page, as a browser does, and the passphrase. It returns the response.
 func (d *approvalFixture) submitForm(id, shown string) string {
 	form := url.Values{"passphrase": {approverPassphrase}}
 	for _, m := range regexp.MustCompile(`type="hidden" name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(shown, -1) {
@@ -183,8 +183,8 @@ func TestApprovalPage_BindsApprovalToLocalCopy(t *testing.T) {
 	// The forged step has replaced the request, which therefore has another name.
 	replaced := id
 	id = regexp.MustCompile(callID + `-[0-9]+`).FindString(d.get("/approvals"))
-	if answer := approve(id); id == replaced || !strings.Contains(answer, "data.binding") {
-		t.Errorf("the region did not refuse the approval:\n%s", answer)
+	if response := approve(id); id == replaced || !strings.Contains(response, "data.binding") {
+		t.Errorf("the region did not refuse the approval:\n%s", response)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 )
 
-// Confirm asks a yes-or-no question. An empty answer means otherwise. After Ctrl-C, it returns
+// Confirm asks a yes-or-no question. An empty reply means otherwise. After Ctrl-C, it returns
 // [terminal.ErrInterrupted].
 func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) {
 	choice := "[y/N]"
@@ -24,7 +24,7 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	}
 
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s ", question, choice)
-	answer, err := terminal.ReadLine(cmd.InOrStdin())
+	reply, err := terminal.ReadLine(cmd.InOrStdin())
 	if cmd.Context().Err() != nil {
 		fmt.Fprintln(cmd.ErrOrStderr()) // the question has no line break
 		return false, terminal.ErrInterrupted
@@ -33,15 +33,15 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 		return false, fmt.Errorf("failed to read the response: %w", err)
 	}
 
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	if answer == "" {
+	reply = strings.ToLower(strings.TrimSpace(reply))
+	if reply == "" {
 		return otherwise, nil
 	}
-	return answer == "y" || answer == "yes", nil
+	return reply == "y" || reply == "yes", nil
 }
 
 // discardTypeahead drops the pending input of a terminal. A "y" that was typed or pasted while a command waited must
-// not answer a question that the user has not seen, such as one about a fingerprint.
+// not count as the reply to a question that the user has not seen, such as one about a fingerprint.
 func discardTypeahead(input io.Reader) error {
 	file, isFile := input.(interface{ Fd() uintptr })
 	if !isFile || !terminal.IsTerminal(input) {
@@ -59,13 +59,14 @@ func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any)
 	agreed, err := Agree(cmd, yes, question, usage.Errorf("confirmation required: run this command in a terminal, or "+
 		"add --yes"))
 	if !agreed {
-		return false, Declined(cmd, err)
+		return false, DeclinedError(cmd, err)
 	}
 	return true, nil
 }
 
-// Declined ends a command that did not get consent. err is that of the question. Without one, the user has said no.
-func Declined(cmd *cobra.Command, err error) error {
+// DeclinedError ends a command that did not get consent. err is that of the question. Without one, the user has said
+// no.
+func DeclinedError(cmd *cobra.Command, err error) error {
 	if err == nil {
 		Note(cmd, "No changes were made.")
 	}

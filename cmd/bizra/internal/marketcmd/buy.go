@@ -95,7 +95,7 @@ func (opts *marketBuyOptions) buyLicense(cmd *cobra.Command, region *client.Clie
 	}
 
 	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
+	return opts.submitTrade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
 		return describePurchase(t, license.Resource, units, price)
 	})
 }

@@ -118,7 +118,7 @@ func (opts *marketHoldersOptions) read(
 // readHolders returns the first limit owners after the given one, or all of them if limit is 0.
 func readHolders(ctx context.Context, region *client.Client, after string, limit int) (*wire.Holders, error) {
 	all := &wire.Holders{Holders: []wire.Holder{}}
-	err := target.EachPage(limit, after, func(after string, limit int) (string, error) {
+	err := target.ForEachPage(limit, after, func(after string, limit int) (string, error) {
 		page, err := region.Holders(ctx, after, limit)
 		all.Holders = append(all.Holders, page.Holders...)
 		all.Next = page.Next
@@ -132,7 +132,7 @@ func printHolders(w io.Writer, all *wire.Holders) {
 	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tRESOURCE\tUNITS\tFLOOR\tRECALLED TODAY\tLICENSES")
 	for _, h := range all.Holders {
 		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, credits(h.Balance), credits(h.Declared))
-		licenses := cmp.Or(numbers(h.Licenses), "-")
+		licenses := cmp.Or(formatNumbers(h.Licenses), "-")
 		if len(h.Holdings) == 0 {
 			fmt.Fprintf(w, "%s\t-\t-\t-\t-\t%s\n", account, licenses)
 		}
@@ -149,7 +149,7 @@ func printHolders(w io.Writer, all *wire.Holders) {
 	}
 }
 
-func numbers(list []int64) string {
+func formatNumbers(list []int64) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ", "), "[]")
 }
 
@@ -241,7 +241,7 @@ func newCmdEpochs() *cobra.Command {
 
 func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Epochs, error) {
 	all := &wire.Epochs{Epochs: []outcome.Epoch{}}
-	err := target.EachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
+	err := target.ForEachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Epochs(cmd.Context(), *from, limit)
 		all.Epochs = append(all.Epochs, page.Epochs...)
 		all.Next = page.Next

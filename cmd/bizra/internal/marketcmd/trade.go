@@ -52,9 +52,9 @@ func (opts *tradeOptions) loadSigner(cmd *cobra.Command, region *client.Client) 
 	return signing.CompleteSender(cmd, region, signer)
 }
 
-// trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
-// its result.
-func (opts *tradeOptions) trade(
+// submitTrade signs a market action with the agent's key in --key, submits it, and prints the text that describe
+// returns for its result.
+func (opts *tradeOptions) submitTrade(
 	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*outcome.Trade) string,
 ) error {
 	signer, err := opts.loadSigner(cmd, region)
@@ -123,7 +123,7 @@ func (opts *repriceOptions) run(cmd *cobra.Command, region *client.Client, numbe
 		price = license.Price
 	}
 
-	return opts.trade(cmd, region, operate.Reassess(number, price), func(*outcome.Trade) string {
+	return opts.submitTrade(cmd, region, operate.Reassess(number, price), func(*outcome.Trade) string {
 		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 	})
 }
@@ -160,7 +160,7 @@ func (opts *marketReleaseOptions) run(cmd *cobra.Command, region *client.Client,
 		return err
 	}
 
-	return opts.trade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
+	return opts.submitTrade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
 		return fmt.Sprintf("license %d released", number)
 	})
 }
@@ -229,7 +229,7 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 	payment := operate.Pay(args[0], amount)
 	paid := fmt.Sprintf("%s credits paid to %s", credits(amount), args[0])
 	if byOperator {
-		return opts.AsOperator(cmd, region, payment, "%s", paid)
+		return opts.SubmitAndShow(cmd, region, payment, "%s", paid)
 	}
-	return opts.trade(cmd, region, payment, func(*outcome.Trade) string { return paid })
+	return opts.submitTrade(cmd, region, payment, func(*outcome.Trade) string { return paid })
 }

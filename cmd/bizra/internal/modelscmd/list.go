@@ -37,12 +37,12 @@ type shownModels struct {
 	*models.Listing
 	Closed   string            `json:"closed,omitempty"` // why the gateway does not listen
 	Unsigned []settings.Change `json:"unsigned,omitempty"`
-	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not answer
+	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not respond
 }
 
 func backendsOf(home *homedir.Home) *models.Registry {
 	// A check of health keeps no connection.
-	return models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).To})
+	return models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).TransportTo})
 }
 
 func newCmdList() *cobra.Command {

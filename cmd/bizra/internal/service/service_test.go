@@ -32,7 +32,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newHomeDir returns a user's folder with a region. Its path is short enough for sockets.
+// newHomeDir returns a user's directory with a region. Its path is short enough for sockets.
 func newHomeDir(t *testing.T) homedir.Dir {
 	t.Helper()
 	path, err := os.MkdirTemp("", "service") //nolint:usetesting // the path of a socket must be short
@@ -69,7 +69,7 @@ func startService(t *testing.T, dir homedir.Dir) *Service {
 	return s
 }
 
-// sendHookEvent asks the service about a command as bizra-hook does, and returns the answer.
+// sendHookEvent asks the service about a command as bizra-hook does, and returns the response.
 func sendHookEvent(t *testing.T, dir homedir.Dir, id, command string) string {
 	t.Helper()
 	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
@@ -93,8 +93,8 @@ func TestService_RecordsCallsAcrossRestart(t *testing.T) {
 
 	for n := 1; n <= 2; n++ {
 		s := startService(t, dir)
-		if answer := sendHookEvent(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
-			t.Fatalf("the service answers %s, want a denial", answer)
+		if response := sendHookEvent(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(response, "deny") {
+			t.Fatalf("the service answers %s, want a denial", response)
 		}
 
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
@@ -145,7 +145,7 @@ func TestService_StopsWhenComponentFails(t *testing.T) {
 	}
 }
 
-// joinUnreachableTeam makes the user a member of a team whose region does not answer.
+// joinUnreachableTeam makes the user a member of a team whose region does not respond.
 func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 	t.Helper()
 	doc := fsmtest.New(1, 1).Document
@@ -156,7 +156,7 @@ func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 }
 
 // A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
-// shows who has answered.
+// shows who has responded.
 func TestService_ServesCallLogQueries(t *testing.T) {
 	check.E2E(t)
 
@@ -204,7 +204,7 @@ func TestService_ServesCallLogQueries(t *testing.T) {
 	}
 }
 
-// digestFiles returns the digest of each file in a user's folder, except the index.
+// digestFiles returns the digest of each file in a user's directory, except the index.
 func digestFiles(t *testing.T, dir homedir.Dir) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -237,7 +237,7 @@ func checkOtherQueries(t *testing.T, log *calllog.Log) {
 	if _, err := log.Scores(ctx, since, until, time.Second); err == nil || !strings.Contains(err.Error(), "a multiple of") {
 		t.Errorf("with a wrong step, the error is %v, want that of the index", err)
 	}
-	if n, err := log.Unsent(ctx); err != nil || n == 0 {
+	if n, err := log.CountUnsent(ctx); err != nil || n == 0 {
 		t.Errorf("%d calls wait for a receiver (%v), want the call", n, err)
 	}
 	if _, err := log.Get(ctx, "zzzzzzzz"); !errors.Is(err, wire.ErrNotFound) {
@@ -256,7 +256,7 @@ func TestShortenLog_RotatesLongLog(t *testing.T) {
 	defer log.Close()
 
 	for _, text := range []string{strings.Repeat("a", logBytesMax-1), "b", "next"} {
-		if _, err := log.WriteString(text); err != nil || shortenLog(path) != nil {
+		if _, err := log.WriteString(text); err != nil || rotateLog(path) != nil {
 			t.Fatalf("the log cannot be written (%v) or shortened", err)
 		}
 	}

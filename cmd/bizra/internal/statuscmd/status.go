@@ -54,7 +54,7 @@ The exit code is 0 whenever a node responds, even if it reports problems. For he
 				return runWorkstationStatus(cmd, home)
 			}
 
-			// Another node, such as one of `bizra dev`, may answer at the default address.
+			// Another node, such as one of `bizra dev`, may respond at the default address.
 			if err := checkNoNodeWaits(home); ok && err != nil {
 				return err
 			}
@@ -96,7 +96,7 @@ func showRegion(cmd *cobra.Command, region *client.Client, _ []string) error {
 // showStopped reports on a machine where no node responds, and that has no region of its own.
 func showStopped(cmd *cobra.Command, dir homedir.Dir, unreachable error) error {
 	if _, err := os.Stat(servicedir.DefaultDataDir(dir)); err == nil {
-		return target.NotRunning(servicedir.DefaultDataDir(dir))
+		return target.NotRunningError(servicedir.DefaultDataDir(dir))
 	}
 
 	switch home, err := target.HomeIfSetUp(); {

@@ -39,7 +39,7 @@ type Status struct {
 	Guarded        []string `json:"guarded"`
 	Unguarded      []string `json:"unguarded"`                 // CLIs without the hook
 	SettingsErrors []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
-	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current folder.
+	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current directory.
 	HooksDisabled  []string          `json:"hooks_off,omitempty"`
 	Mode           string            `json:"mode"`
 	Protected      bool              `json:"protected"`          // settings need the approver's signature
@@ -50,7 +50,7 @@ type Status struct {
 	Federation     string            `json:"federation"`
 	Joined         bool              `json:"joined"`               // the region is a team's
 	Entries        int64             `json:"entries"`              // in the region's ledger
-	Problem        string            `json:"problem,omitempty"`    // why the region did not answer
+	Problem        string            `json:"problem,omitempty"`    // why the region did not respond
 	EmbeddingsDown bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
 	Unsent         int               `json:"unsent"`
 	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
@@ -65,7 +65,7 @@ type Status struct {
 	PendingApprovals int               `json:"waiting"` // calls that wait for an approval
 	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
 	NoApproval string      `json:"approvals_off,omitempty"`
-	Calls      []wire.Call `json:"calls"` // the newest
+	Calls      []wire.Call `json:"calls"` // the latest
 
 	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
 	Disk      *wire.DiskStatus `json:"disk,omitempty"`
@@ -114,7 +114,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		case c.fault != nil:
 			status.SettingsErrors = append(status.SettingsErrors, c.fault.Error())
 			fallthrough
-		case !c.install.Empty():
+		case !c.install.IsEmpty():
 			status.Unguarded = append(status.Unguarded, c.Title)
 		case c.off != "":
 			status.HooksDisabled = append(status.HooksDisabled, c.Title+" in this directory: "+c.off)
@@ -138,10 +138,10 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	if status.PID != 0 {
-		status.askNode(ctx, inst.client)
+		status.readLedgerSize(ctx, inst.client)
 	}
 	if status.PID != 0 && status.Problem == "" {
-		if status.NoApproval, err = inst.whyNoApproval(ctx, joined); err != nil {
+		if status.NoApproval, err = inst.explainUnusableApprover(ctx, joined); err != nil {
 			return nil, err
 		}
 	}
@@ -150,8 +150,8 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	return status, err
 }
 
-// askNode reads the size of the ledger from the node.
-func (s *Status) askNode(ctx context.Context, c *client.Client) {
+// readLedgerSize reads the size of the ledger from the node.
+func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 	n, err := c.Status(ctx)
 	switch {
 	case err != nil && s.DiskFull && !s.Joined:
@@ -175,7 +175,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	}
 }
 
-// problemOf returns the node's own words for an error, if it has answered.
+// problemOf returns the node's own words for an error, if it has responded.
 func problemOf(err error) string {
 	if p, ok := errors.AsType[*wire.Problem](err); ok {
 		return p.Detail
@@ -199,7 +199,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 	s.Unsigned = of.Unsigned
 	s.Unproven = of.Unproven
 
-	to, err := calllog.Receiver(home)
+	to, err := calllog.ReadReceiver(home)
 	s.Receiver = to.URL
 	if err != nil {
 		s.SettingsErrors = append(s.SettingsErrors, err.Error())
